@@ -32,6 +32,8 @@ const MIN_END: usize = 4;
 #[derive(Clone, Debug, Default)]
 pub struct Secrets {
     directories: Vec<PathBuf>,
+    /// Whether a secret that is not set has its placeholder as its value.
+    uses_placeholders: bool,
 }
 
 impl Secrets {
@@ -43,6 +45,17 @@ impl Secrets {
         let directories = directory.into_iter().chain(credentials);
         Self {
             directories: directories.collect(),
+            uses_placeholders: false,
+        }
+    }
+
+    /// Gives a placeholder for each secret that is not set. Handler tests with recorded responses
+    /// use this, because they contact no server.
+    #[must_use]
+    pub fn or_placeholders(self) -> Self {
+        Self {
+            uses_placeholders: true,
+            ..self
         }
     }
 
@@ -79,6 +92,7 @@ impl Secrets {
         let variable = variable(name);
         match std::env::var(format!("{VARIABLE}{variable}")) {
             Ok(value) => usable(name, value),
+            Err(_) if self.uses_placeholders => Ok(placeholder(name)),
             Err(_) => Err(SecretError(format!(
                 "secret \"{name}\" is not set; create a file of that name in secrets-dir, or set \
                 the host's environment variable {VARIABLE}{variable}"
@@ -208,6 +222,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a directory");
         let secrets = Secrets {
             directories: vec![folder.path().join("none"), folder.path().to_owned()],
+            uses_placeholders: false,
         };
         let write = |name: &str, bytes: &[u8]| {
             std::fs::write(folder.path().join(name), bytes).expect("written");

@@ -153,7 +153,14 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("terminal", &["core"]),
     (
         "authors",
-        &["core", "store", "manager", "runtime", "terminal"],
+        &[
+            "core",
+            "store",
+            "databases",
+            "manager",
+            "runtime",
+            "terminal",
+        ],
     ),
     (
         "daemon",

@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use oncue_core::names::QueueName;
 use oncue_terminal::fields::{FieldArgs, pair, queue_name};
 
+use super::databases::DatabaseArgs;
 use crate::handler_tests::FaultKind;
 
 const RUN_EXAMPLES: &str = "\
@@ -14,10 +15,12 @@ Examples:
   oncue run route-orders.wasm --message order.json --property region=eu
   oncue run totals.wasm --message - --state total.invoice=40 < order.json
   oncue run drain.wasm --trigger depth --text a --text b --save cases/two
+  oncue run book.wasm --message order.json --database ledger=postgres://app@localhost/ledger
 
 No host is needed. Each message is attempted once, with the manifest's limits and grants. Queues \
-that the handler may put to are created. Signatures are not verified; use \"oncue plugin check\" \
-to see whether a host with plugin-keys would load the plugin.
+that the handler may put to are created, and changes to a database are rolled back. Signatures are \
+not verified; use \"oncue plugin check\" to see whether a host with plugin-keys would load the \
+plugin.
 
 Exit codes: 0 committed, 1 the handler failed or had nothing to handle, 2 the message's fields are \
 not valid, 4 the plugin is refused.";
@@ -28,9 +31,12 @@ Examples:
   oncue test .                            test the project in this folder
   oncue test . --bless                    save the actual results as the expected ones
   oncue test . --faults cut-off,fuel --junit report.xml
+  oncue test . --record --database ledger=postgres://app@localhost/ledger
 
 A case is a folder with input.json and expected.json. A case that passes is run again with \
-injected faults, to check that no failure leaves partial work behind.
+injected faults, to check that no failure leaves partial work behind. A case that has a \
+responses.json gets its HTTP and SQL responses from that file. Changes to a real database are \
+rolled back.
 
 Exit codes: 0 all passed, 1 some did not, 2 a case is invalid and none was run, 4 the plugin is \
 refused.";
@@ -70,7 +76,10 @@ pub struct RunArgs {
     /// The manifest [default: NAME.toml beside the component, if it exists]
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
-    /// Save this run as a golden test case in this folder
+    /// The real databases, whose changes are always rolled back.
+    #[command(flatten)]
+    pub databases: DatabaseArgs,
+    /// Save this run as a golden test case in this folder, with its HTTP and SQL responses
     #[arg(long, value_name = "DIR")]
     pub save: Option<PathBuf>,
 }
@@ -127,6 +136,12 @@ pub struct TestArgs {
     /// Save the actual results as the expected ones
     #[arg(long)]
     pub bless: bool,
+    /// Send requests to real servers, and save their responses in each case's responses.json
+    #[arg(long)]
+    pub record: bool,
+    /// The real databases, whose changes are always rolled back.
+    #[command(flatten)]
+    pub databases: DatabaseArgs,
     /// The faults to inject into each case
     #[arg(
         long,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use oncue_core::admission::Resources;
-use oncue_core::definition::QueuePatch;
+use oncue_core::definition::{DatabasePatch, QueuePatch};
 use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::unit_of_work::{StateWrite, Unit};
@@ -17,8 +17,9 @@ use oncue_manager::api::{DEFAULT_LEASE, GetRequest, TaskFilter};
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::port::{MAX_WAIT, PutOptions, PutRequest};
 use oncue_manager::{Clock as _, Handle, ManagerConfig, ManualClock, QueueManager};
+use oncue_runtime::network::intercept::Interceptor;
 use oncue_runtime::plugin::SinglePlugin;
-use oncue_runtime::{Components, Network, Sandbox, WasmTaskHost};
+use oncue_runtime::{Components, Network, Sandbox, Secrets, WasmTaskHost};
 use oncue_store::Store as _;
 use oncue_store::memory::MemoryStore;
 use oncue_terminal::exit::{Exit, Failure};
@@ -28,6 +29,7 @@ use super::job::{Job, QUICK_RETRY};
 use super::ledger::LedgerStore;
 use super::observed::{BUCKET, ORIGIN, Observed, is_by_handler};
 use super::probe::{CallProbe, InjectedFault};
+use super::responses::{LiveDatabases, Masks, Mode, Outside, Sources, TestDatabases};
 
 /// The capacity of the in-memory store used by a handler test, in bytes.
 const MAX_BYTES: u64 = 1 << 30;
@@ -49,11 +51,19 @@ const MIN_CLOCK_STEP: u64 = 60_000;
 /// The maximum number of concurrent tasks in a test run. This is far more than one queue needs.
 const SLOTS: u32 = 16;
 
+/// The URL in the definition of a granted database. `TestDatabases` ignores definitions, so nothing
+/// connects to it.
+const UNUSED_URL: &str = "postgres://unused.invalid/test";
+
 /// A loaded plugin with its sandbox, ready to be run any number of times.
 pub(super) struct Bench {
     pub(super) plugin: SinglePlugin,
     runtime: Runtime,
     pub(super) tasks: Arc<WasmTaskHost>,
+    network: Network,
+    masks: Masks,
+    /// The real databases that a run may use.
+    pub(super) live: Option<LiveDatabases>,
 }
 
 impl Bench {
@@ -62,13 +72,16 @@ impl Bench {
         plugin: SinglePlugin,
         sandbox: Sandbox,
         network: Network,
+        secrets: Secrets,
     ) -> Result<Self, Failure> {
+        let masks = Masks::new(&plugin.attributes.grants.secrets, &secrets);
         let components = Components::default();
         components.insert(plugin.version.digest.clone(), Arc::clone(&plugin.loaded));
         let workers = std::num::NonZeroUsize::new(WORKERS);
         let tasks = WasmTaskHost::new(sandbox, components, workers)
             .map_err(|error| Failure::new(Exit::Failed, error.to_string()))?
-            .with_network(network);
+            .with_network(network.clone())
+            .with_secrets(secrets);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
@@ -76,18 +89,24 @@ impl Bench {
         Ok(Self {
             plugin,
             runtime,
+            network,
+            masks,
+            live: None,
             tasks: Arc::new(tasks),
         })
     }
 
     /// Starts a queue manager for one test run, and defines the queues and the process that `job`
-    /// describes. No messages are put yet.
+    /// describes. No messages are put yet. The run may repeat recorded requests, as a fault can
+    /// make a handler do.
     pub(super) fn begin(
         &self,
         job: &Job,
         injected: InjectedFault,
     ) -> Result<ActiveRun<'_>, Failure> {
-        ActiveRun::start(self, job, injected)
+        let mut sources = job.sources.clone();
+        sources.switch(Mode::Play, Mode::Repeat);
+        ActiveRun::start(self, job, injected, sources)
     }
 
     /// Puts the test's input messages and runs the handler until the queue is idle.
@@ -100,7 +119,7 @@ impl Bench {
         injected: InjectedFault,
     ) -> Result<ActiveRun<'_>, Failure> {
         loop {
-            let mut running = self.begin(job, injected)?;
+            let mut running = ActiveRun::start(self, job, injected, job.sources.clone())?;
             running.put(&job.puts)?;
             running.settle()?;
             // This loop ends, because each round adds a queue and the probe records a bounded
@@ -120,6 +139,8 @@ pub(super) struct ActiveRun<'a> {
     clock: Arc<ManualClock>,
     store: Arc<LedgerStore>,
     pub(super) probe: Arc<CallProbe>,
+    pub(super) outside: Arc<Outside>,
+    databases: Arc<TestDatabases>,
     queue: QueueName,
     /// The queue and id of each input message that has been put.
     given: Vec<(QueueName, MessageId)>,
@@ -128,11 +149,23 @@ pub(super) struct ActiveRun<'a> {
 }
 
 impl<'a> ActiveRun<'a> {
-    fn start(bench: &'a Bench, job: &Job, injected: InjectedFault) -> Result<Self, Failure> {
+    fn start(
+        bench: &'a Bench,
+        job: &Job,
+        injected: InjectedFault,
+        sources: Sources,
+    ) -> Result<Self, Failure> {
         let memory = MemoryStore::new(ORIGIN, MAX_BYTES);
         seed(&memory, bench.plugin.version.plugin.as_str(), job)?;
         let store = Arc::new(LedgerStore::new(memory, injected));
-        let probe = Arc::new(CallProbe::new(injected));
+        let is_intercepted = sources.http != Mode::Live;
+        let outside = Arc::new(Outside::new(sources, bench.masks.clone()));
+        let interceptor: Arc<dyn Interceptor> = outside.clone();
+        bench
+            .network
+            .intercept(is_intercepted.then_some(interceptor));
+        let databases = Arc::new(TestDatabases::new(outside.clone(), bench.live.as_ref()));
+        let probe = Arc::new(CallProbe::new(injected, outside.clone()));
         let clock = Arc::new(ManualClock::with_real_timers(job.time));
         let config = ManagerConfig {
             name: "workshop".to_owned(),
@@ -144,6 +177,7 @@ impl<'a> ActiveRun<'a> {
             ignores_runs_on: true,
             seed: Some(0),
             probe: Some(probe.clone()),
+            databases: Some(databases.clone()),
             ..ManagerConfig::default()
         };
         let tasks = bench.tasks.clone();
@@ -156,6 +190,8 @@ impl<'a> ActiveRun<'a> {
             clock,
             store,
             probe,
+            outside,
+            databases,
             queue: job.queue.clone(),
             given: Vec::new(),
             state: job.state.clone(),
@@ -299,6 +335,7 @@ impl Drop for ActiveRun<'_> {
                 .runtime
                 .block_on(manager.shutdown(Duration::ZERO));
         }
+        self.databases.roll_back();
     }
 }
 
@@ -333,6 +370,12 @@ async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
         .expect("an attribute that there is");
     for queue in &job.queues {
         let defined = handle.queues().define(queue.clone(), unserved.clone());
+        defined.await.map_err(refused)?;
+    }
+    let database = DatabasePatch::parse_flags(&[("url".to_owned(), UNUSED_URL.to_owned())])
+        .expect("a valid URL");
+    for name in plugin.attributes.grants.databases() {
+        let defined = handle.databases().define(name.clone(), database.clone());
         defined.await.map_err(refused)?;
     }
     let update = PluginUpdate {

@@ -19,6 +19,7 @@ use serde_json::{Map, Value};
 
 use super::body::{ExpectedBody, InputBody, whole_file};
 use super::fault_kind::FaultKind;
+use super::responses::{RESPONSES, Responses};
 
 /// The name of the file that holds a test case's input.
 pub(crate) const INPUT: &str = "input.json";
@@ -202,17 +203,16 @@ pub(super) struct Case {
     pub(super) input: Input,
     /// The contents of the case's `expected.json`, or `None` if that file does not exist yet.
     pub(super) expected: Option<Expected>,
+    /// The contents of the case's `responses.json`, if it has one.
+    pub(super) responses: Option<Responses>,
 }
 
 impl Case {
     /// Reads and validates the test case in `folder`.
     fn read(folder: &Path, name: String) -> Result<Self, Vec<String>> {
         let input: Input = read(&folder.join(INPUT))?;
-        let expected = folder.join(EXPECTED);
-        let expected = match expected.is_file() {
-            true => Some(read(&expected)?),
-            false => None,
-        };
+        let expected = read_optional(&folder.join(EXPECTED))?;
+        let responses = read_optional(&folder.join(RESPONSES))?;
         if input.messages.is_empty() || input.messages.len() > MAX_MESSAGES {
             return Err(vec![format!(
                 "\"{}\" has {} messages; 1 to {MAX_MESSAGES} are allowed",
@@ -225,6 +225,7 @@ impl Case {
             folder: folder.to_path_buf(),
             input,
             expected,
+            responses,
         })
     }
 
@@ -245,6 +246,16 @@ pub(super) fn write_case(folder: &Path, input: &Input, expected: &Expected) -> R
     fs::create_dir_all(folder).map_err(|error| unwritable(folder, &error))?;
     write(&folder.join(INPUT), input)?;
     write(&folder.join(EXPECTED), expected)
+}
+
+/// Saves the responses of the test case in `folder`. A case that has made no request and has no
+/// recording gets none.
+pub(super) fn write_responses(folder: &Path, responses: &Responses) -> Result<(), Failure> {
+    let path = folder.join(RESPONSES);
+    if *responses == Responses::default() && !path.exists() {
+        return Ok(());
+    }
+    write(&path, responses)
 }
 
 fn write(path: &Path, value: &impl Serialize) -> Result<(), Failure> {
@@ -323,6 +334,10 @@ fn gather(
         }
     }
     Ok(())
+}
+
+fn read_optional<T: DeserializeOwned + Serialize>(path: &Path) -> Result<Option<T>, Vec<String>> {
+    path.is_file().then(|| read(path)).transpose()
 }
 
 /// Parses one JSON file of a test case, and rejects unknown fields.

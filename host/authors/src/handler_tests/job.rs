@@ -16,6 +16,7 @@ use oncue_runtime::plugin::SinglePlugin;
 use serde_json::{Map, Value};
 
 use super::case::{Fields, Input};
+use super::responses::Sources;
 
 /// The queue manager's time in a test, 2026-01-01T00:00:00Z. The clock stands still while a handler
 /// runs, so that put times are the same in every run.
@@ -51,6 +52,8 @@ pub(super) struct Job {
     pub(super) queues: BTreeSet<QueueName>,
     /// The initial time of the queue manager's clock.
     pub(super) time: Timestamp,
+    /// Where the handler's HTTP and SQL responses come from.
+    pub(super) sources: Sources,
 }
 
 impl Job {
@@ -83,6 +86,7 @@ impl Job {
             replies: BTreeMap::new(),
             queues: BTreeSet::new(),
             time,
+            sources: Sources::new(None, folder.to_path_buf()),
             queue,
             base,
         };
@@ -307,7 +311,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
 
 /// Converts a JSON object of message properties to name-value pairs. A list of strings produces one
 /// pair for each string.
-fn properties(given: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
+pub(super) fn properties(given: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
     let mut properties = Vec::new();
     for (name, value) in given {
         let values = match value {

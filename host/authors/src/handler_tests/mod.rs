@@ -10,6 +10,7 @@
 //! | `case`, `body` | read and write golden test cases |
 //! | `job` | converts a case's input into requests to the queue manager |
 //! | `bench`, `ledger`, `probe` | run the handler, and record its commits and host calls |
+//! | `responses`, `live` | record and play back HTTP and SQL, and connect real databases |
 //! | `observed` | collects the results of a run |
 //! | `diff` | compares the results with the expected ones |
 //! | `refusals` | reports invalid queue names and missing grants |
@@ -30,6 +31,7 @@ pub mod fuzzing;
 mod job;
 mod junit;
 mod ledger;
+mod live;
 mod observed;
 mod one_shot;
 mod plugin;
@@ -37,6 +39,7 @@ mod probe;
 mod refusals;
 pub mod replay;
 mod report;
+mod responses;
 mod suite;
 mod trial;
 mod verdict;

@@ -19,7 +19,7 @@ use super::case::{Expected, ExpectedMessage, ExpectedPut, Fields};
 use super::ledger::Committed;
 
 /// The length of a message id in hexadecimal digits.
-const ID_LENGTH: usize = 24;
+pub(super) const ID_LENGTH: usize = 24;
 
 /// A message that was queued for the handler in a test run, and its outcome.
 #[derive(Clone, Debug)]

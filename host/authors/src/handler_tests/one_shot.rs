@@ -7,7 +7,7 @@ use std::path::Path;
 use oncue_core::definition::Raw;
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_runtime::plugin::{EmptyCall, SinglePlugin};
-use oncue_runtime::{Network, Sandbox};
+use oncue_runtime::{Network, Sandbox, Secrets};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::fields::FieldArgs;
 use oncue_terminal::render::Screen;
@@ -18,7 +18,8 @@ use super::body::InputBody;
 use super::case::{self, CaseMessage, Fields, Input, Reply};
 use super::job::Job;
 use super::probe::InjectedFault;
-use super::{plugin, report};
+use super::responses::Mode;
+use super::{live, plugin, report};
 use crate::args::handler_tests::RunArgs;
 
 /// The maximum size of a message body that is read from a file or stdin, in bytes.
@@ -34,11 +35,16 @@ const STDIN: &str = "-";
 /// message, because the printed results explain the failure.
 pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Failure> {
     let input = input(args)?;
-    let bench = plugin::load(screen, &args.plugin, args.manifest.as_deref(), network)?;
+    let databases = args.databases.definitions()?;
+    let (manifest, secrets) = (args.manifest.as_deref(), Secrets::new(None));
+    let mut bench = plugin::load(screen, &args.plugin, manifest, network, secrets)?;
+    bench.live = live::databases(databases, &bench.plugin)?;
     let now = SystemClock.now();
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(Exit::Usage, "the input for the run is invalid:").with_faults(faults)
     })?;
+    let mode = args.save.as_ref().map_or(Mode::Live, |_| Mode::Record);
+    (job.sources.http, job.sources.sql) = (mode, mode);
     let running = bench.run(&mut job, InjectedFault::None)?;
     let observed = running.observe()?;
     if screen.is_json() {
@@ -49,12 +55,18 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
     for warning in observed.hop_limit_warnings() {
         screen.say(&format!("warning: {warning}"));
     }
+    let problems = running.outside.problems();
+    if !problems.is_empty() {
+        let failure = Failure::new(Exit::Failed, "the run is incomplete:");
+        return Err(failure.with_faults(problems));
+    }
     if let Some(folder) = &args.save {
         let input = Input {
             queue: Some(job.queue.clone()),
             ..input
         };
         case::write_case(folder, &input, &observed.expected())?;
+        case::write_responses(folder, &running.outside.responses())?;
         screen.say(&format!("saved the test case in \"{}\"", folder.display()));
     }
     if observed.is_committed() {
@@ -74,7 +86,8 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
         messages: vec![CaseMessage::default()],
         ..Input::default()
     };
-    let bench = Bench::new(plugin, sandbox, Network::default().without_sockets())?;
+    let network = Network::default().without_sockets();
+    let bench = Bench::new(plugin, sandbox, network, Secrets::new(None))?;
     let now = SystemClock.now();
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(
@@ -249,7 +262,7 @@ fn set(fields: &mut Fields, name: &str, value: String) -> Result<(), String> {
 }
 
 /// Adds a property to the map. The values of a repeated name are collected in a JSON array.
-fn add_property(properties: &mut Map<String, Value>, name: &str, text: String) {
+pub(super) fn add_property(properties: &mut Map<String, Value>, name: &str, text: String) {
     match properties.get_mut(name) {
         None => {
             properties.insert(name.to_owned(), text.into());

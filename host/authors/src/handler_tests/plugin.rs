@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use oncue_core::admission::Demand;
 use oncue_runtime::plugin::{Capacity, CompileCommand, Compiler, SingleFault, SingleRequest};
-use oncue_runtime::{Network, Sandbox, SandboxConfig};
+use oncue_runtime::{Network, Sandbox, SandboxConfig, Secrets};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::time::format_duration;
@@ -32,6 +32,7 @@ pub(super) fn load(
     plugin: &Path,
     manifest: Option<&Path>,
     network: Network,
+    secrets: Secrets,
 ) -> Result<Bench, Failure> {
     let sandbox = Sandbox::new(SandboxConfig {
         slots: Some(SLOTS),
@@ -72,7 +73,7 @@ pub(super) fn load(
     for warning in &loaded.warnings {
         screen.say(&format!("warning: {warning}"));
     }
-    Bench::new(loaded, sandbox, network)
+    Bench::new(loaded, sandbox, network, secrets)
 }
 
 /// Returns the user's cache folder for compiled components, or `None` if the user has no home

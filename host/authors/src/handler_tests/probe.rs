@@ -5,11 +5,15 @@
 //! pattern can be defined. Calls are numbered from 1 across the whole run.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::probe::{Probe, SessionCall};
+use oncue_manager::contract::task::Delivered;
 use parking_lot::Mutex;
+
+use super::responses::Outside;
 
 /// The maximum number of a handler's calls to the host that a test run records in detail. Further
 /// calls are only counted.
@@ -44,15 +48,17 @@ struct Observations {
 }
 
 /// Records a handler's host calls in a test run, and injects a fault into one of them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct CallProbe {
+    outside: Arc<Outside>,
     injected: InjectedFault,
     seen: Mutex<Observations>,
 }
 
 impl CallProbe {
-    pub(super) fn new(injected: InjectedFault) -> Self {
+    pub(super) fn new(injected: InjectedFault, outside: Arc<Outside>) -> Self {
         Self {
+            outside,
             injected,
             seen: Mutex::default(),
         }
@@ -81,6 +87,10 @@ impl CallProbe {
 }
 
 impl Probe for CallProbe {
+    fn entered(&self, message: &Delivered) {
+        self.outside.begin_attempt(message.message.header.id);
+    }
+
     fn before(&self, call: SessionCall<'_>) -> Result<(), PortError> {
         let mut seen = self.seen.lock();
         seen.counted += 1;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use oncue_runtime::Network;
+use oncue_runtime::{Network, Secrets};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::time::number_of;
@@ -15,8 +15,9 @@ use super::fault_kind::FaultKind;
 use super::job::{Job, TEST_TIME};
 use super::observed::Observed;
 use super::probe::InjectedFault;
+use super::responses::{Mode, Sources};
 use super::trial::{CaseReport, Trial, describe_failure};
-use super::{faults, junit, plugin, refusals, report};
+use super::{faults, junit, live, plugin, refusals, report};
 use crate::args::handler_tests::TestArgs;
 use crate::project::Project;
 
@@ -73,7 +74,14 @@ pub fn test(screen: &Screen, args: &TestArgs, network: Network) -> Result<(), Fa
     let subject = Subject::find(screen, args)?;
     let cases = case::find(&subject.cases)?;
     let (manifest, network) = (subject.manifest.as_deref(), network.without_sockets());
-    let bench = plugin::load(screen, &subject.plugin, manifest, network)?;
+    let databases = args.databases.definitions()?;
+    let is_recorded = !args.record && cases.iter().any(|case| case.responses.is_some());
+    let secrets = match is_recorded {
+        true => Secrets::new(None).or_placeholders(),
+        false => Secrets::new(None),
+    };
+    let mut bench = plugin::load(screen, &subject.plugin, manifest, network, secrets)?;
+    bench.live = live::databases(databases, &bench.plugin)?;
     check(&cases, &bench)?;
     let mut reports = Vec::new();
     for case in &cases {
@@ -143,14 +151,13 @@ fn run_case(
         note: String::new(),
         wrong: Vec::new(),
     };
-    let mut job = match Job::new(&case.input, &case.folder, &bench.plugin, TEST_TIME) {
-        Ok(job) => job,
+    let (mut job, seen) = match first_run(bench, case, args.record)? {
+        Ok(run) => run,
         Err(faults) => {
             plain.wrong = faults;
             return Ok((vec![plain], false));
         }
     };
-    let seen = observe(bench, &mut job)?;
     plain.note = report::note(&seen);
     warnings.extend(seen.hop_limit_warnings());
     let refused = refusals::unexpected(&bench.plugin, case, &seen);
@@ -198,6 +205,46 @@ fn run_case(
         trials.extend(faults::run_trials(bench, &job, &seen, &kinds)?);
     }
     Ok((trials, blessed))
+}
+
+/// Runs a case without faults. The inner error describes invalid input, or requests that differ
+/// from the recorded ones.
+///
+/// If real servers are to be used, one run records their responses first. All later runs use that
+/// recording, so that injected faults never reach a real database.
+fn first_run(
+    bench: &Bench,
+    case: &Case,
+    record: bool,
+) -> Result<Result<(Job, Observed), Vec<String>>, Failure> {
+    let mut job = match Job::new(&case.input, &case.folder, &bench.plugin, TEST_TIME) {
+        Ok(job) => job,
+        Err(faults) => return Ok(Err(faults)),
+    };
+    job.sources = Sources::new(case.responses.clone(), case.folder.clone());
+    if record {
+        job.sources.http = Mode::Record;
+    }
+    if bench.live.is_some() {
+        job.sources.sql = Mode::Record;
+    }
+    loop {
+        let running = bench.run(&mut job, InjectedFault::None)?;
+        let (seen, problems) = (running.observe()?, running.outside.problems());
+        if !problems.is_empty() {
+            return Ok(Err([problems, report::diagnostic_lines(&seen)].concat()));
+        }
+        job.sources.recorded = running.outside.responses();
+        // A second run finds the parameters that vary between runs, such as random ids.
+        job.sources.switch(Mode::Loosen, Mode::Play);
+        job.sources.switch(Mode::Record, Mode::Loosen);
+        if ![job.sources.http, job.sources.sql].contains(&Mode::Loosen) {
+            if record {
+                case::write_responses(&case.folder, &job.sources.recorded)?;
+            }
+            return Ok(Ok((job, seen)));
+        }
+    }
 }
 
 fn observe(bench: &Bench, job: &mut Job) -> Result<Observed, Failure> {

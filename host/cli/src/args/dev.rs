@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use oncue_authors::args::databases::DatabaseArgs;
 use oncue_daemon::config::Flags;
 
 pub(crate) const EXAMPLES: &str = "\
@@ -10,6 +11,7 @@ Examples:
   oncue dev
   oncue dev route-orders --listen 127.0.0.1:0 --fresh
   oncue dev --test                      also run the golden cases, like \"oncue test .\"
+  oncue dev --database ledger=postgres://app@localhost/ledger
 
 The directory must contain oncue-project.toml, which names the build command, the component it \
 produces, the manifest and the files to watch. The host runs inside this process, accepts local \
@@ -40,6 +42,9 @@ pub(crate) struct DevArgs {
     /// Run the project's golden test cases after each build
     #[arg(long)]
     pub(crate) test: bool,
+    /// The real databases, to which handlers commit as on any host.
+    #[command(flatten)]
+    pub(crate) databases: DatabaseArgs,
     /// Filter for the host's log on stderr [default: warnings that dev does not already show]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,

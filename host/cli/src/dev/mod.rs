@@ -77,6 +77,7 @@ enum Event {
 /// fails.
 pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     let project = Project::read(&args.directory)?;
+    let databases = args.databases.definitions()?;
     let place = DevDir::take(&project.folder, args.fresh)?;
     let config = settings(globals, args, &place)?;
     oncue_daemon::log::start(&config)?;
@@ -85,6 +86,11 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     let mut home = Home::make(&config)?;
     home.is_dev = true;
     let host = start_host(&config, &home, &runtime, None)?;
+    for (name, patch) in databases {
+        let handle = host.handle();
+        let defined = runtime.block_on(handle.databases().define(name, patch));
+        defined.map_err(|error| Failure::new(Exit::of_code(error.code), error.message))?;
+    }
     let screen = Screen::standard(globals.format, globals.quiet);
     let (events, inbox) = mpsc::channel(WAITING_EVENTS);
     let dev_loop = DevLoop {

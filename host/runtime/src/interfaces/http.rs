@@ -38,6 +38,7 @@ use crate::network::Network;
 use crate::sink::cut;
 
 mod errors;
+mod intercept;
 mod record;
 mod replay;
 mod send;
@@ -235,6 +236,10 @@ impl WasiHttpHooks for RequestFilter {
                 let Some(client) = self.client() else {
                     return Box::new(ready(Err(Error::HttpRequestDenied)));
                 };
+                let interceptor = client.network.interceptor.lock().clone();
+                if let Some(it) = interceptor {
+                    return Box::new(intercept::exchange(it, client, request, times(options)));
+                }
                 let exchange =
                     session.and_then(|session| record::Exchange::begin(session, &request));
                 let sending = client.send(request, times(options));

@@ -8,6 +8,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
+use self::intercept::Interceptor;
 use self::pool::Pool;
 use self::proxy::Proxies;
 use self::quota::SocketQuota;
@@ -15,6 +18,7 @@ use self::tls::Tls;
 
 mod client_certs;
 pub(crate) mod connection;
+pub mod intercept;
 pub(crate) mod pool;
 pub(crate) mod proxy;
 pub(crate) mod quota;
@@ -78,6 +82,7 @@ pub struct Network {
     pub(crate) sockets: Arc<SocketQuota>,
     /// Whether sockets are refused even if they are granted.
     pub(crate) forbids_sockets: bool,
+    pub(crate) interceptor: Arc<Mutex<Option<Arc<dyn Interceptor>>>>,
 }
 
 impl Network {
@@ -93,6 +98,12 @@ impl Network {
             proxies: Arc::new(proxies),
             ..Self::default()
         })
+    }
+
+    /// Passes all later HTTP requests to `interceptor`, or stops doing so for `None`. This also
+    /// affects the network's clones.
+    pub fn intercept(&self, interceptor: Option<Arc<dyn Interceptor>>) {
+        *self.interceptor.lock() = interceptor;
     }
 
     /// Refuses all sockets and name lookups, even granted ones. Handler tests use this, because

@@ -10,8 +10,8 @@ use oncue_core::outcome::Outcome;
 use oncue_manager::contract::recording::{Answer, Blob, Call, Entry, FORMAT, Recording};
 use oncue_manager::contract::replay::ReplayEnd;
 use oncue_manager::queue_manager::replay;
-use oncue_runtime::Network;
 use oncue_runtime::plugin::Digest;
+use oncue_runtime::{Network, Secrets};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use serde::Deserialize;
@@ -299,7 +299,13 @@ fn load_component(
     manifest: Option<&Path>,
 ) -> Result<Bench, Failure> {
     if manifest.is_some() || component.with_extension("toml").is_file() {
-        return plugin::load(screen, component, manifest, Network::default());
+        return plugin::load(
+            screen,
+            component,
+            manifest,
+            Network::default(),
+            Secrets::default(),
+        );
     }
     // Loading creates a trial instance, for which the default limits may be too low.
     let usual = ProcessAttributes::default();
@@ -309,7 +315,13 @@ fn load_component(
     let folder = tempfile::tempdir().context("cannot create a temporary directory")?;
     let manifest = folder.path().join("recorded.toml");
     std::fs::write(&manifest, limits).context("cannot write a temporary file")?;
-    plugin::load(screen, component, Some(&manifest), Network::default())
+    plugin::load(
+        screen,
+        component,
+        Some(&manifest),
+        Network::default(),
+        Secrets::default(),
+    )
 }
 
 /// Finds the component or project to replay with when `--plugin` is not given.

@@ -1,0 +1,150 @@
+//! HTTP exchanges in `responses.json`. A request's headers are neither stored nor compared.
+
+use bytes::Bytes;
+use oncue_runtime::network::intercept::{HttpOutcome, Interceptor, WholeRequest, WholeResponse};
+use oncue_runtime::plugin::Digest;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::masking::{Masks, REDACTED, is_credential, without_ids};
+use super::tape::Exchange;
+use super::{Outside, RESPONSES};
+use crate::handler_tests::body::InputBody;
+use crate::handler_tests::job::properties;
+use crate::handler_tests::one_shot::add_property;
+
+/// The size in bytes above which a request's body is stored as a digest.
+const MAX_INLINE: usize = 64 << 10;
+
+/// The response headers that describe one transfer instead of the resource.
+const NOT_RECORDED: [&str; 4] = ["connection", "date", "keep-alive", "transfer-encoding"];
+
+const CONTENT_LENGTH: &str = "content-length";
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct HttpExchange {
+    /// The method and the URL, separated by a space.
+    request: String,
+    /// The request's body as text, or its digest.
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    request_body: Value,
+    /// The response's status, which is 200 by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<u16>,
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    headers: Map<String, Value>,
+    #[serde(flatten)]
+    body: InputBody,
+    /// The `wasi:http` error that occurs instead of a response, such as `connection-refused`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+impl Exchange for HttpExchange {
+    const HOW_TO_RECORD: &'static str = "oncue test --record";
+
+    fn head(&self) -> String {
+        self.request.clone()
+    }
+
+    fn arguments(&self) -> &[Value] {
+        std::slice::from_ref(&self.request_body)
+    }
+
+    fn arguments_mut(&mut self) -> &mut [Value] {
+        std::slice::from_mut(&mut self.request_body)
+    }
+}
+
+impl HttpExchange {
+    /// Returns an exchange that has only its request.
+    fn begin(request: &WholeRequest, masks: &Masks) -> Self {
+        let url = without_ids(&masks.url(&without_default_port(&request.url)));
+        let text = std::str::from_utf8(&request.body).ok();
+        let text = text.map(|text| without_ids(&masks.body(text)));
+        let request_body = match text {
+            Some(text) if text.is_empty() => Value::Null,
+            Some(text) if text.len() <= MAX_INLINE => text.into(),
+            Some(text) => format!("sha256:{}", Digest::of(text.as_bytes())).into(),
+            None => format!("sha256:{}", Digest::of(&request.body)).into(),
+        };
+        Self {
+            request: format!("{} {url}", request.method),
+            request_body,
+            ..Self::default()
+        }
+    }
+
+    fn set_response(&mut self, response: &WholeResponse, masks: &Masks) {
+        self.status = Some(response.status);
+        for (name, value) in &response.headers {
+            // Masking may change a body's length, but the response to HEAD has only this header.
+            let is_derived = name == CONTENT_LENGTH && !response.body.is_empty();
+            if is_derived || NOT_RECORDED.contains(&name.as_str()) {
+                continue;
+            }
+            let value = match is_credential(name) {
+                true => REDACTED.to_owned(),
+                false => masks.url(&String::from_utf8_lossy(value)),
+            };
+            add_property(&mut self.headers, name, value);
+        }
+        self.body = InputBody::of(&response.body);
+        self.body.text = self.body.text.as_deref().map(|text| masks.body(text));
+    }
+}
+
+impl Outside {
+    fn outcome(&self, exchange: &HttpExchange) -> Result<HttpOutcome, String> {
+        if let Some(error) = &exchange.error {
+            return Ok(HttpOutcome::Failure(error.clone()));
+        }
+        let body = exchange.body.bytes(&self.folder)?;
+        let mut headers = properties(&exchange.headers)?;
+        if !exchange.headers.contains_key(CONTENT_LENGTH) {
+            headers.push((CONTENT_LENGTH.to_owned(), body.len().to_string()));
+        }
+        let headers = headers.into_iter();
+        Ok(HttpOutcome::Response(WholeResponse {
+            status: exchange.status.unwrap_or(200),
+            headers: headers.map(|(a, b)| (a, Bytes::from(b))).collect(),
+            body,
+        }))
+    }
+}
+
+impl Interceptor for Outside {
+    fn answer(&self, request: &WholeRequest) -> Option<HttpOutcome> {
+        if self.http.is_live() {
+            return None;
+        }
+        let found = self.http.play(&HttpExchange::begin(request, &self.masks));
+        let outcome = found.and_then(|exchange| {
+            let request = &exchange.request;
+            let invalid = |fault| format!("{RESPONSES}: the response to {request} {fault}");
+            let outcome = self.outcome(&exchange);
+            outcome.map_err(|it| self.http.report(invalid(it))).ok()
+        });
+        let missing = || HttpOutcome::Failure(format!("internal-error not in {RESPONSES}"));
+        Some(outcome.unwrap_or_else(missing))
+    }
+
+    fn record(&self, request: &WholeRequest, outcome: &HttpOutcome) {
+        let mut exchange = HttpExchange::begin(request, &self.masks);
+        match outcome {
+            HttpOutcome::Response(response) => exchange.set_response(response, &self.masks),
+            HttpOutcome::Failure(error) => exchange.error = Some(error.clone()),
+        }
+        self.http.record(exchange);
+    }
+}
+
+fn without_default_port(url: &str) -> String {
+    let shortened = [("https://", ":443"), ("http://", ":80")].map(|(scheme, port)| {
+        let (authority, path) = url.strip_prefix(scheme)?.split_once('/')?;
+        Some(format!("{scheme}{}/{path}", authority.strip_suffix(port)?))
+    });
+    let shortened = shortened.into_iter().flatten().next();
+    shortened.unwrap_or_else(|| url.to_owned())
+}

@@ -1,0 +1,182 @@
+//! Keeps credentials and message ids out of recorded exchanges.
+//!
+//! A request is masked before it is compared too, so a recording matches whatever credentials the
+//! test runs with. Masking finds the values of granted secrets, and the fields that usually hold a
+//! credential. It cannot find a secret that the handler has encoded in another way.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use oncue_core::message::MessageId;
+use oncue_manager::contract::recording::placeholder;
+use oncue_runtime::Secrets;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use crate::handler_tests::observed::{ID_LENGTH, ORIGIN};
+
+/// Replaces the value of a field whose name suggests a credential.
+pub(super) const REDACTED: &str = "redacted";
+
+/// A shorter secret is masked only where it is a whole value, because it would match other text.
+const MIN_SEARCHED: usize = 8;
+
+/// The endings of the names of fields that hold credentials, in lower case without punctuation.
+const CREDENTIAL_ENDINGS: [&str; 12] = [
+    "accesskey",
+    "apikey",
+    "assertion",
+    "authorization",
+    "cookie",
+    "credential",
+    "password",
+    "privatekey",
+    "secret",
+    "secretkey",
+    "signature",
+    "token",
+];
+
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// Pairs of a secret's value and its placeholder, longest value first.
+#[derive(Clone, Default)]
+pub(crate) struct Masks(Vec<(String, String)>);
+
+impl fmt::Debug for Masks {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Masks").finish_non_exhaustive()
+    }
+}
+
+impl Masks {
+    /// Looks up the named secrets. One that is not set cannot appear in an exchange.
+    pub(crate) fn new(names: &[String], secrets: &Secrets) -> Self {
+        let found = |name: &String| Some((secrets.find(name).ok()?, placeholder(name)));
+        Self::of(names.iter().filter_map(found))
+    }
+
+    fn of(secrets: impl Iterator<Item = (String, String)>) -> Self {
+        let mut masks = Vec::new();
+        for (value, mask) in secrets {
+            let quoted = Value::from(value.as_str()).to_string();
+            let in_json = quoted[1..quoted.len() - 1].to_owned();
+            let in_url = utf8_percent_encode(&value, RESERVED).to_string();
+            let in_form = in_url.replace("%20", "+");
+            masks.extend([value, in_json, in_url, in_form].map(|form| (form, mask.clone())));
+        }
+        masks.sort_by_key(|(value, _)| Reverse(value.len()));
+        masks.dedup();
+        Self(masks)
+    }
+
+    /// Replaces the values of secrets.
+    pub(super) fn secrets(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for (value, mask) in &self.0 {
+            if text == *value || value.len() >= MIN_SEARCHED {
+                text = text.replace(value, mask);
+            }
+        }
+        text
+    }
+
+    /// Masks a URL, or a header's value that may be one.
+    pub(super) fn url(&self, url: &str) -> String {
+        let url = self.secrets(url);
+        match url.split_once('?') {
+            Some((path, query)) => format!("{path}?{}", self.form(query)),
+            None => url,
+        }
+    }
+
+    /// Masks a body. JSON keeps its formatting unless it has a credential's field.
+    pub(super) fn body(&self, text: &str) -> String {
+        let text = self.secrets(text);
+        match serde_json::from_str::<Value>(&text) {
+            Ok(mut json) => match redact_fields(&mut json) {
+                true => json.to_string(),
+                false => text,
+            },
+            Err(_) if text.trim_end().contains([' ', '\n', '<']) => text,
+            Err(_) => self.form(&text),
+        }
+    }
+
+    fn form(&self, form: &str) -> String {
+        let pairs = form.split('&').map(|pair| match pair.split_once('=') {
+            Some((name, _)) if is_credential(name) => format!("{name}={REDACTED}"),
+            Some((name, value)) => format!("{name}={}", self.secrets(value)),
+            None => pair.to_owned(),
+        });
+        pairs.collect::<Vec<_>>().join("&")
+    }
+}
+
+/// Returns whether a field or header of this name usually holds a credential.
+pub(super) fn is_credential(name: &str) -> bool {
+    let mut name = name.to_ascii_lowercase();
+    name.retain(|char| char.is_ascii_alphanumeric());
+    name == "sig" || CREDENTIAL_ENDINGS.iter().any(|end| name.ends_with(end))
+}
+
+/// Redacts the credentials in a JSON value, and returns whether it had any.
+fn redact_fields(json: &mut Value) -> bool {
+    let mut found = false;
+    match json {
+        Value::Array(items) => items.iter_mut().for_each(|it| found |= redact_fields(it)),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                // An empty token often marks the last page of a listing.
+                if is_credential(name) && value.as_str().is_some_and(|text| !text.is_empty()) {
+                    *value = REDACTED.into();
+                    found = true;
+                }
+                found |= redact_fields(value);
+            }
+        }
+        _ => {}
+    }
+    found
+}
+
+/// Replaces message ids, which depend on the order of a run's puts.
+pub(super) fn without_ids(text: &str) -> String {
+    let mut masked = text.to_owned();
+    for (at, _) in text.match_indices(&format!("{ORIGIN:08x}")) {
+        let id = text.get(at..at + ID_LENGTH);
+        if let Some(id) = id.filter(|id| id.parse::<MessageId>().is_ok()) {
+            masked = masked.replace(id, "{{id}}");
+        }
+    }
+    masked
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_and_credential_fields_are_masked_and_other_text_is_kept() {
+        let secrets = [("open \"sesame\"", "MASK"), ("pin", "PIN")];
+        let masks = Masks::of(secrets.into_iter().map(|(a, b)| (a.into(), b.into())));
+        for (text, masked) in [
+            (r#"{"a": "open \"sesame\""}"#, r#"{"a": "MASK"}"#),
+            ("a=open+%22sesame%22&b=pin&c=spin", "a=MASK&b=PIN&c=spin"),
+            ("id=1&client_secret=x", "id=1&client_secret=redacted"),
+            (
+                r#"[{"accessToken": "x"}]"#,
+                r#"[{"accessToken":"redacted"}]"#,
+            ),
+            (r#"{"token_type": "x"}"#, r#"{"token_type": "x"}"#),
+        ] {
+            assert_eq!(masks.body(text), masked);
+        }
+        let url = masks.url("https://a/b?X-Amz-Signature=1&c=2");
+        assert_eq!(url, "https://a/b?X-Amz-Signature=redacted&c=2");
+    }
+}

@@ -1,0 +1,110 @@
+//! Recorded HTTP and SQL responses, which let a golden case run without servers.
+//!
+//! A case keeps them in `responses.json`. Each test run has an [`Outside`], which stands between
+//! the handler and its servers, and either records exchanges or answers from a recording.
+
+mod http;
+mod masking;
+mod sql;
+mod tape;
+mod transaction;
+
+use std::path::PathBuf;
+
+use oncue_core::message::MessageId;
+use serde::{Deserialize, Serialize};
+
+use self::http::HttpExchange;
+pub(super) use self::masking::Masks;
+use self::sql::SqlExchange;
+pub(super) use self::tape::Mode;
+use self::tape::Tape;
+pub(super) use self::transaction::{LiveDatabases, TestDatabases};
+
+/// The name of the file that holds a test case's recorded responses.
+pub(super) const RESPONSES: &str = "responses.json";
+
+/// The contents of `responses.json`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Responses {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    http: Vec<HttpExchange>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sql: Vec<SqlExchange>,
+}
+
+/// Says where the responses of a test run come from.
+#[derive(Clone, Debug)]
+pub(crate) struct Sources {
+    pub(super) http: Mode,
+    pub(super) sql: Mode,
+    pub(super) recorded: Responses,
+    /// The folder that the paths of response bodies are relative to.
+    pub(super) folder: PathBuf,
+}
+
+impl Sources {
+    /// Returns the sources of a case. Without a recording, HTTP requests are really sent.
+    pub(super) fn new(recorded: Option<Responses>, folder: PathBuf) -> Self {
+        Self {
+            http: recorded.as_ref().map_or(Mode::Live, |_| Mode::Play),
+            sql: Mode::Play,
+            recorded: recorded.unwrap_or_default(),
+            folder,
+        }
+    }
+
+    /// Replaces one mode with another, for both HTTP and SQL.
+    pub(super) fn switch(&mut self, from: Mode, to: Mode) {
+        for mode in [&mut self.http, &mut self.sql] {
+            if *mode == from {
+                *mode = to;
+            }
+        }
+    }
+}
+
+/// The handler's servers as one test run sees them.
+#[derive(Debug)]
+pub(crate) struct Outside {
+    http: Tape<HttpExchange>,
+    sql: Tape<SqlExchange>,
+    masks: Masks,
+    folder: PathBuf,
+}
+
+impl Outside {
+    pub(super) fn new(sources: Sources, masks: Masks) -> Self {
+        Self {
+            http: Tape::new(sources.http, sources.recorded.http),
+            sql: Tape::new(sources.sql, sources.recorded.sql),
+            masks,
+            folder: sources.folder,
+        }
+    }
+
+    /// Notes that the handler is about to be called for a message.
+    pub(super) fn begin_attempt(&self, message: MessageId) {
+        self.http.begin_attempt(message);
+        self.sql.begin_attempt(message);
+    }
+
+    /// Returns the recording, with any changes that the run made to it.
+    pub(super) fn responses(&self) -> Responses {
+        Responses {
+            http: self.http.exchanges(),
+            sql: self.sql.exchanges(),
+        }
+    }
+
+    /// Describes each difference between the run and the recording, and each failure to record.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let mut problems = [self.http.problems(), self.sql.problems()].concat();
+        // A request that has no response usually keeps the handler from making the later ones.
+        if problems.is_empty() {
+            problems = [self.http.unused(), self.sql.unused()].concat();
+        }
+        problems
+    }
+}

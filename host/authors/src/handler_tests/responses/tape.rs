@@ -1,0 +1,254 @@
+//! Matches a handler's requests with recorded exchanges.
+//!
+//! A request takes the first unused exchange with an equal request. Different requests may
+//! therefore come in any order, and equal ones get their responses in the recorded order.
+
+use oncue_core::message::MessageId;
+use oncue_terminal::render::text::cut_line;
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::RESPONSES;
+
+/// Matches any text in a recorded request, or any value if it is the whole value.
+const ANY: &str = "{{any}}";
+
+/// The maximum size of the HTTP or the SQL exchanges of one case, in bytes of compact JSON.
+const MAX_BYTES: usize = 8 << 20;
+
+/// The maximum number of lines that describe the problems of one run.
+const MAX_PROBLEMS: usize = 12;
+
+/// The length in characters to which a request is truncated in a report.
+const MAX_SHOWN: usize = 400;
+
+/// How a run treats the requests of one protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Requests go to real servers.
+    Live,
+    /// Requests go to real servers, and replace the recording.
+    Record,
+    /// Each request must match one recorded exchange.
+    Play,
+    /// Like `Play`, but a body or parameter that differs is replaced by a wildcard.
+    Loosen,
+    /// Like `Play`, but an exchange may be used again, because an injected fault repeats work.
+    Repeat,
+}
+
+/// A request with its response.
+pub(super) trait Exchange: Clone + Serialize {
+    /// Says how to record an exchange of this kind.
+    const HOW_TO_RECORD: &'static str;
+
+    /// Returns the method and URL, or the database and statement.
+    fn head(&self) -> String;
+
+    /// Returns the request's body or parameters.
+    fn arguments(&self) -> &[Value];
+
+    fn arguments_mut(&mut self) -> &mut [Value];
+}
+
+#[derive(Debug)]
+struct Entry<E> {
+    exchange: E,
+    is_used: bool,
+    /// The message whose attempt used or recorded the exchange.
+    message: Option<MessageId>,
+}
+
+#[derive(Debug)]
+struct State<E> {
+    entries: Vec<Entry<E>>,
+    /// The message being handled. A trigger-style handler has none.
+    message: Option<MessageId>,
+    recorded_bytes: usize,
+    problems: Vec<String>,
+}
+
+/// The exchanges of one protocol during one run.
+#[derive(Debug)]
+pub(super) struct Tape<E> {
+    pub(super) mode: Mode,
+    state: Mutex<State<E>>,
+}
+
+impl<E: Exchange> Tape<E> {
+    pub(super) fn new(mode: Mode, recorded: Vec<E>) -> Self {
+        let kept = recorded.into_iter().filter(|_| mode != Mode::Record);
+        let entries = kept.map(|exchange| Entry {
+            exchange,
+            is_used: false,
+            message: None,
+        });
+        let state = Mutex::new(State {
+            entries: entries.collect(),
+            message: None,
+            recorded_bytes: 0,
+            problems: Vec::new(),
+        });
+        Self { mode, state }
+    }
+
+    /// Returns whether requests go to real servers.
+    pub(super) fn is_live(&self) -> bool {
+        matches!(self.mode, Mode::Live | Mode::Record)
+    }
+
+    /// Forgets any earlier attempt at a message, so that a retry gets the same responses.
+    pub(super) fn begin_attempt(&self, message: MessageId) {
+        let mut state = self.state.lock();
+        state.message = Some(message);
+        if self.mode == Mode::Record {
+            state.entries.retain(|entry| entry.message != Some(message));
+        }
+        for entry in &mut state.entries {
+            entry.is_used &= entry.message != Some(message);
+        }
+    }
+
+    pub(super) fn record(&self, exchange: E) {
+        let bytes = serde_json::to_vec(&exchange).map_or(0, |json| json.len());
+        let mut state = self.state.lock();
+        state.recorded_bytes = state.recorded_bytes.saturating_add(bytes);
+        if state.recorded_bytes > MAX_BYTES {
+            drop(state);
+            return self.report(format!(
+                "the responses exceed {MAX_BYTES} bytes at {}; record a smaller case",
+                cut_line(&exchange.head(), MAX_SHOWN)
+            ));
+        }
+        let message = state.message;
+        state.entries.push(Entry {
+            exchange,
+            is_used: true,
+            message,
+        });
+    }
+
+    /// Returns the recorded exchange for `request`, or reports that there is none.
+    pub(super) fn play(&self, request: &E) -> Option<E> {
+        let head = request.head();
+        let same_head = |entry: &Entry<E>| matches_text(&entry.exchange.head(), &head);
+        let same = |entry: &Entry<E>| {
+            same_head(entry) && matches_all(entry.exchange.arguments(), request.arguments())
+        };
+        let mut state = self.state.lock();
+        let (message, entries) = (state.message, &mut state.entries);
+        let similar = entries.iter().position(|it| !it.is_used && same_head(it));
+        let exact = entries.iter().position(|it| !it.is_used && same(it));
+        let found = exact.or_else(|| match self.mode {
+            Mode::Loosen => similar,
+            Mode::Repeat => entries.iter().rposition(same),
+            Mode::Live | Mode::Record | Mode::Play => None,
+        });
+        if let Some(index) = found {
+            let entry = &mut entries[index];
+            (entry.is_used, entry.message) = (true, message);
+            let pairs = entry.exchange.arguments_mut().iter_mut();
+            for (recorded, actual) in pairs.zip(request.arguments()) {
+                if !matches(recorded, actual) {
+                    *recorded = ANY.into();
+                }
+            }
+            return Some(entry.exchange.clone());
+        }
+        let nearest = similar.or_else(|| entries.iter().position(|it| !it.is_used));
+        let nearest = nearest.map(|index| describe(&entries[index].exchange));
+        drop(state);
+        let nearest = nearest.as_deref().unwrap_or("(nothing more)");
+        self.report(format!("{RESPONSES} has no response for this request"));
+        self.report(format!("  recorded  {nearest}"));
+        self.report(format!("  got       {}", describe(request)));
+        self.report(format!(
+            "  if the request is right, record it with {}; write {ANY} for a part that varies",
+            E::HOW_TO_RECORD
+        ));
+        None
+    }
+
+    pub(super) fn report(&self, problem: String) {
+        let mut state = self.state.lock();
+        if state.problems.len() < MAX_PROBLEMS {
+            state.problems.push(problem);
+        }
+    }
+
+    pub(super) fn problems(&self) -> Vec<String> {
+        self.state.lock().problems.clone()
+    }
+
+    /// Describes the recorded requests that the handler did not make.
+    pub(super) fn unused(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let unused = state.entries.iter().filter(|entry| !entry.is_used);
+        let lines = unused.filter(|_| !self.is_live()).map(|entry| {
+            let request = describe(&entry.exchange);
+            format!("the handler did not make this request in {RESPONSES}: {request}")
+        });
+        lines.take(MAX_PROBLEMS).collect()
+    }
+
+    pub(super) fn exchanges(&self) -> Vec<E> {
+        let state = self.state.lock();
+        state.entries.iter().map(|it| it.exchange.clone()).collect()
+    }
+}
+
+fn describe(exchange: &impl Exchange) -> String {
+    let head = cut_line(&exchange.head(), MAX_SHOWN);
+    match exchange.arguments() {
+        [] | [Value::Null] => head,
+        arguments => {
+            let arguments = Value::from(arguments.to_vec()).to_string();
+            format!("{head} with {}", cut_line(&arguments, MAX_SHOWN))
+        }
+    }
+}
+
+fn matches_all(recorded: &[Value], actual: &[Value]) -> bool {
+    recorded.len() == actual.len() && recorded.iter().zip(actual).all(|(a, b)| matches(a, b))
+}
+
+fn matches(recorded: &Value, actual: &Value) -> bool {
+    match (recorded.as_str(), actual.as_str()) {
+        (Some(ANY), _) => true,
+        (Some(pattern), Some(text)) => matches_text(pattern, text),
+        _ => recorded == actual,
+    }
+}
+
+fn matches_text(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once(ANY) else {
+        return pattern == text;
+    };
+    let (middle, last) = rest.rsplit_once(ANY).unwrap_or(("", rest));
+    let inner = text.strip_prefix(first);
+    let inner = inner.and_then(|text| text.strip_suffix(last));
+    let mut parts = middle.split(ANY);
+    let left = inner
+        .and_then(|inner| parts.try_fold(inner, |text, part| text.split_once(part).map(|it| it.1)));
+    left.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_matches_any_text_and_the_rest_must_be_equal() {
+        for (pattern, text, is_match) in [
+            ("a", "a", true),
+            ("a", "ab", false),
+            ("a{{any}}", "a", true),
+            ("a{{any}}a", "a", false),
+            ("t={{any}}&u={{any}}!", "t=1&u=2!", true),
+            ("t={{any}}&u={{any}}!", "t=1&v=2!", false),
+        ] {
+            assert_eq!(matches_text(pattern, text), is_match, "{pattern} {text}");
+        }
+    }
+}

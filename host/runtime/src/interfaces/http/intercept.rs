@@ -1,0 +1,83 @@
+//! Passes a request through a test's [`Interceptor`]. Both bodies are buffered whole.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::ACCEPT_ENCODING;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full};
+use wasmtime_wasi_http::{Error, RequestOptions, Result, WasiBody};
+
+use super::send::Client;
+use super::{Bounded, Driver, MAX_BODY, errors};
+use crate::network::intercept::{HttpOutcome, Interceptor, WholeRequest, WholeResponse};
+
+pub(super) async fn exchange(
+    interceptor: Arc<dyn Interceptor>,
+    client: Client,
+    request: Request<WasiBody>,
+    times: RequestOptions,
+) -> Result<(Response<WasiBody>, Driver)> {
+    let (mut head, body) = request.into_parts();
+    let over = || Error::HttpRequestBodySize(Some(MAX_BODY));
+    let body = Bounded::new(body, MAX_BODY, over).collect().await?;
+    let whole = WholeRequest {
+        method: head.method.to_string(),
+        url: head.uri.to_string(),
+        body: body.to_bytes(),
+    };
+    let outcome = match interceptor.answer(&whole) {
+        Some(outcome) => outcome,
+        None => {
+            // A compressed response could be neither reviewed nor searched for credentials.
+            let encoding = head.headers.get(ACCEPT_ENCODING);
+            if encoding.is_some_and(|value| value != "identity") {
+                head.headers.remove(ACCEPT_ENCODING);
+            }
+            let request = Request::from_parts(head, full(whole.body.clone()));
+            let outcome = match send(client, request, times).await {
+                Ok(response) => HttpOutcome::Response(response),
+                Err(error) => HttpOutcome::Failure(errors::write(&error)),
+            };
+            interceptor.record(&whole, &outcome);
+            outcome
+        }
+    };
+    let whole = match outcome {
+        HttpOutcome::Response(whole) => whole,
+        HttpOutcome::Failure(text) => return Err(errors::read(&text)),
+    };
+    let mut response = Response::builder().status(whole.status);
+    for (name, value) in &whole.headers {
+        response = response.header(name.as_str(), &value[..]);
+    }
+    let response = response.body(full(whole.body));
+    let response = response.map_err(|_invalid| Error::HttpProtocolError)?;
+    Ok((response, Box::new(ready(Ok(()))) as Driver))
+}
+
+async fn send(
+    client: Client,
+    request: Request<WasiBody>,
+    times: RequestOptions,
+) -> Result<WholeResponse> {
+    let (response, _driver) = client.send(request, times).await?;
+    let (head, body) = response.into_parts();
+    let body = body.collect().await?.to_bytes();
+    let headers = head.headers.iter();
+    let headers = headers.map(|(name, value)| {
+        let value = Bytes::copy_from_slice(value.as_bytes());
+        (name.to_string(), value)
+    });
+    Ok(WholeResponse {
+        status: head.status.as_u16(),
+        headers: headers.collect(),
+        body,
+    })
+}
+
+fn full(bytes: Bytes) -> WasiBody {
+    let body = Full::new(bytes);
+    body.map_err(|never| match never {}).boxed_unsync()
+}

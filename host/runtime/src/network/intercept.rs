@@ -1,0 +1,38 @@
+//! Lets a handler test answer or record a handler's HTTP requests. A host has no interceptor.
+
+use bytes::Bytes;
+
+/// A complete request that the process's grants allow. It has no headers, because they often hold
+/// credentials.
+#[derive(Clone, Debug)]
+pub struct WholeRequest {
+    pub method: String,
+    /// The URL, which always has a port.
+    pub url: String,
+    pub body: Bytes,
+}
+
+/// A complete response.
+#[derive(Clone, Debug)]
+pub struct WholeResponse {
+    pub status: u16,
+    pub headers: Vec<(String, Bytes)>,
+    pub body: Bytes,
+}
+
+/// The result of a request.
+#[derive(Clone, Debug)]
+pub enum HttpOutcome {
+    Response(WholeResponse),
+    /// No complete response arrived. The text begins with the name of a `wasi:http` error code.
+    Failure(String),
+}
+
+/// Sees each HTTP request before it is sent.
+pub trait Interceptor: Send + Sync + 'static {
+    /// Returns the outcome of a request, or `None` to have it sent to its server.
+    fn answer(&self, request: &WholeRequest) -> Option<HttpOutcome>;
+
+    /// Receives the outcome of a request that was sent to its server.
+    fn record(&self, request: &WholeRequest, outcome: &HttpOutcome);
+}
