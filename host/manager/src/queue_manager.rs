@@ -275,6 +275,7 @@ impl Manager {
             },
             machines: Machines::new(Arc::clone(&shared), task_host, handle.seats.clone(), host),
             targets: Default::default(),
+            databases: Default::default(),
             schedules: Default::default(),
             homes: Default::default(),
             channels: Default::default(),

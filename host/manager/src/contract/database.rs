@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 pub type DatabaseFuture<'a, T> =
     Pin<Box<dyn Future<Output = Result<T, DatabaseError>> + Send + 'a>>;
 
-/// The reason why a call to a database failed. No text may contain a credential.
+/// The reason why a call to a database failed. The texts of the last two variants name the
+/// database. No text may contain a credential.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DatabaseError {
     /// The handler's own SQL is at fault. From a commit, this means that the transaction was

@@ -13,11 +13,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use oncue_core::names::{QueueName, TargetName};
+use oncue_core::names::{DatabaseName, QueueName, TargetName};
 use oncue_core::time::Timestamp;
 use oncue_store::StopReason;
 use parking_lot::{Condvar, Mutex};
 
+use super::databases::intent::Doubt;
 use super::pending::Pending;
 use super::state::QueueState;
 use crate::contract::command::{Answer, Command};
@@ -52,6 +53,10 @@ pub enum Event {
     /// A task disappeared while these commits were still in progress. The scheduler must wait for
     /// their results in its place.
     Orphaned(Vec<Pending>),
+    /// These messages must be settled from their inbox rows.
+    InDoubt(Vec<Doubt>),
+    /// A task could not begin a transaction on this database.
+    DatabaseFailed(DatabaseName),
     /// A command from an operator, an application or the plugins directory.
     Command(Box<Command>),
     /// The store stopped accepting writes for the given reason, or resumed (`None`).

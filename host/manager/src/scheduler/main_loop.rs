@@ -16,6 +16,7 @@ use super::channels::ChannelTable;
 use super::checkpoint::Checkpoints;
 use super::clock_steps::check_clock_alarm;
 use super::context::Context;
+use super::databases::DatabaseTable;
 use super::dead_letter_alarms::DeadLetterAlarms;
 use super::due::DueMessages;
 use super::expired_state::ExpiredState;
@@ -46,6 +47,7 @@ pub struct Manager {
     pub(crate) cx: Context,
     pub(crate) machines: Machines,
     pub(crate) targets: Targets,
+    pub(crate) databases: DatabaseTable,
     pub(crate) schedules: Schedules,
     pub(crate) homes: HomeTable,
     pub(crate) channels: ChannelTable,
@@ -99,6 +101,9 @@ impl Manager {
             self.handle(event, now, &mut begun);
         }
         self.advance_commands(now);
+        if self.databases.is_used() {
+            self.databases.advance(&mut self.cx, now);
+        }
         // Do this after the events, so that queues waiting for freed capacity come before a queue
         // that was just served.
         for queue_state in dirty.drain(..) {
@@ -151,6 +156,9 @@ impl Manager {
         self.channels.sweep(cx);
         self.schedules.check_alarms(cx, now);
         self.targets.sweep(cx, now);
+        if self.databases.is_used() {
+            self.databases.sweep(cx, now);
+        }
         self.homes.sweep(cx, now);
         cx.alarms.expire_previous(&cx.catalog, started, now);
         self.checkpoints.write_if_due(cx, now);
@@ -165,6 +173,11 @@ impl Manager {
         }
         if let Some(look) = self.schedules.next_look() {
             next = next.min(self.shared.time.skew().to_steady(look));
+        }
+        if self.databases.is_used()
+            && let Some(attempt) = self.databases.next_attempt()
+        {
+            next = next.min(attempt);
         }
         if !self.suspects.blocked.is_empty() || self.store_state.is_unreported() {
             next = next.min(now.after(super::suspects::LOOK_PERIOD));
@@ -223,6 +236,8 @@ impl Manager {
                 cx.commits.pending.extend(units);
                 cx.commits.poll();
             }
+            Event::InDoubt(doubts) => self.databases.add_doubts(doubts, now),
+            Event::DatabaseFailed(name) => self.databases.suspect(name),
             Event::CircuitChanged(target) => self.targets.refresh(cx, &target, now),
             Event::TaskEnded(_) if canary("forget-step-68") => {}
             Event::TaskEnded(end) => self.task_ended(*end, now),

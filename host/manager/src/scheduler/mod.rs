@@ -14,6 +14,7 @@ pub(crate) mod clock_steps;
 pub(crate) mod commands;
 pub mod commits;
 pub(crate) mod context;
+pub(crate) mod databases;
 pub(crate) mod dead_letter_alarms;
 pub mod definition_set;
 pub mod definitions;

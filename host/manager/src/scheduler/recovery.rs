@@ -12,6 +12,7 @@ use oncue_core::trigger::{ControlRecord, TaskId};
 use oncue_core::unit_of_work::RecordKind;
 use oncue_store::Recovered;
 
+use super::databases::hold_recovered;
 use super::definitions::databases::recover_databases;
 use super::expired_state::GUARD_ROW;
 use super::inheritance::Inheritance;
@@ -21,6 +22,7 @@ use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, find
 use super::upgrade::notice_upgrade;
 use crate::contract::error::ApiError;
 use crate::queues::QueueState;
+use crate::queues::databases::intent;
 use crate::queues::in_flight::Mark;
 
 /// The maximum number of distinct parsed queue rows that are cached during recovery.
@@ -47,9 +49,11 @@ impl Manager {
         self.targets.recover(&mut self.cx, recovered);
         self.schedules.recover_last_runs(recovered);
         record_interrupted_tasks(&mut self.cx, &self.retention, recovered, in_flight)?;
+        let mut doubts = intent::read_all(self.shared.store.as_ref())?;
         self.suspects
-            .recover(&self.cx.catalog, &mut self.random, in_flight)
+            .recover(&self.cx.catalog, &mut self.random, in_flight, &mut doubts)
             .await?;
+        hold_recovered(&self.shared, doubts)?;
         self.follow_wall_clock();
         Inheritance::pass_on(&self.shared);
         self.recover_moves(recovered)?;

@@ -4,7 +4,7 @@
 //! overtakes them. A queue that begins with a suspect backs off while another suspect is in flight.
 //! This module ends that back-off as soon as the other suspect is settled.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::backout::{self, Case, Culprit, Decision, Trouble};
 use oncue_core::canary::canary;
@@ -19,6 +19,7 @@ use super::context::Context;
 use super::machines::Machines;
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
+use crate::queues::databases::intent::Doubt;
 use crate::queues::in_flight::Mark;
 use crate::queues::pending::settlement;
 
@@ -104,12 +105,13 @@ impl Suspects {
 
     /// Marks the messages that were in flight during a crash as suspected of causing it. If a
     /// message was already suspected and was the only such message in flight, it also gets a failed
-    /// attempt.
+    /// attempt. For a message in `doubts`, this is postponed until its database has been asked.
     pub(super) async fn recover(
         &mut self,
         catalog: &Catalog,
         random: &mut fastrand::Rng,
         in_flight: &[Mark],
+        doubts: &mut BTreeMap<MessageId, Doubt>,
     ) -> Result<(), ApiError> {
         let shared = &catalog.shared;
         let (owner, mut taken) = (shared.new_owner(), Vec::new());
@@ -152,13 +154,18 @@ impl Suspects {
                 random: random.u64(..),
             };
             let sequence = message.header.id.sequence;
-            match backout::after_failure(&case, &Trouble::Interrupted { charged }) {
-                Decision::Settle(disposition) => settles.push(Settle {
+            let decision = backout::after_failure(&case, &Trouble::Interrupted { charged });
+            match (decision, doubts.get_mut(&message.header.id)) {
+                (Decision::Settle(disposition), None) => settles.push(Settle {
                     queue: queue.clone(),
                     sequence,
                     disposition,
                 }),
-                Decision::Release => released.push((queue.clone(), sequence)),
+                (Decision::Settle(disposition), Some(doubt)) => {
+                    doubt.if_absent = Some(disposition);
+                    released.push((queue.clone(), sequence));
+                }
+                (Decision::Release, _) => released.push((queue.clone(), sequence)),
             }
         }
         if !settles.is_empty() {

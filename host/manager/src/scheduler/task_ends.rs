@@ -54,6 +54,9 @@ impl Manager {
         if self.targets.task_ended(cx, task, &running.queue, now) {
             gate_end.found_nothing |= outcome == Outcome::NoProgress;
         }
+        if self.databases.is_used() {
+            self.databases.task_ended(cx, task);
+        }
         if self.machines.is_in_use {
             let machines = &mut self.machines;
             machines.task_ended(cx, task, &running, &mut gate_end, now);

@@ -10,9 +10,10 @@ use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::process::{Ask, Report};
-use oncue_core::trigger::{End, Step, TaskId, Trace, Verdict};
+use oncue_core::trigger::{End, HoldReason, Step, TaskId, Trace, Verdict};
 use oncue_store::Store;
 
+use super::databases::check_grants;
 use super::homes::holds::home_hold;
 use super::machines::placing::Choice;
 use super::main_loop::Manager;
@@ -39,6 +40,9 @@ impl Manager {
             return;
         };
         if self.cx.catalog.frozen.contains(queue) {
+            return;
+        }
+        if self.databases.is_used() && self.hold_for_database(&queue_state, now) {
             return;
         }
         if let Some(headroom) = &self.machines.headroom {
@@ -105,6 +109,9 @@ impl Manager {
         let queue_attributes = Arc::clone(&entry.attributes);
         let (targets, ready) = (&mut self.targets, &mut self.cx.ready);
         let report = targets.run(entry, site.ledger, ready, &ask, |start, target| {
+            if start.process.attributes.grants.has_database() {
+                check_grants(shared, &start.message.process, &start.process.attributes)?;
+            }
             let spec = TaskSpec {
                 id: start.task,
                 queue: queue.clone(),
@@ -212,7 +219,10 @@ impl Manager {
             self.machines.ledger.give_back(grant);
             return;
         };
-
+        let grants = &session.spec.attributes.grants;
+        if grants.has_database() {
+            self.databases.started(task, grants, now);
+        }
         self.stats.count_fired(&self.cx.catalog, queue);
         let note = self.notes.by_queue.get_mut(queue);
         let taken = note.map(|note| (note.changed.take(), std::mem::take(&mut note.held)));
@@ -263,6 +273,35 @@ impl Manager {
         }
         self.cx.write_control(queue);
         self.channels.check_alarms(&mut self.cx, queue, now);
+    }
+
+    /// Keeps a queue from starting a task if a database of its handler is down or has no free
+    /// connection. Returns whether the queue was blocked.
+    #[cold]
+    fn hold_for_database(&mut self, queue_state: &QueueState, now: Timestamp) -> bool {
+        let queue = &queue_state.name;
+        if let Some(entry) = self.cx.catalog.queues.get_mut(queue) {
+            check_times(entry, self.shared.store.as_ref());
+        }
+        let Some(reason) = self.databases.hold(&mut self.cx, queue, now) else {
+            return false;
+        };
+        if let HoldReason::DatabaseBusy(name) = &reason
+            && self.databases.make_room(&self.cx, name, queue)
+        {
+            self.machines.make_way(&self.cx, queue);
+        }
+        if let Some(entry) = self.cx.catalog.queues.get_mut(queue) {
+            entry.gate.stop_waiting();
+        }
+        self.machines.forget(queue);
+        self.targets.leave_line(queue, &mut self.cx.ready);
+        self.shared.set_wakes_on_messages(queue_state, false);
+        self.cx.write_control(queue);
+        let trace = Trace::from_iter([Step::CheckRule, Step::CheckMaxTasks, Step::NextQueue]);
+        let until = None;
+        self.record_outcome(queue, End::NextQueue { reason, until }, trace, None, now);
+        true
     }
 
     /// Keeps a queue from starting tasks if another manager stores the queue, or if a move between

@@ -350,6 +350,7 @@ impl Manager {
         if let Some(target) = self.targets.of_queue(&entry.name) {
             target.lock().explain(entry, &mut explanation, now);
         }
+        self.databases.explain(catalog, entry, &mut explanation);
         if self.shared.homes.is_used() {
             explain_home(&self.cx.catalog, entry, &mut explanation);
         }

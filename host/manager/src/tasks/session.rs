@@ -132,6 +132,15 @@ impl TaskSession {
         }
     }
 
+    /// Asks the task to end after its time slice, because another queue waits for one of its
+    /// database connections.
+    pub(crate) fn want_connection(&self) {
+        if let Some(sql) = self.live().and_then(|live| live.sql.as_ref()) {
+            sql.is_wanted.store(true, Ordering::Relaxed);
+            self.recheck_end();
+        }
+    }
+
     /// Returns whether the task should end instead of beginning another unit of work.
     #[must_use]
     pub fn should_end(&self) -> bool {

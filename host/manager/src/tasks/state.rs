@@ -61,7 +61,23 @@ pub(super) fn incremented(key: &str, value: Option<Bytes>, delta: i64) -> Result
 }
 
 impl Task {
+    /// Refuses state to a handler whose database commits with its messages. A state conflict would
+    /// show only after the database has committed, when the unit can no longer be refused.
+    #[inline]
+    fn may_use_state(&self) -> Result<(), PortError> {
+        let Some(database) = &self.spec.attributes.grants.database else {
+            return Ok(());
+        };
+        Err(PortError::Other(format!(
+            "process \"{}\" cannot use key-value state, because database \"{database}\" commits \
+             with its messages; keep the data in the database, or grant the database in \
+             grants.databases-at-least-once instead",
+            self.spec.process
+        )))
+    }
+
     fn state_key(&self, bucket: &str, key: &str) -> Result<String, PortError> {
+        self.may_use_state()?;
         if bucket.contains(SEPARATOR) || bucket.len() + key.len() > MAX_KEY || key.is_empty() {
             return Err(PortError::Other(format!(
                 "state key of {} bytes in bucket \"{}\" is not valid; 1 to {MAX_KEY} bytes are \
@@ -193,6 +209,7 @@ impl Task {
         read: impl FnOnce(&str) -> Result<Vec<String>, PortError>,
     ) -> Result<KeyPage, PortError> {
         self.probe(SessionCall::StateList)?;
+        self.may_use_state()?;
         let prefix = format!("{bucket}{SEPARATOR}");
         let after = format!("{prefix}{}", cursor.unwrap_or_default());
         let stored = read(&after)?;

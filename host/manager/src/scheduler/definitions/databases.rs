@@ -15,6 +15,7 @@ use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
+use crate::scheduler::databases::store_secret;
 use crate::scheduler::rows::{delete_row, host_rows, read, row};
 use crate::scheduler::staged::{Staged, answering};
 use crate::scheduler::views::origins;
@@ -122,6 +123,7 @@ pub(crate) fn with_databases(mut staged: Staged<()>, planned: Vec<PlannedDatabas
     staged.after(|manager, now| {
         for (name, definition) in planned {
             install(&mut manager.cx, &name, Some(definition));
+            store_secret(&mut manager.cx);
             manager.cx.announce("database", name.as_str(), now);
         }
     })

@@ -21,6 +21,7 @@ use super::idle_wait::IdleWait;
 use super::polling::yield_now;
 use super::session::LiveSession;
 use super::shared_limits::{is_batch_full, limit_used_by_earlier_calls};
+use super::sql::{SqlHandler, SqlWork};
 use crate::contract::port::PortError;
 use crate::contract::task::{CallReport, Delivered};
 use crate::tasks::handler::Handler;
@@ -55,16 +56,7 @@ enum Next {
 
 /// Calls the handler for each message until the queue is empty or the task should end.
 pub(super) async fn run<H: Handler>(session: &LiveSession, handler: &mut H) {
-    let mut drain = Drain {
-        session,
-        handler,
-        // Trigger type `every` starts one task for each message, so a task takes only one.
-        single: session.spec.queue_attributes.trigger == TriggerType::Every,
-        serial: false,
-        full: 0,
-        idle: IdleWait::default(),
-        fetch_size: FetchSize::default(),
-    };
+    let mut drain = Drain::new(session, handler);
     loop {
         match drain.step().await {
             Next::Again => {}
@@ -138,7 +130,21 @@ struct Calls {
     ended: bool,
 }
 
-impl<H: Handler> Drain<'_, H> {
+impl<'a, H: Handler> Drain<'a, H> {
+    #[inline]
+    fn new(session: &'a LiveSession, handler: &'a mut H) -> Self {
+        Self {
+            session,
+            handler,
+            // Trigger type `every` starts one task for each message, so a task takes only one.
+            single: session.spec.queue_attributes.trigger == TriggerType::Every,
+            serial: false,
+            full: 0,
+            idle: IdleWait::default(),
+            fetch_size: FetchSize::default(),
+        }
+    }
+
     async fn step(&mut self) -> Next {
         let session = self.session;
         if session.should_end() {
@@ -169,8 +175,78 @@ impl<H: Handler> Drain<'_, H> {
         if count == 0 {
             return Next::Again;
         }
+        if let Some(sql) = &session.sql {
+            // Boxed, so that it does not enlarge the future of tasks without a database.
+            return Box::pin(self.run_sql_unit(sql, one_by_one)).await;
+        }
         match self.call_all(count).await {
             Ok(calls) => self.end_unit(count, &calls, one_by_one).await,
+            Err(error) => self.refused(error).await,
+        }
+    }
+
+    /// Calls the handler for the messages of the open unit of work within its database
+    /// transactions, and commits the unit.
+    async fn run_sql_unit(&mut self, sql: &SqlWork, one_by_one: bool) -> Next {
+        let session = self.session;
+        let count = match session.begin_sql_unit(sql, share(session)).await {
+            Ok(count) => count,
+            Err(error) => {
+                session.back_out_uncommitted(&error).await;
+                return Next::End;
+            }
+        };
+        let mut handler = SqlHandler {
+            session,
+            sql,
+            handler: &mut *self.handler,
+        };
+        let called = Drain::new(session, &mut handler).call_all(count).await;
+        let calls = match called {
+            Ok(calls) => calls,
+            Err(error) => {
+                sql.roll_back(session).await;
+                return self.refused(error).await;
+            }
+        };
+        let waits = calls.failed || one_by_one || !session.unit.lock().can_be_pipelined(count);
+        if calls.failed {
+            session.pipeline.release_prefetched(session);
+        }
+        let next = match session.submit_with_sql(sql).await {
+            // The unit can no longer be undone, so the next one need not wait for its sync.
+            Ok(true) if !waits => self.continue_unsynced().await,
+            Ok(_) => {
+                let flushed = session.pipeline.flush(session).await;
+                self.committed(flushed).await
+            }
+            Err(PortError::Cancelled(_) | PortError::Stopping) => Next::End,
+            Err(_) => Next::Go,
+        };
+        if calls.ended { Next::End } else { next }
+    }
+
+    /// Handles the commit results that have arrived, and waits only if too many are pending.
+    #[inline]
+    async fn continue_unsynced(&mut self) -> Next {
+        let session = self.session;
+        session.pipeline.collect_results(session);
+        while session.pipeline.is_full() {
+            session.pipeline.wait_for_oldest(session).await;
+            session.pipeline.collect_results(session);
+        }
+        self.check_for_refusal().await
+    }
+
+    /// Decides how to continue after a commit that the task has waited for.
+    #[inline]
+    async fn committed(&mut self, result: Result<(), CommitError>) -> Next {
+        match result {
+            Ok(()) => {
+                self.serial = false;
+                self.full = 0;
+                Next::Go
+            }
             Err(error) => self.refused(error).await,
         }
     }
@@ -306,24 +382,13 @@ impl<H: Handler> Drain<'_, H> {
         let waits = calls.failed || one_by_one || !session.unit.lock().can_be_pipelined(count);
         if session.pipeline.is_enabled && !waits {
             session.pipeline.submit(session).await;
-            session.pipeline.collect_results(session);
-            while session.pipeline.is_full() {
-                session.pipeline.wait_for_oldest(session).await;
-                session.pipeline.collect_results(session);
-            }
-            return self.check_for_refusal().await;
+            return self.continue_unsynced().await;
         }
         if calls.failed {
             session.pipeline.release_prefetched(session);
         }
-        let next = match session.pipeline.commit(session).await {
-            Ok(()) => {
-                self.serial = false;
-                self.full = 0;
-                Next::Go
-            }
-            Err(error) => self.refused(error).await,
-        };
+        let result = session.pipeline.commit(session).await;
+        let next = self.committed(result).await;
         if calls.ended { Next::End } else { next }
     }
 

@@ -15,5 +15,5 @@ mod rollout;
 pub(super) mod session;
 mod settle;
 mod shared_limits;
-mod sql;
+pub(super) mod sql;
 mod trigger_style;

@@ -49,6 +49,9 @@ impl Mode for LiveSession {
             Got::Empty => Answer::Empty,
             Got::Stop => Answer::Stop,
         };
+        if let Some(sql) = &self.sql {
+            return Box::pin(recorded(self, call, self.get_claimed(sql, options), answer)).await;
+        }
         recorded(self, call, self.get_live(options), answer).await
     }
 
@@ -148,6 +151,9 @@ impl Mode for LiveSession {
 
     fn finish(&self, mut cost: TaskCost) {
         cost.refused = self.notes.refusals();
+        if let Some(sql) = &self.sql {
+            sql.finish(self);
+        }
         self.pipeline.hand_over(self);
         self.pipeline.release_all(self);
         let progress = std::mem::take(&mut *self.progress.lock());

@@ -16,7 +16,7 @@ use oncue_core::definition::TriggerType;
 use oncue_core::message::{DeadLetterReason, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
-use oncue_core::unit_of_work::{Chain, OwnerId, Receipt, TaskRow, Unit};
+use oncue_core::unit_of_work::{Chain, Disposition, OwnerId, Receipt, StateWrite, TaskRow, Unit};
 use oncue_store::{Commit, CommitError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
@@ -26,6 +26,7 @@ use crate::contract::task_record::PutCount;
 use crate::observe::metrics::By;
 use crate::observe::traces::call::CallTrace;
 use crate::queues::Settler;
+use crate::queues::databases::intent::Doubt;
 use crate::queues::event::Event;
 use crate::queues::pending::Pending;
 use crate::tasks::open_unit::{OpenUnit, TakenMessage};
@@ -63,6 +64,9 @@ struct Submitted {
     bytes: u64,
     /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
     trace: Option<Box<CallTrace>>,
+    /// The doubts to raise if the store does not commit the unit. It is set if a database has
+    /// already committed the unit's transaction.
+    doubts: Option<Box<[Doubt]>>,
     /// A shared lock on the handler's key-value state. It keeps other units of work from locking
     /// the state exclusively until this commit completes.
     _namespace_guard: Option<OwnedRwLockReadGuard<()>>,
@@ -213,6 +217,34 @@ impl Pipeline {
     /// state and another task has locked the namespace.
     pub(crate) async fn submit(&self, task: &Task) {
         let namespace_guard = self.wait_for_namespace(task).await;
+        self.submit_now(task, namespace_guard, None, None);
+    }
+
+    /// Submits the open unit of work as [`Self::submit`] does, together with deletions of intents.
+    pub(super) async fn submit_deleting(&self, task: &Task, deletions: Vec<StateWrite>) {
+        let namespace_guard = self.wait_for_namespace(task).await;
+        self.submit_now(task, namespace_guard, Some(deletions), None);
+    }
+
+    /// Submits a unit of work whose database transaction has committed. A refusal is not reported
+    /// to the task. The scheduler gets `doubts` instead, and applies the unit later.
+    pub(super) fn submit_certain(
+        &self,
+        task: &Task,
+        deletions: Vec<StateWrite>,
+        doubts: Vec<Doubt>,
+    ) {
+        self.submit_now(task, None, Some(deletions), Some(doubts.into()));
+    }
+
+    #[inline]
+    fn submit_now(
+        &self,
+        task: &Task,
+        namespace_guard: Option<OwnedRwLockReadGuard<()>>,
+        deletions: Option<Vec<StateWrite>>,
+        doubts: Option<Box<[Doubt]>>,
+    ) {
         let (owner, chain) = self.owner_and_chain();
         let mut done = std::mem::replace(&mut *task.unit.lock(), OpenUnit::new(owner));
         let puts = count_puts(&done.puts);
@@ -227,6 +259,9 @@ impl Pipeline {
                 puts,
                 ..Unit::default()
             }));
+        }
+        if let Some(deletions) = deletions {
+            unit.writes.extend(deletions);
         }
         unit.task = failure_row(task);
         unit.chain = self.is_enabled.then_some(chain);
@@ -252,6 +287,7 @@ impl Pipeline {
             dead,
             bytes,
             trace: done.trace.take(),
+            doubts,
             _namespace_guard: namespace_guard,
         });
     }
@@ -320,7 +356,7 @@ impl Pipeline {
     /// [`PortError::Cancelled`] if a pending commit was refused, which rolls back the open unit of
     /// work too.
     pub(crate) async fn flush_for_guest(&self, task: &Task) -> Result<(), PortError> {
-        if !self.is_enabled {
+        if !self.is_enabled && task.spec.attributes.grants.database.is_none() {
             return Ok(());
         }
         self.release_prefetched(task);
@@ -364,7 +400,19 @@ impl Pipeline {
     }
 
     /// Handles the result of a unit's commit.
-    fn complete(&self, task: &Task, submitted: Submitted, answer: Result<Receipt, CommitError>) {
+    fn complete(
+        &self,
+        task: &Task,
+        mut submitted: Submitted,
+        answer: Result<Receipt, CommitError>,
+    ) {
+        if answer.is_err()
+            && let Some(doubts) = submitted.doubts.take()
+        {
+            task.stop_at_boundary();
+            task.progress.lock().has_progressed = true;
+            return leave_in_doubt(task, submitted.owner, &submitted.taken, doubts.into());
+        }
         for taken in &submitted.taken {
             task.shared.in_flight.clear(taken.in_flight);
         }
@@ -448,6 +496,10 @@ impl Pipeline {
         drop(state);
         let mut orphans = Vec::with_capacity(submitted.len());
         for unit in submitted {
+            if let Some(doubts) = unit.doubts {
+                leave_in_doubt(task, unit.owner, &unit.taken, doubts.into());
+                continue;
+            }
             let mut places = Vec::new();
             let mut not_tried = Vec::new();
             for taken in &unit.taken {
@@ -528,6 +580,26 @@ impl Pipeline {
         *self.exclusive.lock() = None;
         task.release(unit.owner, &unit.taken);
     }
+}
+
+/// Passes the messages that a unit of work would remove to the scheduler as `doubts`, and releases
+/// the unit's other messages.
+#[cold]
+pub(super) fn leave_in_doubt(
+    task: &Task,
+    owner: OwnerId,
+    taken: &[TakenMessage],
+    doubts: Vec<Doubt>,
+) {
+    let mut others = Vec::new();
+    for taken in taken {
+        task.shared.in_flight.clear(taken.in_flight);
+        if taken.disposition != Some(Disposition::Remove) {
+            others.push(taken.place());
+        }
+    }
+    task.shared.store.release(owner, &others);
+    task.shared.hold_in_doubt(doubts);
 }
 
 /// Returns the task's record if the task has a failure that is not stored yet, and `None`

@@ -53,7 +53,9 @@ impl Rollout {
                 return Ok(excuse_after_lapse);
             }
             let outcome = session.outcome(&report.end);
-            if matches!(outcome, Outcome::Cancelled | Outcome::StateConflict) {
+            if matches!(outcome, Outcome::Cancelled | Outcome::StateConflict)
+                || session.is_interrupted_by_database()
+            {
                 return Ok(report);
             }
             session.called(&report, Duration::from_micros(micros));

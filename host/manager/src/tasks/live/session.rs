@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::pipeline::Pipeline;
 use super::polling::Polling;
+use super::sql::SqlWork;
 use crate::queues::Phase;
 use crate::queues::event::Event;
 use crate::tasks::task::Task;
@@ -27,6 +28,8 @@ pub(crate) struct LiveSession {
     task: Task,
     pub(crate) pipeline: Pipeline,
     pub(crate) polling: Polling,
+    /// The task's transactions and intents, if it has a database grant.
+    pub(crate) sql: Option<Box<SqlWork>>,
     /// Whether the scheduler has been notified of the task's first get.
     first_get_reported: AtomicBool,
     /// The number of request/reply calls that the task has made while it had no input message. The
@@ -53,6 +56,7 @@ impl LiveSession {
         let owner = task.unit.get_mut().owner;
         Self {
             pipeline: Pipeline::new(&task, owner),
+            sql: (task.spec.attributes.grants.has_database()).then(|| SqlWork::new(&task)),
             task,
             polling: Polling::default(),
             first_get_reported: AtomicBool::new(false),
@@ -87,12 +91,14 @@ impl LiveSession {
         spent && self.is_slot_wanted() && !self.has_sent_ahead()
     }
 
-    /// Returns whether a queue is waiting for resources on the task's machine.
+    /// Returns whether a queue is waiting for resources on the task's machine, or for one of its
+    /// database connections.
     #[inline]
     pub(super) fn is_slot_wanted(&self) -> bool {
         let worker = self.worker.get();
         let starved = worker.map_or(&self.shared.starved, |worker| &worker.starved);
         starved.load(Ordering::Relaxed)
+            || (self.sql.as_ref()).is_some_and(|sql| sql.is_wanted.load(Ordering::Relaxed))
     }
 
     /// Returns whether a worker is already handling prefetched messages. Ending would waste that

@@ -145,6 +145,9 @@ impl LiveSession {
     /// several, the culprit is unknown, so they are retried one at a time without a count. The
     /// exception is trigger type `depth`, where a failed attempt is counted against every message.
     pub(crate) async fn undo_unit(&self, report: &CallReport) {
+        if let Some(sql) = &self.sql {
+            Box::pin(sql.roll_back(self)).await;
+        }
         let excuse_after_lapse = self.excuse_after_lapse(report);
         let report = excuse_after_lapse.as_ref().unwrap_or(report);
         keep_failure(self, &self.spec.component, report, None);
@@ -183,7 +186,7 @@ impl LiveSession {
     }
 
     /// Drops the open unit's work, and commits the retries or dead letters of its messages.
-    async fn back_out(&self, report: &CallReport) {
+    pub(super) async fn back_out(&self, report: &CallReport) {
         let taken: Vec<Arc<Delivered>> = {
             let mut unit = self.unit.lock();
             if let Some(trace) = &mut unit.trace {

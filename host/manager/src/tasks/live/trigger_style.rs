@@ -10,6 +10,7 @@ use oncue_store::CommitError;
 
 use super::session::LiveSession;
 use super::shared_limits::limit_used_by_earlier_calls;
+use super::sql::SqlWork;
 use crate::contract::port::PortError;
 use crate::contract::probe::SessionCall;
 use crate::contract::task::CallReport;
@@ -18,6 +19,9 @@ use crate::tasks::target::TargetGate;
 impl LiveSession {
     pub(super) async fn commit_live(&self) -> Result<(), PortError> {
         self.probe(SessionCall::Commit)?;
+        if let Some(sql) = &self.sql {
+            Box::pin(self.submit_rest_with_sql(sql)).await?;
+        }
         self.commit_rest().await.map_err(|error| match error {
             CommitError::Conflict(_) => PortError::Conflict(error.to_string()),
             CommitError::QueueFull { .. } => PortError::Full(error.to_string()),
@@ -25,20 +29,36 @@ impl LiveSession {
         })
     }
 
+    /// Marks the open unit of work as successful, so that it removes its undecided messages.
+    #[inline]
+    fn mark_succeeded(&self) {
+        let mut unit = self.unit.lock();
+        if let Some(target) = TargetGate::of(self)
+            && let Some(input) = unit.first_from(&self.spec.queue)
+        {
+            target.succeeded(input);
+        }
+        unit.settle_rest(&Disposition::Remove);
+        if let Some(trace) = &mut unit.trace {
+            trace.end(self.shared.trace_time(), Outcome::Committed, None, 0);
+        }
+    }
+
+    /// Commits the open unit's transactions and submits the unit. [`Self::commit_rest`] then finds
+    /// an empty unit, and only waits for the result.
+    async fn submit_rest_with_sql(&self, sql: &SqlWork) -> Result<(), PortError> {
+        self.mark_succeeded();
+        let submitted = self.submit_with_sql(sql).await;
+        if let Err(PortError::Cut(why)) = submitted {
+            // The failed attempt is already counted, so the handler need not be terminated.
+            return Err(PortError::Other(why));
+        }
+        submitted.map(drop)
+    }
+
     /// Commits the open unit of work, removing every message that has no disposition yet.
     async fn commit_rest(&self) -> Result<(), CommitError> {
-        {
-            let mut unit = self.unit.lock();
-            if let Some(target) = TargetGate::of(self)
-                && let Some(input) = unit.first_from(&self.spec.queue)
-            {
-                target.succeeded(input);
-            }
-            unit.settle_rest(&Disposition::Remove);
-            if let Some(trace) = &mut unit.trace {
-                trace.end(self.shared.trace_time(), Outcome::Committed, None, 0);
-            }
-        }
+        self.mark_succeeded();
         let (result, conflicts) = (
             self.pipeline.commit(self).await,
             &self.queue_state.conflicts,
@@ -64,6 +84,11 @@ pub(super) async fn end(session: &LiveSession, mut report: CallReport) {
             report.end = CallEnd::HostFailed(why.to_owned());
         }
         session.undo_unit(&report).await;
+        return;
+    }
+    if let Some(sql) = &session.sql
+        && Box::pin(session.submit_rest_with_sql(sql)).await.is_err()
+    {
         return;
     }
     if let Err(error) = session.commit_rest().await {

@@ -1,0 +1,114 @@
+//! Intents: the records in the store that name the messages whose transaction may have committed.
+//!
+//! A task makes an intent durable before it sends `COMMIT`, and the unit of work that settles the
+//! message deletes the intent. Recovery therefore knows which messages to hold until the database
+//! has been asked. An intent that outlives its purpose only causes one needless question.
+
+use std::collections::BTreeMap;
+
+use oncue_core::code::Code;
+use oncue_core::message::MessageId;
+use oncue_core::names::DatabaseName;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{Disposition, OwnerId, StateWrite};
+use oncue_store::Store;
+use serde::{Deserialize, Serialize};
+
+use crate::contract::database::InboxKey;
+use crate::contract::error::ApiError;
+use crate::contract::task::TaskId;
+
+/// The key-value namespace in which intents are stored. No plugin can have this name.
+pub const NAMESPACE: &str = "oncue/intents";
+
+/// The number of intents that recovery lists at a time.
+const PAGE: usize = 1_000;
+
+/// A task's statement that it may commit a transaction for a message. It is stored as JSON, so a
+/// new field needs a default.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Intent {
+    pub(crate) database: DatabaseName,
+    /// The identity of the inbox table. The absence of a row in any other table proves nothing.
+    pub(crate) inbox: String,
+    pub(crate) key: InboxKey,
+    pub(crate) task: TaskId,
+    pub(crate) since: Timestamp,
+    /// The retention of the inbox row. The absence of the row proves nothing after this time.
+    pub(crate) keep_for: Millis,
+}
+
+impl Intent {
+    /// Returns the write that stores the intent under the name `record`.
+    pub(crate) fn write(&self, record: String) -> StateWrite {
+        let value = serde_json::to_vec(self).expect("an intent is plain data");
+        StateWrite {
+            value: Some(value.into()),
+            ..deletion(record)
+        }
+    }
+}
+
+/// Returns the name under which a task stores its intent for a message. `token` is unique to the
+/// task, so that no task deletes the intent of the message's next holder.
+pub(crate) fn record_name(token: &str, message: MessageId) -> String {
+    format!("{token}/{message}")
+}
+
+/// Returns the write that deletes an intent.
+pub(crate) fn deletion(record: String) -> StateWrite {
+    StateWrite {
+        namespace: NAMESPACE.to_owned(),
+        key: record,
+        value: None,
+    }
+}
+
+/// A message whose fate depends on its inbox row.
+#[derive(Debug)]
+pub struct Doubt {
+    pub(crate) intent: Intent,
+    /// The names of the message's stored intents. There are several if a crash kept an earlier task
+    /// from deleting its own.
+    pub(crate) records: Vec<String>,
+    /// The owner that holds the message in the store. It is `None` if there is no message, because
+    /// the unit of work took none or a non-persistent message was lost.
+    pub(crate) holder: Option<OwnerId>,
+    /// What to do with the message if its transaction did not commit. `None` releases it.
+    pub(crate) if_absent: Option<Disposition>,
+}
+
+/// Reads all stored intents, with one entry for each message. No message is held yet.
+pub(crate) fn read_all(store: &dyn Store) -> Result<BTreeMap<MessageId, Doubt>, ApiError> {
+    let (mut doubts, mut after) = (BTreeMap::<MessageId, Doubt>::new(), None::<String>);
+    loop {
+        let records = store.state_keys(NAMESPACE, after.as_deref(), PAGE)?;
+        after = records.get(PAGE - 1).cloned();
+        for record in records {
+            let Some((bytes, _)) = store.state(NAMESPACE, &record)? else {
+                continue;
+            };
+            let intent: Intent = serde_json::from_slice(&bytes).map_err(|error| {
+                let text = format!(
+                    "the record \"{record}\" of a database transaction cannot be read: {error}; it \
+                     was written by a newer version, or is damaged; start with that version"
+                );
+                ApiError::new(Code::StoreCorrupt, text)
+            })?;
+            let doubt = doubts.entry(intent.key.message).or_insert_with(|| Doubt {
+                intent: intent.clone(),
+                records: Vec::new(),
+                holder: None,
+                if_absent: None,
+            });
+            doubt.records.push(record);
+            if (intent.since, intent.task) > (doubt.intent.since, doubt.intent.task) {
+                doubt.intent = intent;
+            }
+        }
+        if after.is_none() {
+            return Ok(doubts);
+        }
+    }
+}

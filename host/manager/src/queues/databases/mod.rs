@@ -1,0 +1,106 @@
+//! The state of handlers' databases that tasks, the scheduler and the API share, and the two stored
+//! formats of the commit protocol: the [`intent`] in the store and the [`effects`] in the inbox.
+//!
+//! `host/docs/design/databases.md` explains the protocol.
+
+pub(crate) mod effects;
+pub mod intent;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use oncue_core::message::MessageId;
+use oncue_core::names::DatabaseName;
+use parking_lot::Mutex;
+
+use self::effects::InboxSecret;
+use self::intent::Doubt;
+use super::ManagerState;
+use super::event::Event;
+use crate::contract::database::Databases;
+
+/// The number of messages in doubt at which a database's tasks stop taking messages.
+const MAX_IN_DOUBT: u64 = 1_000;
+
+/// The number of deadlocks, serialization failures and lost connections that a message survives
+/// without a failed attempt. The next one counts, because the handler may be causing them.
+pub const MAX_UNCOUNTED: u32 = 10;
+
+/// The maximum number of messages whose uncounted failures are remembered.
+const MAX_REMEMBERED: usize = 10_000;
+
+/// The counters of one database since the host started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DatabaseCounts {
+    /// The number of transactions that committed.
+    pub commits: u64,
+    /// The number of transactions that ended without a confirmed commit.
+    pub rollbacks: u64,
+    /// The number of messages that were settled from their inbox rows, without a handler call.
+    pub recovered: u64,
+    /// The current number of messages in doubt.
+    pub in_doubt: u64,
+}
+
+/// The connections to handlers' databases, and the state of their use.
+pub struct SharedDatabases {
+    /// The connection pools, or `None` if this manager has none.
+    pub pools: Option<Arc<dyn Databases>>,
+    pub(crate) secret: InboxSecret,
+    counts: Mutex<BTreeMap<DatabaseName, DatabaseCounts>>,
+    uncounted: Mutex<BTreeMap<MessageId, u32>>,
+}
+
+impl SharedDatabases {
+    pub(crate) fn new(pools: Option<Arc<dyn Databases>>) -> Self {
+        Self {
+            pools,
+            secret: InboxSecret::default(),
+            counts: Mutex::default(),
+            uncounted: Mutex::default(),
+        }
+    }
+
+    /// Returns the counters of a database.
+    #[must_use]
+    pub fn counts(&self, name: &DatabaseName) -> DatabaseCounts {
+        self.counts.lock().get(name).copied().unwrap_or_default()
+    }
+
+    /// Changes the counters of a database.
+    pub(crate) fn count(&self, name: &DatabaseName, change: impl FnOnce(&mut DatabaseCounts)) {
+        change(self.counts.lock().entry(name.clone()).or_default());
+    }
+
+    /// Returns whether a database has so many messages in doubt that no more may be added.
+    pub(crate) fn is_backlogged(&self, name: &DatabaseName) -> bool {
+        self.counts(name).in_doubt >= MAX_IN_DOUBT
+    }
+
+    /// Records a transient database failure for a message. Returns false if the message has had too
+    /// many, so that this one must count as a failed attempt.
+    pub(crate) fn excuse(&self, message: MessageId) -> bool {
+        let mut uncounted = self.uncounted.lock();
+        let failures = uncounted.remove(&message).unwrap_or(0) + 1;
+        if uncounted.len() >= MAX_REMEMBERED {
+            uncounted.pop_first();
+        }
+        let is_excused = failures <= MAX_UNCOUNTED;
+        if is_excused {
+            uncounted.insert(message, failures);
+        }
+        is_excused
+    }
+}
+
+impl ManagerState {
+    /// Passes messages in doubt to the scheduler, which settles them from their inbox rows. The
+    /// caller must neither release the messages nor delete their intents afterwards.
+    pub(crate) fn hold_in_doubt(&self, doubts: Vec<Doubt>) {
+        for doubt in &doubts {
+            let name = &doubt.intent.database;
+            self.databases.count(name, |counts| counts.in_doubt += 1);
+        }
+        self.inbox.push(Event::InDoubt(doubts));
+    }
+}

@@ -1,0 +1,241 @@
+//! The scheduler's own work on one database: it settles messages in doubt, probes the database
+//! during an outage, and prunes its inbox. One such job runs at a time.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use oncue_core::names::DatabaseName;
+use oncue_core::quantity::number_of;
+use oncue_core::time::{Millis, Timestamp};
+
+use super::resolve::{Round, resolve};
+use crate::contract::database::DatabaseError;
+use crate::queues::ManagerState;
+use crate::queues::databases::intent::Doubt;
+
+/// The first and the longest pause between two attempts during an outage, in milliseconds.
+const PAUSES: (Millis, Millis) = (100, 2_000);
+
+/// The pause between two attempts to settle messages that are stuck, in milliseconds.
+const STUCK_PAUSE: Millis = 1_000;
+
+/// The interval at which the inbox is pruned, in milliseconds.
+const PRUNE_PERIOD: Millis = 60_000;
+
+/// The maximum number of messages that the database is asked about at once.
+const ROUND: usize = 256;
+
+/// How long a problem must last before it raises an alarm, in milliseconds.
+const ALARM_AFTER: Millis = 10_000;
+
+enum Finished {
+    Resolved(Round),
+    Checked(Result<String, DatabaseError>),
+    Pruned(Result<bool, DatabaseError>),
+}
+
+type Job = Pin<Box<dyn Future<Output = Finished> + Send>>;
+
+/// A condition that lasts until a later attempt succeeds.
+struct Problem {
+    since: Timestamp,
+    why: String,
+}
+
+impl Problem {
+    fn note(problem: &mut Option<Self>, why: String, now: Timestamp) {
+        let since = problem.as_ref().map_or(now, |known| known.since);
+        *problem = Some(Self { since, why });
+    }
+
+    fn overdue(problem: Option<&Self>, now: Timestamp) -> Option<&str> {
+        let problem = problem.filter(|it| now.since(it.since) >= ALARM_AFTER);
+        problem.map(|it| it.why.as_str())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Health {
+    /// The messages in doubt that the database has not answered about. No task starts before it
+    /// has, so that a message which must be retried keeps its place in the queue.
+    unasked: VecDeque<Doubt>,
+    /// The messages that stay in doubt for another reason than an outage.
+    stuck: VecDeque<Doubt>,
+    /// The running job, and whether it has messages from `unasked`.
+    job: Option<(Job, bool)>,
+    outage: Option<Problem>,
+    hindrance: Option<Problem>,
+    /// Whether a task could not begin a transaction since the last check.
+    pub(super) needs_check: bool,
+    pause: Millis,
+    retry_at: Timestamp,
+    stuck_retry_at: Timestamp,
+    /// When to prune the inbox, or `None` if no process has used the inbox since the host started.
+    prune_at: Option<Timestamp>,
+}
+
+impl Health {
+    pub(super) fn add(&mut self, doubt: Doubt, now: Timestamp) {
+        self.unasked.push_back(doubt);
+        self.uses_inbox(now);
+    }
+
+    /// Records that the database's inbox table is in use.
+    pub(super) fn uses_inbox(&mut self, now: Timestamp) {
+        self.prune_at.get_or_insert(now.after(PRUNE_PERIOD));
+    }
+
+    /// Returns whether there is no job and no message in doubt.
+    pub(super) fn is_idle(&self) -> bool {
+        self.job.is_none() && self.unasked.is_empty() && self.stuck.is_empty()
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        self.outage.is_some()
+    }
+
+    /// Returns why no task may start on the database, if none may.
+    pub(super) fn obstacle(&self, shared: &ManagerState, name: &DatabaseName) -> Option<String> {
+        if let Some(outage) = &self.outage {
+            return Some(outage.why.clone());
+        }
+        let is_asking = !self.unasked.is_empty() || matches!(self.job, Some((_, true)));
+        (is_asking || shared.databases.is_backlogged(name)).then(|| {
+            let messages = number_of(shared.databases.counts(name).in_doubt, "message");
+            format!("database \"{name}\" has {messages} in doubt, which must be settled first")
+        })
+    }
+
+    /// Returns the descriptions for the alarms about an outage and about messages in doubt.
+    pub(super) fn alarms(
+        &self,
+        shared: &ManagerState,
+        name: &DatabaseName,
+        now: Timestamp,
+    ) -> (Option<String>, Option<String>) {
+        let outage = Problem::overdue(self.outage.as_ref(), now);
+        let in_doubt = shared.databases.counts(name).in_doubt;
+        let cause = outage.or_else(|| Problem::overdue(self.hindrance.as_ref(), now));
+        let messages = number_of(in_doubt, "message");
+        (
+            outage.map(str::to_owned),
+            (cause.filter(|_| in_doubt > 0))
+                .map(|why| format!("database \"{name}\" has {messages} in doubt: {why}")),
+        )
+    }
+
+    /// Returns when an attempt is due during an outage.
+    pub(super) fn next_attempt(&self) -> Option<Timestamp> {
+        (self.job.is_none() && self.outage.is_some()).then_some(self.retry_at)
+    }
+
+    /// Polls the running job, or starts one that is due. Returns whether a job has finished.
+    pub(super) fn advance(
+        &mut self,
+        shared: &Arc<ManagerState>,
+        name: &DatabaseName,
+        now: Timestamp,
+    ) -> bool {
+        if self.job.is_none() {
+            self.job = self.next_job(shared, name, now);
+        }
+        let Some((job, is_first_question)) = &mut self.job else {
+            return false;
+        };
+        let Poll::Ready(finished) = shared.inbox.poll(job) else {
+            return false;
+        };
+        let is_first_question = *is_first_question;
+        self.job = None;
+        match finished {
+            Finished::Resolved(round) => self.resolved(name, round, is_first_question, now),
+            Finished::Checked(result) => self.answered(name, result.err(), now),
+            Finished::Pruned(Ok(true)) => self.prune_at = Some(now),
+            Finished::Pruned(Ok(false)) => {}
+            Finished::Pruned(Err(error)) => {
+                tracing::warn!(database = %name, %error, "old inbox rows cannot be deleted");
+            }
+        }
+        // The next job starts in the next turn, so that a long backlog cannot block the loop.
+        shared.inbox.wake_loop();
+        true
+    }
+
+    fn next_job(
+        &mut self,
+        shared: &Arc<ManagerState>,
+        name: &DatabaseName,
+        now: Timestamp,
+    ) -> Option<(Job, bool)> {
+        if self.outage.is_some() && now < self.retry_at {
+            return None;
+        }
+        let is_first_question = !self.unasked.is_empty();
+        if is_first_question || (!self.stuck.is_empty() && now >= self.stuck_retry_at) {
+            let from = match is_first_question {
+                true => &mut self.unasked,
+                false => &mut self.stuck,
+            };
+            let doubts = from.drain(..from.len().min(ROUND)).collect();
+            let round = resolve(Arc::clone(shared), name.clone(), doubts);
+            let job: Job = Box::pin(async move { Finished::Resolved(round.await) });
+            return Some((job, is_first_question));
+        }
+        let is_checked = std::mem::take(&mut self.needs_check) || self.outage.is_some();
+        // A row that a message in doubt depends on must not be deleted, however old it is.
+        let is_pruned = self.stuck.is_empty() && self.prune_at.is_some_and(|at| at <= now);
+        if !is_checked && !is_pruned {
+            return None;
+        }
+        let definition = shared.database_definitions.get(name);
+        let (Some(pools), Some(_)) = (&shared.databases.pools, definition) else {
+            (self.outage, self.prune_at) = (None, None);
+            return None;
+        };
+        let job: Job = if is_checked {
+            let check = pools.check(name, self.prune_at.is_some());
+            Box::pin(async move { Finished::Checked(check.await) })
+        } else {
+            self.prune_at = Some(now.after(PRUNE_PERIOD));
+            let prune = pools.prune(name);
+            Box::pin(async move { Finished::Pruned(prune.await) })
+        };
+        Some((job, false))
+    }
+
+    fn resolved(&mut self, name: &DatabaseName, round: Round, was_first: bool, now: Timestamp) {
+        let from = match was_first {
+            true => &mut self.unasked,
+            false => &mut self.stuck,
+        };
+        (round.unasked.into_iter().rev()).for_each(|doubt| from.push_front(doubt));
+        for (doubt, why) in round.stuck {
+            self.stuck.push_back(doubt);
+            self.stuck_retry_at = now.after(STUCK_PAUSE);
+            Problem::note(&mut self.hindrance, why, now);
+        }
+        if self.stuck.is_empty() {
+            self.hindrance = None;
+        }
+        self.answered(name, round.failure, now);
+    }
+
+    /// Begins, continues or ends an outage.
+    fn answered(&mut self, name: &DatabaseName, failure: Option<DatabaseError>, now: Timestamp) {
+        let Some(error) = failure else {
+            if self.outage.take().is_some() {
+                tracing::info!(database = %name, "the database is available again");
+            }
+            return;
+        };
+        if self.outage.is_none() {
+            tracing::warn!(database = %name, %error, "the database is down; its queues wait");
+            self.pause = 0;
+        }
+        Problem::note(&mut self.outage, error.to_string(), now);
+        self.pause = (self.pause * 2).clamp(PAUSES.0, PAUSES.1);
+        self.retry_at = now.after(self.pause);
+    }
+}

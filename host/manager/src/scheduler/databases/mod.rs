@@ -1,0 +1,321 @@
+//! Tracks the databases that running tasks use, the queues that wait for them, and their alarms.
+//!
+//! A task reserves one connection of each granted database for as long as it runs, so a free
+//! connection is a condition for starting it. `health` watches a database and owns its messages in
+//! doubt, and `resolve` settles those. A database has an entry once a task or a doubt has used it.
+
+mod health;
+mod resolve;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use oncue_core::alarm::Alarm;
+use oncue_core::canary::canary;
+use oncue_core::definition::{Grants, ProcessAttributes};
+use oncue_core::message::MessageId;
+use oncue_core::names::{DatabaseName, ProcessName, QueueName};
+use oncue_core::queue_table::QueueEntry;
+use oncue_core::time::Timestamp;
+use oncue_core::trigger::explain::{Condition, Explanation};
+use oncue_core::trigger::{self, ConditionSource, HoldReason, TaskId, Verdict};
+use oncue_core::unit_of_work::Unit;
+
+use self::health::Health;
+use super::alarms::Subject;
+use super::catalog::Catalog;
+use super::context::Context;
+use crate::contract::error::ApiError;
+use crate::queues::ManagerState;
+use crate::queues::databases::intent::Doubt;
+
+#[derive(Default)]
+struct Database {
+    /// The tasks that have reserved a connection.
+    running: BTreeSet<TaskId>,
+    /// The queues that wait for the database, in the order in which they may start a task.
+    waiting: VecDeque<QueueName>,
+    health: Health,
+}
+
+impl Database {
+    /// Returns why a queue cannot have a connection now, if it cannot.
+    fn hold(
+        &self,
+        shared: &ManagerState,
+        name: &DatabaseName,
+        queue: &QueueName,
+    ) -> Option<HoldReason> {
+        // Without a definition, the start itself fails and says why.
+        let pool_size = shared.database_definitions.get(name)?.pool_size;
+        if let Some(why) = self.health.obstacle(shared, name) {
+            return Some(HoldReason::DatabaseUnavailable(why));
+        }
+        let is_behind = self.waiting.front().is_some_and(|first| first != queue);
+        let is_busy = is_behind || self.running.len() >= pool_size as usize;
+        is_busy.then(|| HoldReason::DatabaseBusy(name.clone()))
+    }
+
+    /// Schedules the first waiting queue, after dropping those that no longer wait.
+    fn admit_next(&mut self, cx: &mut Context) {
+        self.waiting.retain(|queue| {
+            let reason = cx.catalog.queues.get(queue).and_then(|entry| entry.reason);
+            matches!(reason, Some("database-busy" | "database-unavailable"))
+        });
+        if let Some(next) = self.waiting.front() {
+            cx.ready.push(next);
+        }
+    }
+}
+
+/// The scheduler's view of handlers' databases.
+#[derive(Default)]
+pub(crate) struct DatabaseTable {
+    by_name: BTreeMap<DatabaseName, Database>,
+}
+
+fn grants_of<'a>(catalog: &'a Catalog, entry: &QueueEntry) -> Option<&'a Grants> {
+    let process = catalog.processes.get(entry.attributes.process.as_ref()?)?;
+    Some(&process.attributes.grants)
+}
+
+/// Checks that every database in a process's grants is defined and admits the process.
+#[cold]
+pub(super) fn check_grants(
+    shared: &ManagerState,
+    process: &ProcessName,
+    attributes: &ProcessAttributes,
+) -> Result<(), String> {
+    for name in attributes.grants.databases() {
+        let definition = shared.database_definitions.for_process(name, process);
+        definition.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+/// Stores the secret for inbox rows when a database is defined, so that a store restored from any
+/// later backup can read them.
+pub(crate) fn store_secret(cx: &mut Context) {
+    match cx.shared.databases.secret.write(&cx.shared) {
+        Ok(None) => {}
+        Ok(Some(write)) => {
+            let unit = Unit {
+                writes: vec![write],
+                ..Unit::default()
+            };
+            cx.commits.submit(unit, None);
+        }
+        Err(error) => tracing::warn!(%error, "the secret for inbox rows cannot be read"),
+    }
+}
+
+/// Takes the messages that have an intent out of reach of everything else, at startup.
+pub(super) fn hold_recovered(
+    shared: &ManagerState,
+    doubts: BTreeMap<MessageId, Doubt>,
+) -> Result<(), ApiError> {
+    if doubts.is_empty() || canary("intents-forgotten") {
+        return Ok(());
+    }
+    let (owner, mut doubts) = (shared.new_owner(), Vec::from_iter(doubts.into_values()));
+    for doubt in &mut doubts {
+        let key = &doubt.intent.key;
+        let taken = shared.store.take_any(owner, &key.queue, key.message)?;
+        doubt.holder = taken.map(|_| owner);
+    }
+    shared.hold_in_doubt(doubts);
+    Ok(())
+}
+
+impl DatabaseTable {
+    /// Returns whether any database has been used. If not, no other method needs to be called.
+    #[inline]
+    pub(super) fn is_used(&self) -> bool {
+        !self.by_name.is_empty()
+    }
+
+    pub(super) fn add_doubts(&mut self, doubts: Vec<Doubt>, now: Timestamp) {
+        for doubt in doubts {
+            let database = self.by_name.entry(doubt.intent.database.clone());
+            database.or_default().health.add(doubt, now);
+        }
+    }
+
+    /// Arranges a check of a database on which a task could not begin a transaction.
+    pub(super) fn suspect(&mut self, name: DatabaseName) {
+        self.by_name.entry(name).or_default().health.needs_check = true;
+    }
+
+    /// Returns why a queue whose trigger would fire must wait for a database, and lists the queue
+    /// as waiting. Otherwise takes the queue off all waiting lists.
+    pub(super) fn hold(
+        &mut self,
+        cx: &mut Context,
+        queue: &QueueName,
+        now: Timestamp,
+    ) -> Option<HoldReason> {
+        let entry = cx.catalog.queues.get(queue)?;
+        let facts = cx.catalog.facts(entry);
+        let held = grants_of(&cx.catalog, entry)
+            .filter(|grants| grants.has_database() && facts.running < facts.attributes.max_tasks)
+            .filter(|_| matches!(trigger::evaluate(&facts, now), Verdict::Fire(_)))
+            .and_then(|grants| {
+                grants.databases().find_map(|name| {
+                    let reason = self.by_name.get(name)?.hold(&cx.shared, name, queue)?;
+                    Some((name.clone(), reason))
+                })
+            });
+        for (name, database) in &mut self.by_name {
+            let place = database.waiting.iter().position(|other| other == queue);
+            let waits = held.as_ref().is_some_and(|(by, _)| by == name);
+            match place {
+                None if waits => database.waiting.push_back(queue.clone()),
+                Some(place) if !waits => {
+                    database.waiting.remove(place);
+                    database.admit_next(cx);
+                }
+                _ => {}
+            }
+        }
+        held.map(|(_, reason)| reason)
+    }
+
+    /// Asks the tasks of queues that have more connections than `queue` to end after their time
+    /// slice. Returns whether one of the database's tasks waits for a reply from `queue`.
+    pub(super) fn make_room(&self, cx: &Context, name: &DatabaseName, queue: &QueueName) -> bool {
+        let running = |queue: &QueueName| cx.catalog.running(queue).unwrap_or(0);
+        let (own, mut is_awaited) = (running(queue), false);
+        for id in self
+            .by_name
+            .get(name)
+            .into_iter()
+            .flat_map(|it| &it.running)
+        {
+            is_awaited |= cx.tasks.waits.get(id) == Some(queue);
+            if let Some(task) = cx.tasks.running.get(id)
+                && (own == 0 || running(&task.queue) > own + 1)
+                && let Some(session) = task.session.upgrade()
+            {
+                session.want_connection();
+            }
+        }
+        is_awaited
+    }
+
+    /// Reserves a connection of each granted database for a task that has started.
+    #[cold]
+    pub(super) fn started(&mut self, task: TaskId, grants: &Grants, now: Timestamp) {
+        for name in grants.databases() {
+            let database = self.by_name.entry(name.clone()).or_default();
+            database.running.insert(task);
+            if grants.database.as_ref() == Some(name) {
+                database.health.uses_inbox(now);
+            }
+        }
+    }
+
+    /// Frees the connections of a task that has ended.
+    pub(super) fn task_ended(&mut self, cx: &mut Context, task: TaskId) {
+        for database in self.by_name.values_mut() {
+            if database.running.remove(&task) {
+                database.admit_next(cx);
+            }
+        }
+    }
+
+    /// Advances the scheduler's own work on each database, and schedules the queues that it frees.
+    pub(super) fn advance(&mut self, cx: &mut Context, now: Timestamp) {
+        for (name, database) in &mut self.by_name {
+            let was_down = database.health.is_down();
+            if !database.health.advance(&cx.shared, name, now) {
+                continue;
+            }
+            if was_down && !database.health.is_down() {
+                // The outage made these queues back off.
+                let processes = cx.catalog.processes.iter();
+                let users = processes.filter(|(_, process)| {
+                    (process.attributes.grants.databases()).any(|granted| granted == name)
+                });
+                let users = BTreeSet::from_iter(users.map(|(process, _)| process.clone()));
+                cx.clear_holds_where(|process| users.contains(process));
+            }
+            database.admit_next(cx);
+        }
+    }
+
+    /// Returns when a database that is down should be tried again.
+    pub(super) fn next_attempt(&self) -> Option<Timestamp> {
+        let all = self.by_name.values();
+        all.filter_map(|it| it.health.next_attempt()).min()
+    }
+
+    /// Updates the alarms, and forgets the databases that were deleted.
+    pub(super) fn sweep(&mut self, cx: &mut Context, now: Timestamp) {
+        self.by_name.retain(|name, database| {
+            cx.shared.database_definitions.get(name).is_some()
+                || !(database.running.is_empty() && database.health.is_idle())
+        });
+        let (mut down, mut in_doubt) = (Vec::new(), Vec::new());
+        for (name, database) in &mut self.by_name {
+            let (outage, doubts) = database.health.alarms(&cx.shared, name, now);
+            down.extend(outage);
+            in_doubt.extend(doubts);
+            database.admit_next(cx);
+        }
+        for (alarm, texts) in [
+            (Alarm::HandlerDatabaseDown, down),
+            (Alarm::MessagesInDoubt, in_doubt),
+        ] {
+            let raised = (!texts.is_empty()).then(|| texts.join("; "));
+            cx.set_alarm(Subject::Host, alarm, raised, now);
+        }
+    }
+
+    /// Adds a condition for each database of a queue's handler to the queue's explanation.
+    pub(super) fn explain(
+        &self,
+        catalog: &Catalog,
+        entry: &QueueEntry,
+        explanation: &mut Explanation,
+    ) {
+        let shared = &catalog.shared;
+        for name in grants_of(catalog, entry)
+            .into_iter()
+            .flat_map(Grants::databases)
+        {
+            let (known, defined) = (
+                self.by_name.get(name),
+                shared.database_definitions.get(name),
+            );
+            let hold = known.and_then(|database| database.hold(shared, name, &entry.name));
+            let value = match (&hold, &defined) {
+                (Some(HoldReason::DatabaseUnavailable(why)), _) => why.clone(),
+                (_, None) => format!("{name}: not defined"),
+                (_, Some(defined)) => format!(
+                    "{name}: {} of {} connections in use",
+                    known.map_or(0, |database| database.running.len()),
+                    defined.pool_size
+                ),
+            };
+            let holds = hold.is_none() && defined.is_some();
+            // An outage is the real reason why a queue backs off or has only messages in doubt.
+            let hold = hold.filter(|hold| match explanation.verdict.reason() {
+                Some(HoldReason::BackingOff { .. } | HoldReason::InOpenUnit(_)) => {
+                    matches!(hold, HoldReason::DatabaseUnavailable(_))
+                }
+                other => other.is_none(),
+            });
+            let decides = hold.is_some();
+            if let Some(reason) = hold {
+                (explanation.conditions.iter_mut()).for_each(|other| other.decides = false);
+                explanation.verdict = Verdict::hold(reason);
+            }
+            explanation.conditions.push(Condition {
+                name: "database-connection",
+                holds,
+                value,
+                source: ConditionSource::Process,
+                decides,
+            });
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Settles messages in doubt from their inbox rows.
+//!
+//! A complete row means that the transaction committed, so the store may no longer refuse its puts.
+//! A missing row means that it did not, but only while the row would have been kept, and only in
+//! the inbox that the transaction used. If nothing can be proved, the message becomes a dead
+//! letter.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_core::canary::canary;
+use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Message, Sequence};
+use oncue_core::names::{DatabaseName, QueueName};
+use oncue_core::quantity::format_duration;
+use oncue_core::unit_of_work::{Disposition, Put, Settle, StateRead, Unit};
+use oncue_store::embedded::SEQUENCE_BITS;
+use oncue_store::fail_point::{self, SQL_RESOLVE_ABORT};
+use oncue_store::{CommitError, StoreError};
+
+use crate::contract::database::DatabaseError;
+use crate::observe::metrics::By;
+use crate::queues::databases::effects::{Cipher, Effects};
+use crate::queues::databases::intent::{Doubt, NAMESPACE, deletion, record_name};
+use crate::queues::{ManagerState, Settler};
+
+/// The result of one attempt to settle some messages.
+#[derive(Default)]
+pub(super) struct Round {
+    /// The messages that the database has not been asked about.
+    pub(super) unasked: Vec<Doubt>,
+    /// The messages that stay in doubt although the database has answered, each with the reason.
+    pub(super) stuck: Vec<(Doubt, String)>,
+    /// The reason why the database did not answer.
+    pub(super) failure: Option<DatabaseError>,
+}
+
+enum Verdict {
+    Committed(Effects),
+    RolledBack,
+    /// The outcome can never be established. The text says why.
+    Unknowable(String),
+}
+
+/// A unit of work that ends a doubt.
+struct Settlement {
+    unit: Unit,
+    message: Option<Message>,
+    disposition: Option<Disposition>,
+    is_recovered: bool,
+}
+
+/// Asks the database about `doubts`, and settles those whose outcome is then known.
+pub(super) async fn resolve(
+    shared: Arc<ManagerState>,
+    name: DatabaseName,
+    mut doubts: Vec<Doubt>,
+) -> Round {
+    let mut round = Round::default();
+    let is_defined = shared.database_definitions.get(&name).is_some();
+    let mut verdicts = Vec::new();
+    if is_defined {
+        let keys = doubts.iter().map(|it| it.intent.key.clone()).collect();
+        let lookup = match &shared.databases.pools {
+            Some(pools) => pools.look_up(&name, keys).await,
+            None => Err(DatabaseError::Unavailable(format!(
+                "database \"{name}\" has no client"
+            ))),
+        };
+        let lookup = match lookup {
+            Ok(lookup) => lookup,
+            Err(error) => {
+                (round.unasked, round.failure) = (doubts, Some(error));
+                return round;
+            }
+        };
+        fail_point::abort_at(SQL_RESOLVE_ABORT);
+        round.unasked = doubts.split_off(lookup.values.len().min(doubts.len()));
+        for (doubt, value) in doubts.iter().zip(lookup.values) {
+            verdicts.push(judge(&shared, doubt, &lookup.inbox, value));
+        }
+    } else {
+        let deleted = || Ok(Verdict::Unknowable("its definition was deleted".to_owned()));
+        verdicts.resize_with(doubts.len(), deleted);
+    }
+    // All units are submitted before any is awaited, so that they share a sync.
+    let mut submitted = Vec::new();
+    for (doubt, verdict) in doubts.into_iter().zip(verdicts) {
+        let plan = |verdict| settlement(&shared, &doubt, verdict).map_err(|it| it.to_string());
+        match verdict.and_then(plan) {
+            Ok(mut settlement) => {
+                let commit = shared.store.commit(std::mem::take(&mut settlement.unit));
+                submitted.push((doubt, settlement, commit));
+            }
+            Err(why) => round.stuck.push((doubt, why)),
+        }
+    }
+    for (mut doubt, settlement, commit) in submitted {
+        match commit.await {
+            Ok(_) => settled(&shared, &doubt, &settlement),
+            Err(error) => {
+                if matches!(error, CommitError::UnknownQueue(_)) {
+                    // The backout queue that was chosen for the message may have been deleted.
+                    doubt.if_absent = None;
+                }
+                round.stuck.push((doubt, error.to_string()));
+            }
+        }
+    }
+    round
+}
+
+/// Interprets the value of a message's row in the inbox table with the identity `inbox`. An error
+/// says why the message must stay in doubt.
+fn judge(
+    shared: &ManagerState,
+    Doubt { intent, .. }: &Doubt,
+    inbox: &str,
+    value: Option<Bytes>,
+) -> Result<Verdict, String> {
+    if let Some(value) = value {
+        let cipher = Cipher::of(shared).map_err(|error| error.to_string())?;
+        let altered = "its inbox row was altered, or was written by another queue manager";
+        return Ok(match cipher.open(&intent.key, &value) {
+            Some(effects) => Verdict::Committed(effects),
+            None => Verdict::Unknowable(altered.to_owned()),
+        });
+    }
+    if shared.now().since(intent.since) >= intent.keep_for {
+        return Ok(Verdict::Unknowable(format!(
+            "it was not asked within its inbox-retention of {}",
+            format_duration(intent.keep_for)
+        )));
+    }
+    if inbox != intent.inbox {
+        return Err(
+            "the database now has another inbox table than the one that the handler used; restore \
+             its url, or delete its definition by force to make the messages dead letters"
+                .to_owned(),
+        );
+    }
+    Ok(Verdict::RolledBack)
+}
+
+fn settlement(
+    shared: &ManagerState,
+    doubt: &Doubt,
+    verdict: Verdict,
+) -> Result<Settlement, StoreError> {
+    let (key, mut unit) = (&doubt.intent.key, Unit::default());
+    // The task's own unit of work may still commit. It deletes the intents, so checking their
+    // revisions ensures that only one of the two units takes effect.
+    for record in &doubt.records {
+        if let Some((_, revision)) = shared.store.state(NAMESPACE, record)? {
+            unit.reads.push(StateRead {
+                namespace: NAMESPACE.to_owned(),
+                key: record.clone(),
+                revision: Some(revision),
+            });
+            unit.writes.push(deletion(record.clone()));
+        }
+    }
+    let is_open = !unit.reads.is_empty();
+    let found = match doubt.holder {
+        Some(_) if is_open => shared.store.find(&key.queue, key.message)?,
+        _ => None,
+    };
+    let message = found.map(|found| found.message);
+    let mut is_recovered = false;
+    let disposition = match verdict {
+        _ if !is_open => None,
+        Verdict::Committed(effects) => {
+            let is_own = (doubt.records).contains(&record_name(&effects.token, key.message));
+            // If the message is gone and another task committed the row, that task's puts are done.
+            is_recovered = is_own || message.is_some();
+            if is_recovered && !canary("recovery-drops-puts") {
+                for put in effects.puts {
+                    unit.puts.push(accepted(shared, put.into(), is_own)?);
+                }
+            }
+            Some(Disposition::Remove)
+        }
+        Verdict::RolledBack => doubt.if_absent.clone(),
+        Verdict::Unknowable(why) => Some(give_up(shared, doubt, message.as_ref(), &why)),
+    };
+    let disposition = disposition.filter(|_| message.is_some());
+    if let Some(disposition) = disposition.clone() {
+        unit.owner = doubt.holder;
+        unit.settles.push(Settle {
+            queue: key.queue.clone(),
+            sequence: key.message.sequence,
+            disposition,
+        });
+    }
+    Ok(Settlement {
+        unit,
+        message,
+        disposition,
+        is_recovered,
+    })
+}
+
+/// Returns the disposition for a message whose outcome can never be established.
+fn give_up(
+    shared: &ManagerState,
+    Doubt { intent, .. }: &Doubt,
+    message: Option<&Message>,
+    why: &str,
+) -> Disposition {
+    let detail = format!(
+        "it is unknown whether database \"{}\" committed the transaction for this message, because \
+         {why}; check the database, then redrive or discard the message",
+        intent.database
+    );
+    let queue = intent.key.queue.clone();
+    tracing::error!(%queue, message_id = %intent.key.message, "{detail}");
+    let mut record = DeadLetter::of_channel(DeadLetterReason::InDoubt, queue, detail, shared.now());
+    record.task = Some(intent.task.to_string());
+    Disposition::Move {
+        to: QueueName::dead_letter(),
+        record: Some(record),
+        attempts: message.map(|it| it.attempts).unwrap_or_default(),
+    }
+}
+
+/// Returns a committed put in a form that the store accepts. `is_own` says whether this store
+/// issued the put's id.
+fn accepted(shared: &ManagerState, mut put: Put, is_own: bool) -> Result<Put, StoreError> {
+    if !is_own && !is_free(shared, put.header.id.sequence) {
+        put.header.id = shared.store.next_id();
+    }
+    let known = match &put.key {
+        Some(key) => shared
+            .store
+            .key(&put.queue, &key.key, put.header.put_time)?,
+        None => None,
+    };
+    let digest = put.key.as_ref().and_then(|key| key.body_digest);
+    let digests = known.and_then(|known| known.body_digest).zip(digest);
+    let problem = match shared.queue_state(&put.queue) {
+        _ if put.dead_letter.is_some() => return Ok(put),
+        None => "its queue is no longer defined",
+        Some(queue) if !queue.attributes.load().put => "put is disabled for its queue",
+        Some(_) if digests.is_some_and(|(first, own)| first != own) => {
+            "its idempotency key was used for another message"
+        }
+        Some(_) => return Ok(put),
+    };
+    let detail = format!("a handler put this message in a committed transaction, but {problem}");
+    let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
+    let reason = DeadLetterReason::Undeliverable;
+    put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, shared.now()));
+    (put.key, put.due) = (None, None);
+    Ok(put)
+}
+
+/// Returns whether no message of this store has or can ever get a sequence number. After a restore,
+/// a put keeps its id if possible, so that the next handler's inbox recognizes it too.
+fn is_free(shared: &ManagerState, sequence: Sequence) -> bool {
+    let this_run = shared.store.next_id().sequence.0 >> SEQUENCE_BITS;
+    let body = Body::Stored { sequence, size: 1 };
+    sequence.0 >> SEQUENCE_BITS < this_run && shared.store.read_body(&body, 0, 0).is_err()
+}
+
+/// Releases or accounts for a message after its settlement is durable.
+fn settled(shared: &ManagerState, doubt: &Doubt, settlement: &Settlement) {
+    let (intent, key) = (&doubt.intent, &doubt.intent.key);
+    if let (Some(message), Some(disposition)) = (&settlement.message, &settlement.disposition) {
+        let by = Settler::Task(intent.task, Default::default());
+        shared.remember(&key.queue, message, disposition, by);
+        shared.metrics.settled(By::Handler, disposition);
+        shared.settled(&key.queue, [key.message.sequence]);
+    } else if let Some(holder) = doubt.holder {
+        let place = (key.queue.clone(), key.message.sequence);
+        shared.store.release(holder, &[place]);
+    }
+    shared.databases.count(&intent.database, |counts| {
+        counts.in_doubt = counts.in_doubt.saturating_sub(1);
+        counts.recovered += u64::from(settlement.is_recovered);
+    });
+}

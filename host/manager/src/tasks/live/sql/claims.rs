@@ -1,0 +1,209 @@
+//! Claims an inbox row for each message before the handler sees the message.
+//!
+//! A message whose row is already complete was handled before, for example by the store that a
+//! backup was taken from. It is passed to the scheduler, which applies the row's effects.
+
+use std::collections::BTreeSet;
+
+use oncue_core::definition::TriggerType;
+use oncue_core::message::Message;
+use oncue_core::names::DatabaseName;
+use oncue_store::fail_point::{self, SQL_CLAIMED_ABORT};
+
+use super::{SqlState, SqlWork};
+use crate::contract::database::InboxKey;
+use crate::contract::port::{GetOptions, Got, PortError};
+use crate::contract::task::Delivered;
+use crate::tasks::live::session::LiveSession;
+
+/// The number of messages that a task prefetches, so that their intents are synced while earlier
+/// transactions commit. A commit to a busy store takes up to two syncs.
+const PREFETCH: usize = 3;
+
+/// Returns the key of a message's inbox row.
+pub(super) fn inbox_key(delivered: &Delivered) -> InboxKey {
+    let header = &delivered.message.header;
+    InboxKey {
+        queue: delivered.queue.clone(),
+        message: header.id,
+        put_time: delivered.skew.to_steady(header.put_time),
+    }
+}
+
+impl LiveSession {
+    /// Begins the transaction for the messages of a message-style unit of work. Returns the number
+    /// of messages that the handler must be called for. `share` is the number of messages that the
+    /// task may hold without starving the queue's other tasks.
+    pub(in crate::tasks::live) async fn begin_sql_unit(
+        &self,
+        sql: &SqlWork,
+        share: usize,
+    ) -> Result<usize, PortError> {
+        let mut state = sql.state.lock().await;
+        state.transactions.roll_back(self);
+        if let Some(database) = &self.spec.attributes.grants.database {
+            if state.was_quick {
+                self.prefetch(PREFETCH.min(share.saturating_sub(1)));
+            }
+            let keys = self.undecided_keys();
+            let completed = self.claim(sql, &mut state, database, keys).await?;
+            self.pass_on(sql, &mut state, database, &completed).await?;
+        }
+        Ok(self.unit.lock().taken.len())
+    }
+
+    /// Prepares the transactions for a message-style handler call.
+    pub(super) async fn prepare_call(
+        &self,
+        sql: &SqlWork,
+        message: &Delivered,
+    ) -> Result<(), PortError> {
+        let mut state = sql.state.lock().await;
+        // The failure of an earlier call has dropped the transaction.
+        if state.transactions.exactly_once.is_none()
+            && let Some(database) = &self.spec.attributes.grants.database
+        {
+            let keys = self.undecided_keys();
+            let completed = self.claim(sql, &mut state, database, keys).await?;
+            if !completed.is_empty() {
+                let id = message.message.header.id;
+                let why = format!("another host has committed part of the unit of message {id}");
+                state.transactions.roll_back(self);
+                return Err(sql.interrupted(why));
+            }
+        }
+        state.transactions.call_begins();
+        Ok(())
+    }
+
+    /// Gets a message for the handler and claims its inbox row.
+    pub(in crate::tasks::live) async fn get_claimed(
+        &self,
+        sql: &SqlWork,
+        options: GetOptions,
+    ) -> Result<Got, PortError> {
+        loop {
+            let got = self.get_live(options.clone()).await?;
+            let database = &self.spec.attributes.grants.database;
+            let (Got::Message(message), Some(database)) = (&got, database) else {
+                return Ok(got);
+            };
+            let mut state = sql.state.lock().await;
+            let keys = vec![inbox_key(message)];
+            let completed = self.claim(sql, &mut state, database, keys).await?;
+            if completed.is_empty() {
+                return Ok(got);
+            }
+            self.pass_on(sql, &mut state, database, &completed).await?;
+            if self.shared.databases.is_backlogged(database) {
+                return Ok(Got::Stop);
+            }
+        }
+    }
+
+    /// Claims `keys`, beginning the transaction if necessary, and submits their intents. Returns
+    /// the keys that an earlier transaction has completed.
+    pub(super) async fn claim(
+        &self,
+        sql: &SqlWork,
+        state: &mut SqlState,
+        database: &DatabaseName,
+        mut keys: Vec<InboxKey>,
+    ) -> Result<Vec<InboxKey>, PortError> {
+        let transactions = &mut state.transactions;
+        let completed = match &mut transactions.exactly_once {
+            None => {
+                let begun = transactions.begin_with_inbox(self, database, keys.clone());
+                begun.await.map_err(|why| sql.interrupted(why))?
+            }
+            // No statement can run now. If the handler recovers, the commit claims the keys.
+            Some(inbox) if inbox.open.transaction.is_aborted() => Vec::new(),
+            Some(inbox) => {
+                if !inbox.is_used && !transactions.has_successes {
+                    inbox.firm_claims.extend(keys.iter().cloned());
+                }
+                match inbox.open.transaction.claim(keys.clone()).await {
+                    Ok(completed) => completed,
+                    Err(why) => {
+                        transactions.broken = Some(why.to_string());
+                        return Err(sql.transient(self, &why));
+                    }
+                }
+            }
+        };
+        fail_point::abort_at(SQL_CLAIMED_ABORT);
+        if let Some(inbox) = &transactions.exactly_once {
+            keys.extend(self.prefetched_keys());
+            let written = state.intents.write(self, inbox, &keys);
+            written.map_err(|why| sql.interrupted(why))?;
+        }
+        Ok(completed)
+    }
+
+    /// Moves messages whose inbox rows are complete from the unit of work to the scheduler.
+    pub(super) async fn pass_on(
+        &self,
+        sql: &SqlWork,
+        state: &mut SqlState,
+        database: &DatabaseName,
+        completed: &[InboxKey],
+    ) -> Result<(), PortError> {
+        if completed.is_empty() {
+            return Ok(());
+        }
+        let durable = state.intents.wait(self, completed).await;
+        durable.map_err(|why| sql.interrupted(why))?;
+        let ids = BTreeSet::from_iter(completed.iter().map(|key| key.message));
+        let mut unit = self.unit.lock();
+        let doubts = state.intents.lend(completed, Some(unit.owner));
+        unit.taken.retain(|taken| {
+            let is_completed = ids.contains(&taken.delivered.message.header.id);
+            if is_completed {
+                self.shared.in_flight.clear(taken.in_flight);
+            }
+            !is_completed
+        });
+        drop(unit);
+        self.progress.lock().has_progressed = true;
+        self.shared.hold_in_doubt(doubts);
+        if self.shared.databases.is_backlogged(database) {
+            self.stop_at_boundary();
+        }
+        Ok(())
+    }
+
+    fn undecided_keys(&self) -> Vec<InboxKey> {
+        let unit = self.unit.lock();
+        let undecided = unit.taken.iter().filter(|it| it.disposition.is_none());
+        undecided.map(|taken| inbox_key(&taken.delivered)).collect()
+    }
+
+    pub(super) fn prefetched_keys(&self) -> Vec<InboxKey> {
+        let key = |message: Message| InboxKey {
+            queue: self.spec.queue.clone(),
+            message: message.header.id,
+            put_time: message.header.put_time,
+        };
+        let prefetched = self.pipeline.peek_prefetched(PREFETCH);
+        prefetched.into_iter().map(key).collect()
+    }
+
+    /// Fills the task's prefetch buffer up to `most` messages, unless the task must take its
+    /// messages one by one.
+    fn prefetch(&self, most: usize) {
+        let wanted = most.saturating_sub(self.pipeline.prefetched_count());
+        if wanted == 0
+            || self.spec.attributes.batch > 1
+            || self.spec.queue_attributes.trigger == TriggerType::Every
+            || self.target.get().is_some()
+            || self.queue_state.is_limited()
+            || self.is_slot_wanted()
+            || !self.unit.lock().can_be_pipelined(1)
+        {
+            return;
+        }
+        // A failure shows again at the next regular fetch.
+        let taken = self.take_next(wanted).unwrap_or_default();
+        self.pipeline.add_prefetched(taken);
+    }
+}

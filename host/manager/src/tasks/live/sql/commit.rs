@@ -1,0 +1,332 @@
+//! Commits a unit of work that has database transactions.
+//!
+//! The exactly-once database decides. Once its `COMMIT` may have been sent, the unit's messages are
+//! never released: either the store commits the unit, or they pass to the scheduler as doubts.
+
+use oncue_core::backout::{self, Decision, Trouble};
+use oncue_core::canary::canary;
+use oncue_core::names::DatabaseName;
+use oncue_core::outcome::{CallEnd, Failure, Outcome};
+use oncue_core::unit_of_work::Disposition;
+use oncue_store::fail_point::{
+    self, SQL_AFTER_COMMIT_ABORT, SQL_BEFORE_COMMIT_ABORT, SQL_CALLED_ABORT, SQL_REPLY_LOST,
+};
+
+use super::claims::inbox_key;
+use super::transactions::Open;
+use super::{SqlState, SqlWork};
+use crate::contract::database::{Completion, DatabaseError, InboxKey};
+use crate::contract::port::PortError;
+use crate::queues::databases::effects::{Cipher, Effects, StoredPut};
+use crate::queues::databases::intent::{Doubt, deletion};
+use crate::tasks::live::pipeline::leave_in_doubt;
+use crate::tasks::live::session::LiveSession;
+use crate::tasks::open_unit::OpenUnit;
+use crate::tasks::progress::bare_report;
+use crate::tasks::task::Task;
+
+/// The maximum total size of the puts that commit with a transaction, in bytes. They must fit into
+/// an inbox row, and into one commit of a shared store with the shortest lease.
+const MAX_PUT_BYTES: u64 = 32 << 20;
+
+/// Holds a unit of work while its database commits. Unless the outcome becomes known, dropping the
+/// guard leaves the messages in doubt. That includes the cancellation of the task.
+struct Committing<'a> {
+    task: &'a Task,
+    held: Option<(OpenUnit, Vec<Doubt>)>,
+}
+
+impl<'a> Committing<'a> {
+    fn new(task: &'a Task, doubts: Vec<Doubt>) -> Self {
+        let mut open = task.unit.lock();
+        let empty = OpenUnit::new(open.owner);
+        let held = Some((std::mem::replace(&mut *open, empty), doubts));
+        Self { task, held }
+    }
+
+    /// Returns the unit of work to the task, because the outcome is known.
+    fn decided(mut self) -> Vec<Doubt> {
+        let Some((unit, doubts)) = self.held.take() else {
+            return Vec::new();
+        };
+        *self.task.unit.lock() = unit;
+        doubts
+    }
+}
+
+impl Drop for Committing<'_> {
+    fn drop(&mut self) {
+        if let Some((unit, doubts)) = self.held.take() {
+            leave_in_doubt(self.task, unit.owner, &unit.taken, doubts);
+        }
+    }
+}
+
+impl LiveSession {
+    /// Commits the transactions of the open unit of work, and submits the unit to the store.
+    /// Returns whether the exactly-once database has committed, which makes the unit certain.
+    ///
+    /// # Errors
+    /// The unit was backed out or left in doubt. [`PortError::Cancelled`] means that no failed
+    /// attempt was counted, and that the task should end.
+    pub(in crate::tasks::live) async fn submit_with_sql(
+        &self,
+        sql: &SqlWork,
+    ) -> Result<bool, PortError> {
+        let mut state = sql.state.lock().await;
+        let committed = self.commit_databases(sql, &mut state).await;
+        state.transactions.roll_back(self);
+        let doubts = match committed {
+            Ok(doubts) => doubts,
+            Err(error) => {
+                drop(state);
+                self.back_out_uncommitted(&error).await;
+                return Err(error);
+            }
+        };
+        let is_certain = !doubts.is_empty();
+        let mut deletions = state.intents.retire(&self.prefetched_keys());
+        let records = doubts
+            .iter()
+            .flat_map(|doubt| doubt.records.iter().cloned());
+        deletions.extend(records.map(deletion));
+        drop(state);
+        if is_certain {
+            if !canary("full-queue-refuses-committed-unit") {
+                (self.unit.lock().puts.iter_mut()).for_each(|put| put.max_depth = None);
+            }
+            // No await may come between the database's commit and this call.
+            self.pipeline.submit_certain(self, deletions, doubts);
+        } else {
+            self.pipeline.submit_deleting(self, deletions).await;
+        }
+        Ok(is_certain)
+    }
+
+    /// Commits all transactions, the exactly-once one last. Returns the doubts to raise if the
+    /// store does not commit the unit, which are none if that database was not used.
+    async fn commit_databases(
+        &self,
+        sql: &SqlWork,
+        state: &mut SqlState,
+    ) -> Result<Vec<Doubt>, PortError> {
+        let transactions = &mut state.transactions;
+        if let Some(why) = &transactions.broken {
+            return Err(PortError::Cancelled(format!(
+                "a database transaction was interrupted: {why}; its messages are retried without a \
+                 failed attempt"
+            )));
+        }
+        if let Some(why) = transactions.ignored_error() {
+            return Err(PortError::Other(why));
+        }
+        let used = transactions.used_database();
+        let prepared = match used {
+            Some(database) => Some(self.prepare_commit(sql, state, &database).await?),
+            None => None,
+        };
+        while let Some(open) = state.transactions.at_least_once.pop() {
+            let database = open.database.clone();
+            let committed = self.commit_one(open, Completion::default()).await;
+            committed.map_err(|why| self.commit_error(sql, &database, &why))?;
+        }
+        match prepared {
+            Some((keys, has_messages)) => self.decide(sql, state, &keys, has_messages).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Ensures that every message that the unit removes has a locked row and a durable intent.
+    /// Returns the rows' keys, oldest message first, and whether they belong to real messages.
+    async fn prepare_commit(
+        &self,
+        sql: &SqlWork,
+        state: &mut SqlState,
+        database: &DatabaseName,
+    ) -> Result<(Vec<InboxKey>, bool), PortError> {
+        fail_point::abort_at(SQL_CALLED_ABORT);
+        let (mut keys, bytes) = {
+            let unit = self.unit.lock();
+            let removed = unit.taken.iter();
+            let removed = removed.filter(|it| it.disposition == Some(Disposition::Remove));
+            let keys = Vec::from_iter(removed.map(|taken| inbox_key(&taken.delivered)));
+            (keys, unit.output_bytes)
+        };
+        if bytes > MAX_PUT_BYTES {
+            return Err(PortError::TooLarge(format!(
+                "the unit of work puts {bytes} bytes, but at most {MAX_PUT_BYTES} can commit with \
+                 database \"{database}\"; put less in one unit [too-large]"
+            )));
+        }
+        keys.sort_by_key(|key| key.message.sequence);
+        let has_messages = !keys.is_empty();
+        if !has_messages {
+            // The puts still need a row, so it is named after an id that no message has.
+            keys.push(InboxKey {
+                queue: self.spec.queue.clone(),
+                message: self.shared.store.next_id(),
+                put_time: self.shared.now(),
+            });
+        }
+        let loose = state.transactions.without_firm_claim(&keys);
+        if !loose.is_empty() {
+            let completed = self.claim(sql, state, database, loose).await?;
+            self.pass_on(sql, state, database, &completed).await?;
+            if !completed.is_empty() {
+                let why = "an earlier transaction has committed one of the unit's messages";
+                return Err(sql.interrupted(why));
+            }
+        }
+        if let Some(inbox) = &state.transactions.exactly_once {
+            let written = state.intents.write(self, inbox, &keys);
+            written.map_err(|why| sql.interrupted(why))?;
+        }
+        if !canary("commit-before-intent") {
+            let durable = state.intents.wait(self, &keys).await;
+            durable.map_err(|why| sql.interrupted(why))?;
+        }
+        // The rows were locked while this host still owned the store, so a successor that asks for
+        // them waits for this transaction.
+        if self.shared.is_lease_lapsed() {
+            let why = "the host lost contact with the shared store before the commit";
+            return Err(sql.interrupted(why));
+        }
+        Ok((keys, has_messages))
+    }
+
+    /// Commits the exactly-once transaction with the unit's puts in its first row.
+    async fn decide(
+        &self,
+        sql: &SqlWork,
+        state: &mut SqlState,
+        keys: &[InboxKey],
+        has_messages: bool,
+    ) -> Result<Vec<Doubt>, PortError> {
+        let cipher = Cipher::of(&self.shared).map_err(|it| PortError::Cancelled(it.to_string()))?;
+        let inbox = state.transactions.exactly_once.take();
+        let inbox = inbox.ok_or(PortError::Stopping)?;
+        let (database, keep_for) = (inbox.open.database.clone(), inbox.keep_for);
+        let (mut puts, owner) = {
+            let unit = self.unit.lock();
+            let puts = Vec::from_iter(unit.puts.iter().cloned().map(StoredPut::from));
+            (puts, unit.owner)
+        };
+        let mut rows = Vec::with_capacity(keys.len());
+        for key in keys {
+            let effects = Effects {
+                token: state.intents.token.clone(),
+                puts: std::mem::take(&mut puts),
+            };
+            let value = cipher.seal(key, &effects, self.shared.random.secret());
+            rows.push((key.clone(), value));
+        }
+        let doubts = state.intents.lend(keys, has_messages.then_some(owner));
+        let mut committing = Committing::new(self, doubts);
+        fail_point::abort_at(SQL_BEFORE_COMMIT_ABORT);
+        let completion = Completion { rows, keep_for };
+        let mut committed = self.commit_one(inbox.open, completion).await;
+        fail_point::abort_at(SQL_AFTER_COMMIT_ABORT);
+        if fail_point::hit(SQL_REPLY_LOST) {
+            committed = Err(DatabaseError::Unavailable("the reply was lost".to_owned()));
+        }
+        match committed {
+            Ok(()) => Ok(committing.decided()),
+            Err(DatabaseError::Unavailable(why)) if !canary("lost-reply-means-rollback") => {
+                let why = format!(
+                    "{why}; it is unknown whether the transaction committed, so its messages are \
+                     held until the database can be asked"
+                );
+                if let Some((unit, doubts)) = &mut committing.held {
+                    self.bound_lost_commits(unit, doubts, &why);
+                }
+                Err(PortError::Cancelled(why))
+            }
+            Err(why) => {
+                state.intents.give_back(committing.decided());
+                Err(self.commit_error(sql, &database, &why))
+            }
+        }
+    }
+
+    async fn commit_one(&self, open: Open, completion: Completion) -> Result<(), DatabaseError> {
+        let committed = open.transaction.commit(completion).await;
+        self.shared
+            .databases
+            .count(&open.database, |counts| match &committed {
+                Ok(()) => counts.commits += 1,
+                Err(_) => counts.rollbacks += 1,
+            });
+        committed
+    }
+
+    fn commit_error(&self, sql: &SqlWork, name: &DatabaseName, why: &DatabaseError) -> PortError {
+        match why {
+            DatabaseError::Statement(error) => {
+                PortError::Other(format!("database \"{name}\" refused the commit: {error}"))
+            }
+            why => sql.transient(self, why),
+        }
+    }
+
+    /// Arranges a failed attempt for a message whose commits keep losing their connection, in case
+    /// this one turns out not to have committed either.
+    fn bound_lost_commits(&self, unit: &OpenUnit, doubts: &mut [Doubt], why: &str) {
+        let excuse = |message| self.shared.databases.excuse(message);
+        if unit.input.is_none_or(excuse) {
+            return;
+        }
+        let ([taken], [doubt]) = (&unit.taken[..], doubts) else {
+            let sequences = unit.taken.iter().map(|taken| taken.place().1);
+            return self.queue_state.failed_together(sequences);
+        };
+        let Some(queue_state) = self.shared.queue_state(&taken.delivered.queue) else {
+            return;
+        };
+        let (attributes, culprit) = (queue_state.attributes.load_full(), self.culprit(""));
+        let trouble = Trouble::Failed {
+            outcome: Outcome::Retry,
+            after: None,
+            detail: why.to_owned(),
+            backtrace: None,
+        };
+        let case = self.case(&taken.delivered, &attributes, &culprit);
+        if let Decision::Settle(disposition) = backout::after_failure(&case, &trouble) {
+            doubt.if_absent = Some(disposition);
+        }
+    }
+
+    /// Backs out a unit of work whose transactions did not commit.
+    pub(in crate::tasks::live) async fn back_out_uncommitted(&self, error: &PortError) {
+        let is_counted = !matches!(error, PortError::Cancelled(_) | PortError::Stopping);
+        let (sequences, has_failures) = {
+            let mut guard = self.unit.lock();
+            let unit = &mut *guard;
+            let mut has_failures = false;
+            for taken in &mut unit.taken {
+                has_failures |= taken
+                    .disposition
+                    .take()
+                    .is_some_and(|it| it != Disposition::Remove);
+                taken.is_done = false;
+                unit.trace = unit.trace.take().or(taken.trace.take());
+            }
+            let inputs = unit.taken.iter().filter(|taken| !taken.is_reply);
+            let sequences = Vec::from_iter(inputs.map(|taken| taken.place().1));
+            (sequences, has_failures)
+        };
+        // The culprit in a batch is unknown, so its messages are retried one at a time.
+        let is_batch = sequences.len() > 1 && !self.spec.component.style.works_the_queue();
+        if is_batch && (is_counted || has_failures) {
+            self.queue_state.failed_together(sequences);
+        }
+        let (reason, after) = (error.to_string(), None);
+        let end = match is_counted && !is_batch {
+            true => CallEnd::Failed(Failure::Retry { reason, after }),
+            false => CallEnd::HostFailed(reason),
+        };
+        // Backing out forgets the pending commits, so they must complete first.
+        while self.pipeline.wait_for_oldest(self).await {}
+        self.pipeline.release_prefetched(self);
+        self.back_out(&bare_report(end)).await;
+    }
+}

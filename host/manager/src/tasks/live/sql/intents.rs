@@ -1,0 +1,132 @@
+//! The intents that one task has written and not yet deleted.
+//!
+//! Writing never waits. The task waits for an intent only just before `COMMIT`, and by then the
+//! intent of a prefetched message is usually durable.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use oncue_core::message::MessageId;
+use oncue_core::unit_of_work::{OwnerId, StateWrite, Unit};
+use oncue_store::{Commit, CommitError, StoreError};
+
+use super::transactions::InboxTransaction;
+use crate::contract::database::InboxKey;
+use crate::queues::databases::intent::{Doubt, Intent, deletion, record_name};
+use crate::tasks::task::Task;
+
+pub(super) struct Intents {
+    /// A random name for the task, which is unique even among copies of a store.
+    pub(super) token: String,
+    /// The intents by message, each with the number of the commit that writes it.
+    written: BTreeMap<MessageId, (Intent, u64)>,
+    /// The commits whose results have not been read, oldest first.
+    pending: VecDeque<(u64, Commit)>,
+    commits: u64,
+}
+
+impl Intents {
+    pub(super) fn new(task: &Task) -> Self {
+        Self {
+            token: format!("{:032x}", task.shared.random.secret()),
+            written: BTreeMap::new(),
+            pending: VecDeque::new(),
+            commits: 0,
+        }
+    }
+
+    /// Submits intents for those of `keys` that have none for this transaction's inbox.
+    pub(super) fn write(
+        &mut self,
+        task: &Task,
+        transaction: &InboxTransaction,
+        keys: &[InboxKey],
+    ) -> Result<(), StoreError> {
+        let shared = &task.shared;
+        let secret = shared.databases.secret.write(shared)?;
+        let (number, mut writes) = (self.commits + 1, Vec::new());
+        for key in keys {
+            let is_current = |(intent, _): &(Intent, u64)| {
+                intent.key == *key
+                    && intent.inbox == transaction.inbox
+                    && intent.keep_for <= transaction.keep_for
+            };
+            if self.written.get(&key.message).is_some_and(is_current) {
+                continue;
+            }
+            let intent = Intent {
+                database: transaction.open.database.clone(),
+                inbox: transaction.inbox.clone(),
+                key: key.clone(),
+                task: task.spec.id,
+                since: shared.now(),
+                keep_for: transaction.keep_for,
+            };
+            writes.push(intent.write(record_name(&self.token, key.message)));
+            self.written.insert(key.message, (intent, number));
+        }
+        if !writes.is_empty() {
+            writes.extend(secret);
+            let commit = shared.store.commit(Unit {
+                writes,
+                ..Unit::default()
+            });
+            self.commits = number;
+            self.pending.push_back((number, commit));
+        }
+        Ok(())
+    }
+
+    /// Waits until the written intents for `keys` are durable.
+    pub(super) async fn wait(&mut self, task: &Task, keys: &[InboxKey]) -> Result<(), CommitError> {
+        let numbers = keys.iter().filter_map(|key| self.written.get(&key.message));
+        let needed = numbers.map(|(_, number)| *number).max().unwrap_or(0);
+        while let Some((number, commit)) = self.pending.front_mut()
+            && *number <= needed
+        {
+            let (number, result) = (*number, commit.await);
+            self.pending.pop_front();
+            if let Err(error) = result {
+                self.written.retain(|_, (_, by)| *by != number);
+                return Err(error);
+            }
+            task.shared.databases.secret.mark_stored();
+        }
+        Ok(())
+    }
+
+    /// Turns the intents for `keys` into doubts. They are not deleted unless they are given back.
+    pub(super) fn lend(&mut self, keys: &[InboxKey], holder: Option<OwnerId>) -> Vec<Doubt> {
+        let lend = |key: &InboxKey| {
+            Some(Doubt {
+                intent: self.written.remove(&key.message)?.0,
+                records: vec![record_name(&self.token, key.message)],
+                holder,
+                if_absent: None,
+            })
+        };
+        keys.iter().filter_map(lend).collect()
+    }
+
+    /// Takes back lent intents whose transaction certainly did not commit.
+    pub(super) fn give_back(&mut self, doubts: Vec<Doubt>) {
+        for Doubt { intent, .. } in doubts {
+            self.written.insert(intent.key.message, (intent, 0));
+        }
+    }
+
+    /// Forgets all intents except those for `keep`, and returns the writes that delete them.
+    pub(super) fn retire(&mut self, keep: &[InboxKey]) -> Vec<StateWrite> {
+        let mut deletions = Vec::new();
+        self.written.retain(|message, _| {
+            let is_kept = keep.iter().any(|key| key.message == *message);
+            if !is_kept {
+                deletions.push(deletion(record_name(&self.token, *message)));
+            }
+            is_kept
+        });
+        let numbers = self.written.values().map(|(_, number)| *number);
+        let oldest = numbers.min().unwrap_or(u64::MAX);
+        self.pending.retain(|(number, _)| *number >= oldest);
+        deletions
+    }
+}

@@ -1,0 +1,201 @@
+//! A handler's SQL on a live session. `host/docs/design/databases.md` explains the protocol.
+//!
+//! `transactions` has the open transactions, `intents` the records that recovery needs, `claims`
+//! ties messages to inbox rows, and `commit` ends a unit of work. A task without a database grant
+//! has no [`SqlWork`] and runs none of this code.
+
+mod claims;
+mod commit;
+mod intents;
+mod transactions;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use oncue_core::outcome::{CallEnd, Failure};
+use oncue_core::rollout::Side;
+use oncue_core::sql::{SqlError, SqlRequest, SqlResult};
+use oncue_core::time::Millis;
+use oncue_core::unit_of_work::Unit;
+use tokio::sync::Mutex;
+
+use self::intents::Intents;
+use self::transactions::Transactions;
+use super::session::LiveSession;
+use crate::contract::database::DatabaseError;
+use crate::contract::port::PortError;
+use crate::contract::task::{CallReport, Delivered};
+use crate::queues::databases::MAX_UNCOUNTED;
+use crate::tasks::handler::Handler;
+use crate::tasks::progress::bare_report;
+use crate::tasks::task::Task;
+
+/// The longest handler call after which a task still prefetches messages, in milliseconds. A slower
+/// call hides the sync of its own intent.
+const QUICK_CALL: Millis = 20;
+
+/// The database state of a task that has a database grant.
+pub(crate) struct SqlWork {
+    /// Whether another queue waits for one of the task's connections.
+    pub(crate) is_wanted: AtomicBool,
+    /// Whether a failure of the database, not of the handler, has ended a call.
+    pub(super) is_interrupted: AtomicBool,
+    state: Mutex<SqlState>,
+}
+
+struct SqlState {
+    transactions: Transactions,
+    intents: Intents,
+    /// Whether the last handler call took no longer than [`QUICK_CALL`].
+    was_quick: bool,
+}
+
+impl SqlWork {
+    #[cold]
+    pub(super) fn new(task: &Task) -> Box<Self> {
+        Box::new(Self {
+            is_wanted: AtomicBool::new(false),
+            is_interrupted: AtomicBool::new(false),
+            state: Mutex::new(SqlState {
+                transactions: Transactions::default(),
+                intents: Intents::new(task),
+                was_quick: false,
+            }),
+        })
+    }
+
+    /// Rolls back the transactions of the open unit of work.
+    pub(super) async fn roll_back(&self, task: &Task) {
+        self.state.lock().await.transactions.roll_back(task);
+    }
+
+    /// Rolls back the open transactions and deletes the remaining intents, when the task ends.
+    #[cold]
+    pub(super) fn finish(&self, task: &Task) {
+        // If a call is still suspended, dropping the session rolls back and the intents stay.
+        let Ok(mut state) = self.state.try_lock() else {
+            return;
+        };
+        state.transactions.roll_back(task);
+        let writes = state.intents.retire(&[]);
+        if !writes.is_empty() {
+            // An intent that remains is harmless, so nothing waits for the result.
+            drop(task.shared.store.commit(Unit {
+                writes,
+                ..Unit::default()
+            }));
+        }
+    }
+
+    /// Returns the error that terminates the handler after a failure that is never its fault.
+    fn interrupted(&self, why: impl std::fmt::Display) -> PortError {
+        self.is_interrupted.store(true, Ordering::Relaxed);
+        PortError::Cancelled(format!(
+            "{why}; the message is retried without a failed attempt"
+        ))
+    }
+
+    /// Returns the error that terminates the handler after a deadlock, a serialization failure or a
+    /// lost connection. It counts as a failed attempt only if the message keeps meeting them.
+    fn transient(&self, task: &Task, why: &DatabaseError) -> PortError {
+        let input = task.unit.lock().input;
+        if input.is_none_or(|message| task.shared.databases.excuse(message)) {
+            return self.interrupted(why);
+        }
+        PortError::Cut(format!(
+            "{why}; this counts as a failed attempt, because {MAX_UNCOUNTED} \
+             earlier transactions of the message were interrupted too"
+        ))
+    }
+}
+
+impl LiveSession {
+    pub(super) async fn sql_live(&self, request: SqlRequest) -> Result<SqlResult, PortError> {
+        let database = match self.may_query(request.database.as_deref()) {
+            Ok(database) => database,
+            Err(error) => return Ok(Err(error)),
+        };
+        let sql = self.sql.as_deref().ok_or(PortError::Stopping)?;
+        let mut guard = sql.state.lock().await;
+        let transactions = &mut guard.transactions;
+        if let Some(why) = &transactions.broken {
+            return Err(sql.interrupted(why));
+        }
+        let is_exactly_once = self.spec.attributes.grants.database.as_ref() == Some(database);
+        if is_exactly_once && transactions.exactly_once.is_none() {
+            let begun = transactions.begin_with_inbox(self, database, Vec::new());
+            begun.await.map_err(|why| sql.interrupted(why))?;
+        }
+        let open = if is_exactly_once && let Some(inbox) = &mut transactions.exactly_once {
+            inbox.is_used = true;
+            &mut inbox.open
+        } else {
+            let begun = transactions.plain(self, database).await;
+            begun.map_err(|why| sql.interrupted(why))?
+        };
+        let was_aborted = open.transaction.is_aborted();
+        let result = open.transaction.run(request.action).await;
+        match result {
+            Ok(rows) => Ok(Ok(rows)),
+            Err(DatabaseError::Statement(error)) => {
+                if !was_aborted && !matches!(error, SqlError::Refused(_)) {
+                    transactions.last_error = format!("{:.500}", error.to_string());
+                }
+                Ok(Err(error))
+            }
+            Err(why) => {
+                transactions.broken = Some(why.to_string());
+                Err(sql.transient(self, &why))
+            }
+        }
+    }
+
+    /// Returns whether a failure of a database, not of the handler, has ended a call.
+    pub(super) fn is_interrupted_by_database(&self) -> bool {
+        let sql = self.sql.as_ref();
+        sql.is_some_and(|sql| sql.is_interrupted.load(Ordering::Relaxed))
+    }
+}
+
+/// A message-style handler whose SQL is kept only if its call succeeds.
+pub(super) struct SqlHandler<'a, H> {
+    pub(super) session: &'a LiveSession,
+    pub(super) sql: &'a SqlWork,
+    pub(super) handler: &'a mut H,
+}
+
+impl<H: Handler> Handler for SqlHandler<'_, H> {
+    async fn call(&mut self, message: &Arc<Delivered>) -> CallReport {
+        let (session, sql) = (self.session, self.sql);
+        if let Err(error) = session.prepare_call(sql, message).await {
+            return bare_report(CallEnd::HostFailed(error.to_string()));
+        }
+        let began = session.shared.clock.ran();
+        let mut report = self.handler.call(message).await;
+        let mut state = sql.state.lock().await;
+        state.was_quick = session.shared.clock.ran().saturating_sub(began) <= QUICK_CALL;
+        let transactions = &mut state.transactions;
+        if report.end == CallEnd::Ok
+            && transactions.broken.is_none()
+            && let Some(reason) = transactions.ignored_error()
+        {
+            let after = None;
+            report.end = CallEnd::Failed(Failure::Retry { reason, after });
+        }
+        transactions.call_ended(session, report.end == CallEnd::Ok);
+        report
+    }
+
+    fn choose(&mut self, side: Side) -> bool {
+        self.handler.choose(side)
+    }
+
+    fn last_call_time(&self) -> Option<Duration> {
+        self.handler.last_call_time()
+    }
+
+    fn discard_instance(&mut self) {
+        self.handler.discard_instance();
+    }
+}

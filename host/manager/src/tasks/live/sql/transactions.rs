@@ -1,0 +1,192 @@
+//! The open transactions of one unit of work, and the savepoints around its handler calls.
+//!
+//! A call needs a savepoint only if an earlier call of the unit has succeeded. Otherwise a failure
+//! simply drops the transactions.
+
+use std::collections::BTreeSet;
+
+use oncue_core::canary::canary;
+use oncue_core::names::DatabaseName;
+use oncue_core::time::Millis;
+
+use crate::contract::database::{
+    Begin, Begun, CallSavepoint, DatabaseError, InboxKey, Transaction,
+};
+use crate::queues::event::Event;
+use crate::tasks::task::Task;
+
+/// How much longer than the handler's deadline a transaction may be idle, in milliseconds.
+const IDLE_MARGIN: Millis = 10_000;
+
+/// An open transaction.
+pub(super) struct Open {
+    pub(super) database: DatabaseName,
+    pub(super) transaction: Box<dyn Transaction>,
+}
+
+/// The transaction that commits exactly once, together with the unit of work.
+pub(super) struct InboxTransaction {
+    pub(super) open: Open,
+    /// The identity of the inbox table.
+    pub(super) inbox: String,
+    /// The retention of inbox rows, in milliseconds.
+    pub(super) keep_for: Millis,
+    /// The claims that were made before any savepoint, so that no rollback can have undone them.
+    pub(super) firm_claims: BTreeSet<InboxKey>,
+    /// Whether the handler has used the transaction. If not, there is nothing to commit.
+    pub(super) is_used: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Transactions {
+    pub(super) exactly_once: Option<InboxTransaction>,
+    pub(super) at_least_once: Vec<Open>,
+    /// Whether a handler call has succeeded in these transactions.
+    pub(super) has_successes: bool,
+    /// The failure that prevents these transactions from committing, if there was one.
+    pub(super) broken: Option<String>,
+    /// The error of the statement that last aborted a transaction.
+    pub(super) last_error: String,
+}
+
+impl Transactions {
+    fn all(&mut self) -> impl Iterator<Item = &mut Open> {
+        let exactly_once = self.exactly_once.iter_mut().map(|it| &mut it.open);
+        exactly_once.chain(&mut self.at_least_once)
+    }
+
+    /// Rolls back all transactions.
+    pub(super) fn roll_back(&mut self, task: &Task) {
+        for open in self.all() {
+            let databases = &task.shared.databases;
+            databases.count(&open.database, |counts| counts.rollbacks += 1);
+        }
+        *self = Self::default();
+    }
+
+    /// Begins the exactly-once transaction and claims `keys`. Returns the keys that an earlier
+    /// transaction has completed.
+    pub(super) async fn begin_with_inbox(
+        &mut self,
+        task: &Task,
+        database: &DatabaseName,
+        keys: Vec<InboxKey>,
+    ) -> Result<Vec<InboxKey>, DatabaseError> {
+        let firm_claims = keys.iter().cloned().collect();
+        let (begun, keep_for) = begin(task, database, Some(keys)).await?;
+        self.exactly_once = Some(InboxTransaction {
+            open: Open {
+                database: database.clone(),
+                transaction: begun.transaction,
+            },
+            inbox: begun.inbox,
+            keep_for,
+            firm_claims,
+            is_used: false,
+        });
+        Ok(begun.completed)
+    }
+
+    /// Returns the plain transaction on a database, which is begun on first use.
+    pub(super) async fn plain(
+        &mut self,
+        task: &Task,
+        database: &DatabaseName,
+    ) -> Result<&mut Open, DatabaseError> {
+        let known = (self.at_least_once.iter()).position(|it| it.database == *database);
+        if let Some(index) = known {
+            return Ok(&mut self.at_least_once[index]);
+        }
+        let mut transaction = begin(task, database, None).await?.0.transaction;
+        if self.has_successes {
+            transaction.savepoint(CallSavepoint::Set);
+        }
+        let index = self.at_least_once.len();
+        self.at_least_once.push(Open {
+            database: database.clone(),
+            transaction,
+        });
+        Ok(&mut self.at_least_once[index])
+    }
+
+    /// Returns the exactly-once database, if the handler has used its transaction.
+    pub(super) fn used_database(&self) -> Option<DatabaseName> {
+        let inbox = self.exactly_once.as_ref().filter(|inbox| inbox.is_used)?;
+        Some(inbox.open.database.clone())
+    }
+
+    /// Returns those of `keys` whose rows may not be locked.
+    pub(super) fn without_firm_claim(&self, keys: &[InboxKey]) -> Vec<InboxKey> {
+        let inbox = self.exactly_once.as_ref();
+        let is_firm = |key: &InboxKey| inbox.is_some_and(|it| it.firm_claims.contains(key));
+        keys.iter().filter(|key| !is_firm(key)).cloned().collect()
+    }
+
+    /// Prepares for a message-style handler call.
+    pub(super) fn call_begins(&mut self) {
+        self.savepoint(CallSavepoint::Set);
+    }
+
+    /// Keeps or discards the changes of a message-style handler call.
+    pub(super) fn call_ended(&mut self, task: &Task, has_succeeded: bool) {
+        if has_succeeded || canary("failed-call-keeps-sql") {
+            self.savepoint(CallSavepoint::Release);
+            self.has_successes = true;
+        } else if self.has_successes {
+            self.savepoint(CallSavepoint::RollBack);
+        } else {
+            self.roll_back(task);
+        }
+    }
+
+    fn savepoint(&mut self, change: CallSavepoint) {
+        if self.has_successes {
+            self.all().for_each(|it| it.transaction.savepoint(change));
+        }
+    }
+
+    /// Returns an error message if the handler has ignored a failed statement.
+    pub(super) fn ignored_error(&mut self) -> Option<String> {
+        let aborted = self.all().find(|open| open.transaction.is_aborted())?;
+        let database = aborted.database.clone();
+        Some(format!(
+            "the handler ignored an error of database \"{database}\", so its transaction cannot \
+             commit: {}; return the error, or run the statement in a nested transaction and roll \
+             that back",
+            self.last_error
+        ))
+    }
+}
+
+/// Begins a transaction, and also returns the retention of the database's inbox rows.
+async fn begin(
+    task: &Task,
+    database: &DatabaseName,
+    claims: Option<Vec<InboxKey>>,
+) -> Result<(Begun, Millis), DatabaseError> {
+    let (shared, limits) = (&task.shared, &task.spec.attributes);
+    let definitions = &shared.database_definitions;
+    let attributes = definitions
+        .for_process(database, &task.spec.process)
+        .map_err(|error| DatabaseError::Unavailable(error.to_string()))?;
+    let pools = shared.databases.pools.as_ref().ok_or_else(|| {
+        DatabaseError::Unavailable("this queue manager has no database client".to_owned())
+    })?;
+    let longest_unit = match task.spec.component.style.works_the_queue() && claims.is_none() {
+        true => limits.task_deadline,
+        false => (limits.deadline * u64::from(limits.batch)).min(limits.task_deadline),
+    };
+    let begun = pools.begin(Begin {
+        database: database.clone(),
+        process: task.spec.process.clone(),
+        claims,
+        idle_limit: longest_unit + IDLE_MARGIN,
+    });
+    match begun.await {
+        Ok(begun) => Ok((begun, attributes.inbox_retention)),
+        Err(error) => {
+            shared.inbox.push(Event::DatabaseFailed(database.clone()));
+            Err(error)
+        }
+    }
+}
