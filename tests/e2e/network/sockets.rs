@@ -78,7 +78,7 @@ fn tls_on_a_socket_is_verified_by_the_host_or_the_worker() {
         &home,
         "processes = ['mailer']\nsocket-hosts = ['localhost']",
     );
-    let host = start(&home, &TLS_FLAGS, &[]);
+    let host = start(&home, &TLS_FLAGS, &[("RUST_BACKTRACE", "1")]);
     let run = |name: &str, steps: &str| ask(&host, CLIENT, name, steps).0;
 
     let upgrade = format!("connect localhost {port}; send STARTTLS; start-tls; send hello");
@@ -93,6 +93,7 @@ fn tls_on_a_socket_is_verified_by_the_host_or_the_worker() {
     ] {
         let told = run("mailer", &format!("connect-tls {server}; send secret"));
         says(&told, "invalid peer certificate");
+        assert_eq!(told.lines().count(), 1, "{told}");
     }
     assert_eq!(server.count("secret") + stranger.count("secret"), 0);
 

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use oncue_manager::tasks::TaskSession;
-use wasmtime::component::Linker;
+use wasmtime::StoreContextMut;
+use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi::{WasiCtxBuilder, WasiCtxView, WasiView};
 
 use super::{Guest, sockets};
@@ -51,5 +52,14 @@ pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxB
 
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     wasmtime_wasi::p2::add_to_linker_async(linker)?;
+    // With `RUST_BACKTRACE` set, the library's version shows the host's stack to the guest.
+    linker.allow_shadowing(true);
+    linker.instance("wasi:io/error@0.2.12")?.func_wrap(
+        "[method]error.to-debug-string",
+        |store: StoreContextMut<'_, Guest>, (error,): (Resource<wasmtime::Error>,)| {
+            Ok((format!("{:#}", store.data().table.get(&error)?),))
+        },
+    )?;
+    linker.allow_shadowing(false);
     sockets::add_to_linker(linker)
 }
