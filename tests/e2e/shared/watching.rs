@@ -114,10 +114,10 @@ fn a_restarted_host_tells_the_others_what_it_had_in_hand() {
 fn the_alarm_for_an_unreachable_database_stays_until_the_database_is_back() {
     const ALARM: &str = "database-unreachable";
     let database = Database::start();
-    let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "3s"]);
+    let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "4s"]);
     a.define(
         "alarms",
-        json!({"trigger": "none", "receives-alarms": true}),
+        json!({"trigger": "none", "receives-alarms": "on"}),
     );
     let alarm = || {
         let view = a.get("/v1/alarms").expect(200).json();
@@ -131,9 +131,9 @@ fn the_alarm_for_an_unreachable_database_stays_until_the_database_is_back() {
     let since = alarm().unwrap()["since"].clone();
     let (code, text, _) = check();
     assert!(code != 0 && text.contains(ALARM), "{code}: {text}");
-    // Several sweeps pass, and the lease expires.
+    // The owner keeps trying for three leases.
     let has_changed = || alarm().is_none_or(|it| it["since"] != since);
-    assert!(!holds_within(Duration::from_secs(5), has_changed));
+    assert!(!holds_within(Duration::from_secs(2), has_changed));
 
     database.restart();
     hosts::owner([&a]);
@@ -148,4 +148,15 @@ fn the_alarm_for_an_unreachable_database_stays_until_the_database_is_back() {
         };
         has("\"raised\"") && has("\"cleared\"")
     });
+
+    // In a long outage the owner gives the store up, and its list of alarms with it.
+    database.crash();
+    until("a critical check", || {
+        let (code, text, _) = check();
+        code == 2 && text.contains(ALARM)
+    });
+    assert!(page(&a, "/metrics").contains("oncue_database_unreachable 1"));
+    database.restart();
+    hosts::owner([&a]);
+    until("a check without the alarm", || !check().1.contains(ALARM));
 }

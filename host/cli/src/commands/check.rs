@@ -6,6 +6,7 @@
 
 use oncue_api_types::client::{AlarmView, AlarmsView, QueueView, StatusView};
 use oncue_core::alarm::Alarm;
+use oncue_core::code::Code;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::text::escape_line;
 use oncue_terminal::render::time::{format_duration, number_of};
@@ -93,7 +94,7 @@ pub(super) fn run(context: &Context, command: &CheckCommand) -> Result<(), Failu
         CheckCommand::Live => live(context),
         CheckCommand::Alarms => match context.client.read(Request::get(&["alarms"])) {
             Ok(answer) => judge_alarms(answer),
-            Err(failure) => failed(&failure),
+            Err(failure) => unanswered(context, &failure),
         },
         CheckCommand::Queue(args) => queue(context, args),
     };
@@ -144,6 +145,22 @@ fn failed(failure: &Failure) -> Verdict {
         text: failure.message.clone(),
         data: Vec::new(),
     }
+}
+
+/// Converts a failed request that needs the store's owner into a check result. A shared store
+/// without an owner is an outage, and has no list of alarms, so the host is asked for the cause.
+fn unanswered(context: &Context, failure: &Failure) -> Verdict {
+    let mut verdict = failed(failure);
+    if failure.code == Some(Code::StoreMoved) {
+        verdict.state = CheckState::Critical;
+        let hosts = context.client.ask(Request::get(&["hosts"]));
+        if let Some(why) = hosts.unwrap_or_default()["database-error"].as_str() {
+            let alarm = Alarm::DatabaseUnreachable.as_str();
+            verdict.text =
+                format!("no host owns the store, as the database is unreachable: {why} [{alarm}]");
+        }
+    }
+    verdict
 }
 
 fn ready(context: &Context) -> Verdict {
@@ -257,7 +274,7 @@ fn queue(context: &Context, args: &CheckQueueArgs) -> Verdict {
         .read(Request::get(&["queues", args.queue.as_str()]))
     {
         Ok(view) => judge(&view, args),
-        Err(failure) => failed(&failure),
+        Err(failure) => unanswered(context, &failure),
     }
 }
 
