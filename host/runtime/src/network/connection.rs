@@ -148,7 +148,9 @@ async fn tunnel(stream: Stream, proxy: &Intercept, authority: &str) -> Result<St
     let status = response.status();
     if !status.is_success() {
         let fix = match status {
-            StatusCode::PROXY_AUTHENTICATION_REQUIRED => "; check the credentials in handler-proxy",
+            StatusCode::PROXY_AUTHENTICATION_REQUIRED | StatusCode::UNAUTHORIZED => {
+                "; check the credentials in handler-proxy"
+            }
             _ => "",
         };
         let why = format!("the proxy refused a tunnel to {authority} with status {status}{fix}");
