@@ -10,6 +10,7 @@ use crate::work::{manifest, sample};
 
 mod cases;
 mod faults;
+mod responses;
 mod runs;
 mod slips;
 
@@ -44,8 +45,13 @@ fn oncue(arguments: &[&str]) -> Said {
 }
 
 fn oncue_with(cache: &Path, arguments: &[&str]) -> Said {
+    oncue_in(cache, arguments, &[])
+}
+
+fn oncue_in(cache: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Said {
     let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
         .args(arguments)
+        .envs(environment.iter().copied())
         // Nothing listens at this URL, so any attempt to contact a host fails.
         .env("ONCUE_URL", crate::closed_port::url())
         .env("XDG_CACHE_HOME", cache)

@@ -5,6 +5,7 @@
 
 mod cases;
 mod failures;
+mod kit_calls;
 mod kits;
 mod matrix;
 mod native;

@@ -8,7 +8,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::kit_calls;
 use super::project::{Project, build_from, copy_into, new_project, require, search_path};
+use crate::wait::until;
 use crate::web::Web;
 
 struct Kit {
@@ -109,6 +111,7 @@ impl Kit {
 fn the_rust_kit_does_a_handlers_usual_work() {
     require(&["cargo"]);
     let kit = Kit::check("rust", "src/lib.rs");
+    kit_calls::check(&kit.project);
     super::redirects::check(&kit.project);
     kit.fails("add", "{}", "not the expected JSON: missing field `name`");
     kit.puts("fraction", "985.6906946328695", "985.6906946328695");
@@ -168,6 +171,18 @@ fn the_python_kit_does_a_handlers_usual_work() {
 fn the_go_kit_does_a_handlers_usual_work() {
     require(&["go"]);
     let kit = Kit::check("go", "main.go");
+    kit_calls::check(&kit.project);
+    let origin = kit.web.origin();
+    kit.puts("http", &format!("{origin}/redirect"), "200 hello");
+    kit.fails("http-timeout", &format!("{origin}/slow"), "Client.Timeout");
+    std::thread::scope(|scope| {
+        // The server responds only once it has several requests at the same time.
+        scope.spawn(|| {
+            until("overlapping requests", || kit.web.held() >= 4);
+            kit.web.release();
+        });
+        kit.puts("overlap", &format!("{origin}/hold"), "48");
+    });
     kit.puts("zone", "Asia/Kolkata", "05:30");
     kit.fails("add", "[]", "rejected: the body is not the expected JSON");
     assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
@@ -195,17 +210,24 @@ fn a_go_program_that_opens_a_udp_socket_is_not_built() {
     require(&["go"]);
     let place = tempfile::tempdir().expect("a temporary directory");
     let folder = new_project(place.path(), "udp", "go");
-    let source = r#"package main; import "net"; func main() { net.ListenPacket("udp", "") }"#;
-    fs::write(folder.join("main.go"), source).expect("written");
     let mut build = Command::new("sh");
     build.arg("build.sh").current_dir(&folder);
-    let refused = build.env("PATH", search_path()).output().expect("sh runs");
-    let error = String::from_utf8_lossy(&refused.stderr);
-    assert!(
-        !refused.status.success() && error.contains("opens a UDP socket"),
-        "{error}"
-    );
-    assert!(!folder.join("udp.wasm").exists());
+    build.env("PATH", search_path());
+    // These programs are only built, never run.
+    for body in [
+        r#"net.ListenPacket("udp", "")"#,
+        r#"c, _ := net.DialUDP("udp", nil, nil); c.WriteMsgUDP(nil, nil, nil)"#,
+    ] {
+        let source = format!(r#"package main; import "net"; func main() {{ {body} }}"#);
+        fs::write(folder.join("main.go"), source).expect("written");
+        let refused = build.output().expect("sh runs");
+        let error = String::from_utf8_lossy(&refused.stderr);
+        assert!(
+            !refused.status.success() && error.contains("opens a UDP socket"),
+            "{body}: {error}"
+        );
+        assert!(!folder.join("udp.wasm").exists());
+    }
 
     let allowed = build.env("ONCUE_ALLOW_UDP", "1").output().expect("sh runs");
     assert!(folder.join("udp.wasm").exists(), "{allowed:?}");
@@ -216,6 +238,7 @@ fn a_go_program_that_opens_a_udp_socket_is_not_built() {
 fn the_c_kit_does_a_handlers_usual_work() {
     require(&["clang-19"]);
     let kit = Kit::check("c", "handler.c");
+    kit_calls::check(&kit.project);
     super::redirects::check(&kit.project);
     kit.fails(
         "add",

@@ -179,7 +179,7 @@ impl Unit {
         match &result {
             // Only a rollback to a savepoint succeeds in an aborted transaction.
             Ok(_) => self.is_aborted = false,
-            Err(SqlError::Server(_)) => self.is_aborted = true,
+            Err(SqlError::Server(_) | SqlError::TooLarge(_)) => self.is_aborted = true,
             Err(_) => {}
         }
         result.map_err(DatabaseError::Statement)

@@ -127,8 +127,12 @@ func (c *conn) Begin() (driver.Tx, error) {
 type transaction struct{ conn *conn }
 
 func (t transaction) Commit() error {
+	// After a failed statement the commit fails too, and database/sql then allows no Rollback.
+	if err := control(commit, t.conn.database); err != nil {
+		return errors.Join(err, t.Rollback())
+	}
 	delete(inTransaction, t.conn)
-	return control(commit, t.conn.database)
+	return nil
 }
 
 func (t transaction) Rollback() error {

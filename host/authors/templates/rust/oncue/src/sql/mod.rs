@@ -135,12 +135,14 @@ impl<'a> Database<'a> {
         work: impl FnOnce() -> Result<T, E>,
     ) -> Result<T, E> {
         postgres::begin(self.0).map_err(Error::from)?;
-        let result = work();
-        match result {
-            Ok(_) => postgres::commit(self.0),
-            Err(_) => postgres::rollback(self.0),
+        // The commit fails, and leaves the transaction open, if `work` has ignored an error.
+        let result = work().and_then(|value| {
+            postgres::commit(self.0).map_err(Error::from)?;
+            Ok(value)
+        });
+        if result.is_err() {
+            postgres::rollback(self.0).map_err(Error::from)?;
         }
-        .map_err(Error::from)?;
         result
     }
 }
