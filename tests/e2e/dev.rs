@@ -76,12 +76,17 @@ impl Folder {
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_handler_commits_to_the_database_that_is_given() {
-    let (folder, database) = (Folder::new(BUILD), crate::shared::database::Database::start());
+    let (folder, database) = (
+        Folder::new(BUILD),
+        crate::shared::database::Database::start(),
+    );
     let manifest = "[process.grants]\nput = ['runs-sql.out']\ndatabase = 'main'\n[queue.work]";
     folder.write("work.toml", manifest.as_bytes());
     folder.prebuilt("runs-sql");
     let host = folder.dev(&["--database", &format!("main={}", database.url())]);
-    until("the output queue", || host.get("/v1/queues/runs-sql.out").status == 200);
+    until("the output queue", || {
+        host.get("/v1/queues/runs-sql.out").status == 200
+    });
     put(&host, r#"["CREATE TABLE notes AS SELECT 7"]"#);
     host.wait_for_depth("runs-sql.out", 1);
     assert_eq!(database.psql("TABLE notes"), "7");

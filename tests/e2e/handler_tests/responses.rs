@@ -31,11 +31,19 @@ impl Recorded {
     fn oncue(&self, command: &str, more: &[&str], environment: &[(&str, &str)]) -> Said {
         let (component, manifest) = (sample(self.name).component, self.path("plugin.toml"));
         let arguments = [&[command, component, "--manifest", &manifest], more].concat();
-        oncue_in(Path::new(env!("CARGO_TARGET_TMPDIR")), &arguments, environment)
+        oncue_in(
+            Path::new(env!("CARGO_TARGET_TMPDIR")),
+            &arguments,
+            environment,
+        )
     }
 
     fn test(&self, more: &[&str]) -> Said {
-        self.oncue("test", &[&["--case", &self.path("one")], more].concat(), &[])
+        self.oncue(
+            "test",
+            &[&["--case", &self.path("one")], more].concat(),
+            &[],
+        )
     }
 }
 
@@ -49,7 +57,10 @@ fn recorded_http_needs_no_server_and_a_different_request_fails_the_case() {
     case.test(&["--record", "--bless"]).is(0, &["cut-off"]);
     case.test(&[]).is(0, &["redelivery", "1 case passed"]);
     assert_eq!(web.requests().len(), 2, "each request is sent only once");
-    assert_eq!(case.cases.json("one/expected.json")["puts"][1]["text"], "200 3 one");
+    assert_eq!(
+        case.cases.json("one/expected.json")["puts"][1]["text"],
+        "200 3 one"
+    );
 
     case.input(&[&get, &post.replace("=one", "=two")]);
     let words = ["no response for this request", r#"["one"]"#, r#"["two"]"#];
@@ -57,12 +68,16 @@ fn recorded_http_needs_no_server_and_a_different_request_fails_the_case() {
     case.input(&[&get, &format!("{post} times=2")]);
     case.test(&["--bless"]).is(1, &["(nothing more)"]);
     case.input(&[&get]);
-    case.test(&["--bless"]).is(1, &["did not make this request", "/echo"]);
+    case.test(&["--bless"])
+        .is(1, &["did not make this request", "/echo"]);
 
     let by_hand = json!({"http": [{"request": "GET {{any}}/hello", "status": 503, "json": [1]}]});
     case.cases.write("one/responses.json", &by_hand.to_string());
     case.test(&["--bless"]).is(0, &[]);
-    assert_eq!(case.cases.json("one/expected.json")["puts"][0]["text"], "503 3 [1]");
+    assert_eq!(
+        case.cases.json("one/expected.json")["puts"][0]["text"],
+        "503 3 [1]"
+    );
     assert_eq!(web.requests().len(), 2);
 }
 
@@ -81,7 +96,8 @@ fn a_recording_has_no_credentials_and_plays_without_them() {
     };
     case.input(&requests(SECRET).each_ref().map(String::as_str));
     let record = ["--case", &case.path("one"), "--record", "--bless"];
-    case.oncue("test", &record, &[("ONCUE_SECRET_KEY", SECRET)]).is(0, &[]);
+    case.oncue("test", &record, &[("ONCUE_SECRET_KEY", SECRET)])
+        .is(0, &[]);
     let saved = ["one/responses.json", "one/expected.json"].map(|it| case.cases.json(it));
     let saved = json!(saved).to_string();
     for credential in [SECRET, "hunter2", "0ken"] {
@@ -113,14 +129,24 @@ fn sql_is_rolled_back_and_its_recording_needs_no_server() {
     .map(|steps| steps.to_string());
     case.input(&bodies.each_ref().map(String::as_str));
     case.test(&[]).is(1, &["--record --database"]);
-    case.test(&["--record", "--bless", "--database", &url]).is(0, &[]);
+    case.test(&["--record", "--bless", "--database", &url])
+        .is(0, &[]);
     let expected = case.cases.json("one/expected.json");
     let outcomes = expected["messages"].as_array().unwrap().iter();
     let outcomes: Vec<&Value> = outcomes.map(|it| &it["outcome"]).collect();
     assert_eq!(outcomes, ["committed", "rejected", "committed", "retry"]);
-    let report: Value = serde_json::from_str(expected["puts"][1]["text"].as_str().unwrap()).unwrap();
-    let row = json!(["integer:2", "numeric:1.50", "bytes:[0, 255]", ["float:0.5", null]]);
-    assert_eq!((&report[1]["error"], &report[4]["rows"][0]), (&json!("23505"), &row));
+    let report: Value =
+        serde_json::from_str(expected["puts"][1]["text"].as_str().unwrap()).unwrap();
+    let row = json!([
+        "integer:2",
+        "numeric:1.50",
+        "bytes:[0, 255]",
+        ["float:0.5", null]
+    ]);
+    assert_eq!(
+        (&report[1]["error"], &report[4]["rows"][0]),
+        (&json!("23505"), &row)
+    );
 
     let saved = case.path("saved");
     let run = ["--text", &bodies[0], "--database", &url, "--save", &saved];
@@ -131,7 +157,8 @@ fn sql_is_rolled_back_and_its_recording_needs_no_server() {
     database.crash();
     case.test(&[]).is(0, &["redelivery", "cut-off"]);
     case.oncue("test", &["--case", &saved], &[]).is(0, &[]);
-    case.test(&["--database", &url]).is(1, &["database \"main\""]);
+    case.test(&["--database", &url])
+        .is(1, &["database \"main\""]);
 }
 
 #[test]
@@ -139,8 +166,14 @@ fn a_wrong_database_option_is_refused_without_showing_a_password() {
     let case = sql_case();
     let address = crate::closed_port::address();
     for (option, hint) in [
-        (format!("main=postgres://app:{SECRET}@{address}/db"), "ONCUE_SECRET_MAIN_PASSWORD"),
-        (format!("postgres://app:{SECRET}@{address}/db?a=b"), "a name and a URL"),
+        (
+            format!("main=postgres://app:{SECRET}@{address}/db"),
+            "ONCUE_SECRET_MAIN_PASSWORD",
+        ),
+        (
+            format!("postgres://app:{SECRET}@{address}/db?a=b"),
+            "a name and a URL",
+        ),
         (format!("other=postgres://app@{address}/db"), "no grant"),
     ] {
         let said = case.oncue("run", &["--database", &option], &[]);

@@ -23,7 +23,10 @@ pub(super) fn check(project: &Project) {
     let expected = json!({"messages": [{"outcome": "committed"}], "puts": [put]});
     write("input.json", &input.to_string());
     write("expected.json", &expected.to_string());
-    write("kit.toml", "[process.grants]\nput = ['kit.out']\ndatabase = 'main'\n[queue.kit]");
+    write(
+        "kit.toml",
+        "[process.grants]\nput = ['kit.out']\ndatabase = 'main'\n[queue.kit]",
+    );
     let url = format!("main={}", database.url());
     succeeds(test(project, case.path()).args(["--database", &url]));
 }
@@ -38,5 +41,9 @@ fn test(project: &Project, cases: &Path) -> Command {
 fn succeeds(command: &mut Command) {
     let output = command.output().unwrap();
     let text = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&text)
+    );
 }
