@@ -46,6 +46,9 @@ pub(crate) struct GuestSnapshot {
     pub(crate) host_call_bytes: u64,
     /// The panic or exception message found at the end of the guest's standard error.
     pub(crate) trap_cause: String,
+    /// An uncaught JavaScript exception with its stack. It replaces the WebAssembly backtrace,
+    /// which has only the interpreter's functions.
+    pub(crate) script_error: Option<String>,
 }
 
 impl GuestSnapshot {
@@ -57,6 +60,7 @@ impl GuestSnapshot {
             handles: limits.handles,
             host_call_bytes: limits.host_call_bytes(),
             trap_cause: guest.log.trap_cause(),
+            script_error: guest.log.rewrite_script_error(),
         }
     }
 }
@@ -81,10 +85,12 @@ pub(crate) fn classify(error: &wasmtime::Error, facts: &GuestSnapshot) -> CallEn
     let backtrace = error.downcast_ref::<WasmBacktrace>();
     let (outcome, detail) = guest_failure(error, backtrace, facts);
     let backtrace = backtrace.filter(|trace| !trace.frames().is_empty());
+    let stack = facts.script_error.clone();
+    let stack = stack.or_else(|| backtrace.map(ToString::to_string));
     CallEnd::Stopped {
         outcome,
         detail: cut(&detail, MAX_DETAIL),
-        backtrace: backtrace.map(|trace| cut(&trace.to_string(), MAX_BACKTRACE)),
+        backtrace: stack.map(|stack| cut(&stack, MAX_BACKTRACE)),
     }
 }
 
@@ -258,6 +264,7 @@ mod tests {
             handles: 10,
             host_call_bytes: 1 << 20,
             trap_cause: String::new(),
+            script_error: None,
         }
     }
 

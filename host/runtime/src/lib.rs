@@ -27,6 +27,7 @@ mod interfaces;
 mod limiter;
 mod loaded;
 mod repair;
+mod script_error;
 mod sink;
 mod stop;
 mod style;

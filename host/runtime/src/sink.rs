@@ -18,6 +18,7 @@ use wasmtime_wasi::async_trait;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
 
+use crate::script_error::ScriptError;
 use crate::secrets::TaskSecrets;
 
 /// The maximum number of bytes that a guest may write in one call.
@@ -167,6 +168,21 @@ impl Log {
     /// Returns the panic or exception message from standard error, or an empty string.
     pub(crate) fn trap_cause(&self) -> String {
         crate::trap_cause::of(&self.error_tail())
+    }
+
+    /// If the call ended with a JavaScript exception, returns the exception with its stack in
+    /// lines, and puts that form in the place of the binding's panic in the log.
+    pub(crate) fn rewrite_script_error(&self) -> Option<String> {
+        let exception = ScriptError::find(&self.error_tail())?.to_string();
+        let mut kept = self.0.lock();
+        let mut text = kept.tail.text();
+        if let Some(error) = ScriptError::find(&text) {
+            let readable = error.to_string();
+            text.replace_range(error.span, &readable);
+            kept.tail.bytes.clear();
+            kept.tail.write(text.as_bytes());
+        }
+        Some(exception)
     }
 
     /// Returns the stream for the guest's standard output.

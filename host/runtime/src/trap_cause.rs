@@ -1,6 +1,7 @@
 //! Extracts the cause of a trap from the end of standard error: the panic or exception message, and
 //! the location in the handler's own source if the language prints one.
 
+use crate::script_error::ScriptError;
 use crate::sink::cut;
 
 /// The maximum length of an extracted panic or exception message, in bytes.
@@ -76,18 +77,15 @@ fn python(text: &str) -> Option<Cause> {
     (!class.contains(' ')).then(|| (named.to_owned(), place))
 }
 
-/// Parses a JavaScript exception, which the QuickJS binding prints in Rust's debug format.
+/// Returns the message of a JavaScript exception on one line.
 fn quickjs(text: &str) -> Option<Cause> {
-    let (_, exception) = text.rsplit_once("Exception { message: Some(\"")?;
-    let (message, stack) = exception.split_once("\"), stack: ")?;
-    let place = stack.split("\\n").find_map(|frame| {
+    let error = ScriptError::find(text)?;
+    let place = error.frames.iter().find_map(|frame| {
         let place = frame.strip_suffix(')')?.rsplit_once('(')?.1;
         let place = place.trim_start_matches('/');
         (place.contains(':') && is_own(place)).then(|| place.to_owned())
     });
-    let plain = |part: &str| part.replace("\\\"", "\"").replace("\\n", " ");
-    let parts: Vec<String> = message.split("\\\\").map(plain).collect();
-    Some((parts.join("\\"), place))
+    Some((error.message.replace('\n', " "), place))
 }
 
 /// Parses a Go panic. Each frame has two lines, the function and then its file. The handler's own

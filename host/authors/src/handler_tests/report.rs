@@ -1,5 +1,6 @@
 //! Formats the results of `oncue run` and `oncue test` as text and as JSON.
 
+use oncue_core::cause::words_first;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::Put;
 use oncue_manager::contract::task_record::TaskRecord;
@@ -86,7 +87,7 @@ fn messages(observed: &Observed) -> Table {
             Cell::new(number.to_string()),
             Cell::new(given.word()).tone(tone),
             Cell::new(fate(given)),
-            Cell::new(reason.unwrap_or_default()),
+            Cell::new(words_first(&reason.unwrap_or_default())),
         ]);
     }
     table

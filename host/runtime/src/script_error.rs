@@ -1,0 +1,121 @@
+//! Reads an uncaught JavaScript exception from a handler's standard error. The QuickJS binding
+//! panics and prints the exception on one line, in Rust's debug format.
+
+use std::fmt;
+use std::ops::Range;
+
+const MESSAGE: &str = "Exception { message: Some(\"";
+const STACK: &str = ", stack: Some(\"";
+
+/// The start of the first line of a Rust panic.
+const PANIC: &str = "thread '";
+
+/// The start of the line that follows a Rust panic message.
+const BACKTRACE_HINT: &str = "note: run with `RUST_BACKTRACE";
+
+/// An exception that ended a call.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ScriptError {
+    pub(crate) message: String,
+    /// The stack with the innermost call first, each as `at name (file:line)`.
+    pub(crate) frames: Vec<String>,
+    /// The position of the binding's panic in the text that was searched.
+    pub(crate) span: Range<usize>,
+}
+
+impl ScriptError {
+    /// Returns the last exception in `text`.
+    pub(crate) fn find(text: &str) -> Option<Self> {
+        let (before, exception) = text.rsplit_once(MESSAGE)?;
+        let (message, rest) = unescape(exception)?;
+        let stack = rest.strip_prefix(')')?.strip_prefix(STACK);
+        let stack = stack.and_then(unescape).unwrap_or_default().0;
+        let frames = stack.lines().map(str::trim).filter(|it| !it.is_empty());
+
+        // The panic begins on the line before the exception's.
+        let line_start = |text: &str| text.rfind('\n').map_or(0, |at| at + 1);
+        let own_line = line_start(before);
+        let previous = line_start(before[..own_line].trim_end_matches('\n'));
+        let has_header = before[previous..].starts_with(PANIC);
+        let start = if has_header { previous } else { own_line };
+        let mut after = next_line(rest);
+        if after.starts_with(BACKTRACE_HINT) {
+            after = next_line(after);
+        }
+        Some(Self {
+            message,
+            frames: frames.map(str::to_owned).collect(),
+            span: start..text.len() - after.len(),
+        })
+    }
+}
+
+/// Formats the exception as Node does, with one line for each frame.
+impl fmt::Display for ScriptError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(out, "Uncaught {}", self.message)?;
+        for frame in &self.frames {
+            writeln!(out, "    {frame}")?;
+        }
+        Ok(())
+    }
+}
+
+fn next_line(text: &str) -> &str {
+    text.split_once('\n').map_or("", |(_, rest)| rest)
+}
+
+/// Reads a string in Rust's debug format, whose opening quote has been removed. Returns the string
+/// and the text after its closing quote.
+fn unescape(mut text: &str) -> Option<(String, &str)> {
+    let mut plain = String::new();
+    loop {
+        let (run, rest) = text.split_at(text.find(['"', '\\'])?);
+        plain.push_str(run);
+        if let Some(rest) = rest.strip_prefix('"') {
+            return Some((plain, rest));
+        }
+        if let Some(code) = rest.strip_prefix("\\u{") {
+            let (digits, rest) = code.split_once('}')?;
+            plain.push(char::from_u32(u32::from_str_radix(digits, 16).ok()?)?);
+            text = rest;
+            continue;
+        }
+        let mut characters = rest[1..].chars();
+        plain.push(match characters.next()? {
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            '0' => '\0',
+            other => other,
+        });
+        text = characters.as_str();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bindings_panic_becomes_an_exception_with_its_stack_in_lines() {
+        let message = "Error: \"a\\n\"), stack: \u{301}é\nb";
+        let stack = "    at f (handler.js:8)\n    at g (handler.js:2)\n";
+        let text = format!(
+            "first\nthread '<unnamed>' (1) panicked at src/a.rs:1:2:\nFailed to call 'handle': \
+             Exception {{ message: Some({message:?}), stack: Some({stack:?}) }}\n\
+             {BACKTRACE_HINT}=1`\nlast\n"
+        );
+        let error = ScriptError::find(&text).expect("an exception");
+        assert_eq!(error.to_string(), format!("Uncaught {message}\n{stack}"));
+        assert_eq!(&text[..error.span.start], "first\n");
+        assert_eq!(&text[error.span.end..], "last\n");
+    }
+
+    #[test]
+    fn a_truncated_exception_is_not_read() {
+        for end in ["", "a\\", "a\\u{d800}\")", "a\""] {
+            assert_eq!(ScriptError::find(&format!("{MESSAGE}{end}")), None);
+        }
+    }
+}
