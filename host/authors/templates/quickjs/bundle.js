@@ -1,63 +1,111 @@
-// Bundles a handler with its modules and packages into out/bundle.js, for componentize-qjs.
-// Runs in Node: node oncue/bundle.js HANDLER
+// Bundles a handler with its modules and packages into out/bundle.js, and the Web APIs that it
+// names into out/runtime.js, for componentize-qjs. Runs in Node: node oncue/bundle.js HANDLER
 
-import { mkdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { SourceMap } from "node:module";
-import { build } from "esbuild";
+import { build, formatMessages } from "esbuild";
+import { featuresOf } from "./build/features.js";
+import { kitModules } from "./build/modules.js";
+import { explain } from "./build/unsupported.js";
 
-const { outputFiles, metafile } = await build({
-  entryPoints: [process.argv[2]],
-  outfile: "bundle.js",
-  bundle: true,
-  // The body of a function, so that entry.js decides when the modules are evaluated.
-  format: "cjs",
-  platform: "browser",
-  alias: { oncue: "./oncue/kit.ts" },
-  external: ["oncue:*", "wasi:*"],
-  target: "es2022",
-  // These use the engine's own promises, which nobody runs. Rewritten, they use promise.js.
-  supported: { "async-await": false, "dynamic-import": false },
-  logOverride: { "import-is-undefined": "error" },
-  sourcemap: "external",
-  metafile: true,
-  write: false,
-}).catch((error) => {
-  // esbuild has printed the faults of the sources.
-  if (!error.errors) throw error;
-  if (error.errors.some(({ notes }) => notes.some(({ text }) => /built into node/.test(text)))) {
-    console.error("A handler has none of Node's modules; choose a package that runs in browsers.");
-  }
-  process.exit(1);
-});
-
-const output = (ending) => outputFiles.find((file) => file.path.endsWith(ending)).text;
-const code = output(".js");
-const sourceMap = new SourceMap(JSON.parse(output(".map")));
-const origins = code.split("\n").map((text, line) => {
-  const { originalSource, originalLine } = sourceMap.findEntry(line, text.length);
-  return originalSource ? `${originalSource}:${originalLine + 1}` : "";
-});
-const imports = metafile.outputs["bundle.js"].imports.map(({ path }) => JSON.stringify(path));
-const interfaces = [...new Set(imports)].filter((name) => /^"(oncue|wasi):/.test(name));
-
-// Bundled apart, so that it is in the snapshot even when the handler's modules are not.
-const needsUrl = /\bURL(SearchParams)?\b/.test(code);
-if (needsUrl) {
-  await build({ entryPoints: ["oncue/url.js"], outfile: "out/url.js", bundle: true, minify: true });
+async function print(messages, kind) {
+  const color = process.stderr.isTTY;
+  for (const text of await formatMessages(messages, { kind, color })) console.error(text.trimEnd());
 }
 
-// The code begins on the first line, so that its line numbers are those of the source map.
+/**
+ * Packages find the prototype of async iterators with `getPrototypeOf(async function* () {})`. This
+ * matches what the bundler makes of that function, which is never called and can be put back.
+ */
+const LOWERED_PROBE = new RegExp(
+  String.raw`(?<=getPrototypeOf\(\s*)function\s*\(\)\s*\{\s*return\s+__asyncGenerator\(\s*this,` +
+    String.raw`\s*null,\s*function\*\s*\(\)\s*\{\s*\}\s*\);?\s*\}`,
+  "g",
+);
+
+/** Returns the code, its source map, and the interfaces of the host that it imports. */
+async function bundle(options) {
+  const { outputFiles, metafile, warnings } = await build({
+    outfile: "bundle.js",
+    bundle: true,
+    platform: "browser",
+    plugins: [kitModules],
+    target: "es2022",
+    // These use the engine's own promises, which nobody runs. Rewritten, they use promise.js.
+    supported: { "async-await": false, "dynamic-import": false },
+    logLevel: "silent",
+    logOverride: { "import-is-undefined": "error" },
+    metafile: true,
+    write: false,
+    ...options,
+  }).catch(async (error) => {
+    if (!error.errors) throw error;
+    const { explanations, others } = explain(error.errors);
+    await print(others, "error");
+    for (const explanation of explanations) console.error(explanation);
+    process.exit(1);
+  });
+  await print(warnings, "warning");
+  const output = (ending) => outputFiles.find((file) => file.path.endsWith(ending))?.text;
+  const imports = new Set(metafile.outputs["bundle.js"].imports.map(({ path }) => path));
+  const interfaces = [...imports].filter((name) => /^(oncue|wasi|stub):/.test(name));
+  const restore = (probe) => `async function* () {${probe.replace(/[^\n]/g, "")}}`;
+  return { code: output(".js").replace(LOWERED_PROBE, restore), map: output(".map"), interfaces };
+}
+
+/** For each line of the code, the index of the file that it comes from, and its line there. */
+function originsOf({ code, map }) {
+  const sourceMap = new SourceMap(JSON.parse(map));
+  const files = new Map();
+  const lines = code.split("\n").map((text, line) => {
+    const { originalSource, originalLine } = sourceMap.findEntry(line, text.length);
+    if (!originalSource) return "";
+    if (!files.has(originalSource)) files.set(originalSource, files.size);
+    return `${files.get(originalSource)}:${originalLine + 1}`;
+  });
+  return { files: [...files.keys()].join("\n"), lines: lines.join("\n") };
+}
+
+// The body of a function, so that entry.js decides when the modules are evaluated.
+const handler = await bundle({
+  entryPoints: [process.argv[2]],
+  format: "cjs",
+  sourcemap: "external",
+});
+
+// Bundled apart, so that it is in the snapshot even when the handler's modules are not.
+const features = featuresOf(handler.code).map((module) => `import "./${module}";`);
+const binding = new URL("../node_modules/componentize-qjs/package.json", import.meta.url);
+const runtime = await bundle({
+  stdin: {
+    contents: ['export { start } from "./entry.js";', ...features].join("\n"),
+    resolveDir: "oncue",
+  },
+  format: "esm",
+  define: { ONCUE_BINDING: JSON.stringify(JSON.parse(readFileSync(binding, "utf8")).version) },
+  minifyWhitespace: true,
+  legalComments: "eof",
+  lineLimit: 200,
+  tsconfigRaw: {},
+});
+
+// entry.js provides the interfaces of the kit itself.
+const interfaces = handler.interfaces.filter((name) => !name.startsWith("oncue:kit/"));
+const names = interfaces.map((name) => JSON.stringify(name));
+
 mkdirSync("out", { recursive: true });
+writeFileSync("out/runtime.js", runtime.code);
+writeFileSync("out/imports.json", JSON.stringify([...interfaces, ...runtime.interfaces]));
+// The code begins on the first line, so that its line numbers are those of the source map.
 writeFileSync(
   "out/bundle.js",
-  `function evaluate(module, exports, require) { ${code}}
-import { start as oncue$start } from "../oncue/entry.js";
-${needsUrl ? 'import "./url.js";' : ""}
-${interfaces.map((name, at) => `import * as oncue$${at} from ${name};`).join("\n")}
+  `function evaluate(module, exports, require) { ${handler.code}}
+import { start as oncue$start } from "./runtime.js";
+${names.map((name, at) => `import * as oncue$${at} from ${name};`).join("\n")}
 export const { onOwnedMessage, onTrigger } = oncue$start(
   evaluate,
-  { ${interfaces.map((name, at) => `${name}: oncue$${at}`).join(", ")} },
-  ${JSON.stringify(origins.join("\n"))},
+  { ${names.map((name, at) => `${name}: oncue$${at}`).join(", ")} },
+  ${JSON.stringify(originsOf(handler))},
 );
 `,
 );

@@ -18,8 +18,18 @@ for (const name of ["http", "io", "clocks"]) {
   const original = read(`wit/deps/${name}/${name}.wit`);
   writeFileSync(`out/wit/deps/stub-${name}.wit`, stub(original, "http|io|clocks"));
 }
+
+// Each imported function makes every instance slower to start, so the world gets only the
+// interfaces that the bundle uses.
+const used = JSON.parse(read("out/imports.json")).map((name) =>
+  stub(name, "http").replace(/^oncue:handler\/([a-z-]+).*/, "$1"),
+);
+const imports = [...new Set(used)].map((name) => `\n  import ${name};`).join("");
 for (const file of readdirSync("wit").filter((name) => name.endsWith(".wit"))) {
-  writeFileSync(`out/wit/${file}`, stub(read(`wit/${file}`), "http"));
+  const worlds = read(`wit/${file}`)
+    .replace(/^(\s*\/\/\/.*\n)*\s*import [^\s;]+;/gm, "")
+    .replace(/^world project \{/m, (start) => start + imports);
+  writeFileSync(`out/wit/${file}`, stub(worlds, "http"));
 }
 
 const { component } = await componentize({

@@ -3,8 +3,8 @@
 
 import "./globals.js";
 import { fromBinding } from "./integers.js";
-import { hostInterface } from "./interfaces.js";
-import { runToEnd } from "./loop.js";
+import { guardResources, hostInterface } from "./interfaces.js";
+import { runToEnd, unfinished } from "./loop.js";
 import { Promise } from "./promise.js";
 import { show } from "./show.js";
 import { snapshot } from "./snapshot.js";
@@ -17,53 +17,63 @@ const FRAMES = 10;
 const NOT_OWN = /\((native\)|\/?oncue\/|\/out\/)/;
 Error.stackTraceLimit = 3 * FRAMES;
 
+/** The most characters of an exception's message. The host finds it only near the end of output. */
+const MESSAGE = 500;
+
 const isFailure = (value) => ["retry", "reject", "defer"].includes(value?.tag);
 
 /**
  * The component's exports. `evaluate` is the bundle, `interfaces` what it imports of the host, and
- * `origins` has a line for each of its lines: the file and line that it comes from.
+ * `origins` says from which file and line each of its lines comes.
  */
 export function start(evaluate, interfaces, origins) {
+  guardResources(interfaces);
+  const provided = { ...interfaces, "oncue:kit/loop": { unfinished } };
   const load = () => {
     const module = { exports: {} };
-    evaluate(module, module.exports, (name) => hostInterface(interfaces, name));
+    evaluate(module, module.exports, (name) => hostInterface(provided, name));
     const found = { onOwnedMessage: module.exports.default, ...module.exports };
     if (!EXPORTS.some((name) => typeof found[name]?.handle === "function")) {
       throw new Error('no handler; write: export default handler((message) => {}), of "oncue"');
     }
     return found;
   };
-  const reporting = (work) => {
-    try {
-      return work();
-    } catch (thrown) {
-      throw forTheHost(thrown, origins);
-    }
-  };
-  let handlers = reporting(() => snapshot(load));
-  const exported = (name) => ({
-    handle: (input) =>
-      reporting(() => finish((handlers ??= load())[name].handle(fromBinding(input)))),
+  let handlers;
+  try {
+    handlers = snapshot(load);
+  } catch (thrown) {
+    throw forTheHost(thrown, origins);
+  }
+  const exported = (name, convert) => ({
+    handle(input) {
+      try {
+        const returned = (handlers ??= load())[name].handle(convert ? convert(input) : input);
+        if (returned === undefined) runToEnd(hasReturned);
+        else finish(returned);
+      } catch (thrown) {
+        throw forTheHost(thrown, origins);
+      }
+    },
   });
-  return Object.fromEntries(EXPORTS.map((name) => [name, exported(name)]));
+  return { onOwnedMessage: exported(EXPORTS[0]), onTrigger: exported(EXPORTS[1], fromBinding) };
 }
+
+const hasReturned = () => true;
 
 /** Runs all that the handler has begun, and throws unless it ended with nothing to say. */
 function finish(returned) {
-  let isDone = returned === undefined;
-  if (!isDone) {
-    Promise.resolve(returned).then((answer) => {
-      if (isFailure(answer) || answer instanceof Error) throw answer;
-      if (answer !== undefined && answer !== null) {
-        const kind = answer[Symbol.toStringTag] ?? typeof answer;
-        throw new Error(
-          `handle returned a value (${kind}), which goes nowhere; ` +
-            "return nothing to commit, put a result, throw a failure",
-        );
-      }
-      isDone = true;
-    });
-  }
+  let isDone = false;
+  Promise.resolve(returned).then((answer) => {
+    if (isFailure(answer) || answer instanceof Error) throw answer;
+    if (answer !== undefined && answer !== null) {
+      const kind = answer[Symbol.toStringTag] ?? typeof answer;
+      throw new Error(
+        `handle returned a value (${kind}), which goes nowhere; ` +
+          "return nothing to commit, put a result, throw a failure",
+      );
+    }
+    isDone = true;
+  });
   runToEnd(() => isDone);
   if (!isDone) throw new Error("handle waits for a promise that nothing is left to settle");
 }
@@ -101,11 +111,14 @@ function forTheHost(thrown, origins) {
     const reason = typeof payload.val === "string" ? payload.val : payload.tag;
     return { tag: "retry", val: { reason, after: null } };
   }
-  const lines = origins.split("\n");
-  const error = new Error(show(thrown));
+  const [files, lines] = [origins.files.split("\n"), origins.lines.split("\n")];
+  const text = show(thrown);
+  // A word is not cut, because the host could not redact half of a secret.
+  const words = text.slice(0, text.lastIndexOf(" ", MESSAGE) + 1);
+  const error = new Error(text.length > MESSAGE ? `${words}...` : text);
   const stack = String(thrown.stack).replace(
     /\/out\/bundle\.js:(\d+):\d+/g,
-    (place, line) => lines[line - 1] || place,
+    (place, line) => lines[line - 1]?.replace(/^\d+/, (file) => files[file]) || place,
   );
   const frames = stack.split("\n").filter((frame) => frame !== "" && !NOT_OWN.test(frame));
   error.stack = `${frames.slice(0, FRAMES).join("\n")}\n`;

@@ -1,43 +1,23 @@
-// Gives QuickJS the globals that handlers and packages expect.
+// Gives QuickJS the globals that every handler has. build/features.js lists the others.
 
 import { log } from "wasi:logging/logging@0.1.0-draft";
-import { getRandomBytes } from "wasi:random/random@0.2.12";
 import { collate } from "./collation.js";
-import { AbortSignal, fetch } from "./fetch.js";
-import { toBinding } from "./integers.js";
-import { clearTimeout, elapsed, queueMicrotask, setInterval, setTimeout } from "./loop.js";
+import { queueMicrotask } from "./loop.js";
 import { Promise } from "./promise.js";
 import { show } from "./show.js";
 import { needInstance } from "./snapshot.js";
-import { TextDecoder, TextEncoder, bytesOf } from "./text.js";
+import { TextDecoder, TextEncoder } from "./text.js";
 
 function logAt(level) {
   return (...values) => {
     needInstance();
-    log(level, "console", values.map(show).join(" "));
+    log(level, "console", values.length === 1 ? show(values[0]) : values.map(show).join(" "));
   };
 }
 
-function getRandomValues(array) {
-  needInstance();
-  bytesOf(array).set(getRandomBytes(toBinding(array.byteLength)));
-  return array;
-}
-
-function randomUUID() {
-  const bytes = getRandomValues(new Uint8Array(16));
-  bytes[6] = 0x40 | (bytes[6] & 0x0f);
-  bytes[8] = 0x80 | (bytes[8] & 0x3f);
-  const digits = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
-  return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
-}
-
-// The engine's own generator is seeded at build time. This one draws each number from the host, so
-// that a replay notices a version that draws more of them.
-const drawn = new Uint32Array(2);
-Math.random = function random() {
-  getRandomValues(drawn);
-  return ((drawn[1] >>> 11) * 2 ** 32 + drawn[0]) / 2 ** 53;
+// The engine's own generator is seeded at build time. random.ts replaces this one.
+Math.random = () => {
+  throw new Error("Math.random is left out of this component, because no source file names it");
 };
 
 // The engine has no Intl and passes over a locale or a time zone: the text would be wrong.
@@ -78,12 +58,9 @@ Array.fromAsync = (items, map = (item) => item, receiver = undefined) =>
   });
 
 Object.assign(globalThis, {
-  AbortSignal,
   Promise,
   TextDecoder,
   TextEncoder,
-  clearInterval: clearTimeout,
-  clearTimeout,
   console: {
     trace: logAt("trace"),
     debug: logAt("debug"),
@@ -92,17 +69,10 @@ Object.assign(globalThis, {
     warn: logAt("warn"),
     error: logAt("error"),
   },
-  crypto: { getRandomValues, randomUUID },
-  fetch,
-  // The engine's own counts from the build.
-  performance: {
-    now: elapsed,
-    get timeOrigin() {
-      return Date.now() - elapsed();
-    },
-  },
+  global: globalThis,
   queueMicrotask,
   self: globalThis,
-  setInterval,
-  setTimeout,
 });
+
+// The engine's own counts from the build. timers.ts defines another.
+globalThis.performance = undefined;

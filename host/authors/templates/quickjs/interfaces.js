@@ -1,10 +1,8 @@
 // The host's interfaces as the bundle imports them.
 
 import { Message } from "oncue:handler/types@0.1.0";
-import { Cas } from "wasi:keyvalue/atomics@0.2.0-draft2";
-import { Bucket } from "wasi:keyvalue/store@0.2.0-draft2";
 import { BINDS_BIGINT, fromBinding } from "./integers.js";
-import { catchUpWithTimers, finishUnit } from "./loop.js";
+import { finishUnit, scheduler } from "./loop.js";
 import { needInstance } from "./snapshot.js";
 import * as check from "./values.js";
 
@@ -31,10 +29,14 @@ const METADATA = "id putTime expires backoutCount attemptsLeft hopCount putBy si
 const isMetadata = (value) => (value?.putTime ?? value?.hopCount) !== undefined;
 const resource = (value) => value;
 const getOptions = (value, name) => check.record(value, name, GET_OPTIONS);
-const putOptions = (value, name) => ({
-  properties: [],
-  ...check.record(value, name, PUT_OPTIONS, isMetadata(value) ? METADATA : []),
-});
+const NO_PUT_OPTIONS = { properties: [] };
+
+function putOptions(value, name) {
+  if (value === undefined) return NO_PUT_OPTIONS;
+  const checked = check.record(value, name, PUT_OPTIONS, isMetadata(value) ? METADATA : []);
+  checked.properties ??= NO_PUT_OPTIONS.properties;
+  return checked;
+}
 
 /** The parameters of functions, in order, each with its check. */
 const PARAMETERS = {
@@ -45,6 +47,12 @@ const PARAMETERS = {
     request: { queue: string, content, options: putOptions, wait: milliseconds },
     forward: { message: resource, queue: string },
   },
+  "oncue:handler/jobs@0.1.0": {
+    putRestartingHops: { queue: string, content, options: putOptions },
+  },
+  "oncue:handler/state-expiry@0.1.0": {
+    setExpiring: { key: string, value: bytes, ttl: milliseconds },
+  },
   "wasi:keyvalue/atomics@0.2.0-draft2": {
     increment: { bucket: resource, key: string, delta: check.s64 },
     swap: { cas: resource, value: bytes },
@@ -54,45 +62,32 @@ const PARAMETERS = {
   },
 };
 
-/** Makes the functions of `owner` that `signatures` names check their arguments. */
-function checkArguments(owner, signatures) {
-  for (const [name, parameters] of Object.entries(signatures)) {
-    const plain = owner[name];
-    const names = Object.keys(parameters);
-    owner[name] = function (...values) {
-      if (values.length > names.length) {
-        throw new TypeError(`${name} takes only ${names.join(", ")}`);
-      }
-      return plain.call(this, ...names.map((key, at) => parameters[key](values[at], key)));
-    };
-  }
+/** Returns a function that replaces each of a call's arguments by its checked form. */
+function checker(name, parameters) {
+  const [names, checks] = [Object.keys(parameters), Object.values(parameters)];
+  return (values) => {
+    if (values.length > names.length) throw new TypeError(`${name} takes only ${names.join(", ")}`);
+    for (let at = 0; at < names.length; at++) values[at] = checks[at](values[at], names[at]);
+  };
 }
 
-checkArguments(Message.prototype, { read: { offset: check.u64, length: u32 } });
-checkArguments(Bucket.prototype, {
-  get: { key: string },
-  set: { key: string, value: bytes },
-  delete: { key: string },
-  exists: { key: string },
-});
-
-if (BINDS_BIGINT) {
-  const { metadata } = Message.prototype;
-  Message.prototype.metadata = function () {
-    return fromBinding(metadata.call(this));
-  };
+/** Makes the methods of `owner` that `signatures` names check their arguments. */
+function checkArguments(owner, signatures) {
+  for (const [name, parameters] of Object.entries(signatures)) {
+    const [plain, checkAll] = [owner[name], checker(name, parameters)];
+    owner[name] = function (...values) {
+      checkAll(values);
+      return plain.apply(this, values);
+    };
+  }
 }
 
 function refuseConversion() {
   throw new TypeError("these are bytes; decode them with new TextDecoder().decode(bytes)");
 }
 
-// Used as a number or a string, the bytes of "5" would be 53.
-for (const [{ prototype }, name] of [
-  [Bucket, "get"],
-  [Cas, "current"],
-  [Message, "body"],
-]) {
+/** Used as a number or a string, the bytes of "5" would be 53. */
+function guardBytes({ prototype }, name) {
   const plain = prototype[name];
   prototype[name] = function (...values) {
     const found = plain.apply(this, values);
@@ -100,21 +95,53 @@ for (const [{ prototype }, name] of [
   };
 }
 
+/** Adds the checks to the classes of those interfaces that the bundle imports. */
+export function guardResources(interfaces) {
+  checkArguments(Message.prototype, { read: { offset: check.u64, length: u32 } });
+  guardBytes(Message, "body");
+  if (BINDS_BIGINT) {
+    const { metadata } = Message.prototype;
+    Message.prototype.metadata = function () {
+      const about = metadata.call(this);
+      about.putTime = Number(about.putTime);
+      about.size = Number(about.size);
+      if (about.expires !== null) about.expires = Number(about.expires);
+      return about;
+    };
+  }
+  const { Bucket } = interfaces["wasi:keyvalue/store@0.2.0-draft2"] ?? {};
+  if (Bucket) {
+    checkArguments(Bucket.prototype, {
+      get: { key: string },
+      set: { key: string, value: bytes },
+      delete: { key: string },
+      exists: { key: string },
+    });
+    guardBytes(Bucket, "get");
+  }
+  const { Cas } = interfaces["wasi:keyvalue/atomics@0.2.0-draft2"] ?? {};
+  if (Cas) guardBytes(Cas, "current");
+}
+
 /** An interface whose functions check their arguments, and may be called at the top of a module. */
 export function hostInterface(interfaces, name) {
   if (!(name in interfaces)) throw new Error(`"${name}" is not in the bundle; import it by name`);
   const members = { ...interfaces[name] };
-  checkArguments(members, PARAMETERS[name] ?? {});
-  const isChecked = name in PARAMETERS || name.startsWith("oncue:");
+  // SQL and the rest of WASI are passed on as the binding has them, in both directions.
+  const hasNumbers = name in PARAMETERS || name.startsWith("oncue:handler/");
+  const endsUnit = name === UNIT_OF_WORK;
   for (const [key, member] of Object.entries(members)) {
     // Names of classes begin with a capital.
     if (typeof member !== "function" || !/^[a-z]/.test(key)) continue;
+    const parameters = PARAMETERS[name]?.[key];
+    const checkAll = parameters && checker(key, parameters);
     members[key] = (...values) => {
       needInstance();
-      catchUpWithTimers();
-      if (name === UNIT_OF_WORK) finishUnit(key);
-      // The rest of WASI is passed on as the binding has it, in both directions.
-      return isChecked ? fromBinding(member(...values)) : member(...values);
+      scheduler?.catchUp();
+      if (endsUnit) finishUnit(key);
+      checkAll?.(values);
+      const result = member.apply(undefined, values);
+      return hasNumbers && typeof result !== "string" ? fromBinding(result) : result;
     };
   }
   return members;

@@ -1,10 +1,12 @@
 /**
  * The kit for handlers: `import { handler, put } from "oncue"`. `console`, `fetch` and `URL` are
- * globals. All lengths of time are milliseconds.
+ * globals, and PostgreSQL is in the module "pg". All lengths of time are milliseconds.
  */
 
+import * as jobs from "oncue:handler/jobs@0.1.0";
 import type { OnOwnedMessage } from "oncue:handler/on-owned-message@0.1.0";
 import * as queues from "oncue:handler/queues@0.1.0";
+import { setExpiring } from "oncue:handler/state-expiry@0.1.0";
 import type * as plain from "oncue:handler/types@0.1.0";
 import * as settings from "wasi:config/store@0.2.0-rc.1";
 import { type Bucket, open } from "wasi:keyvalue/store@0.2.0-draft2";
@@ -58,14 +60,17 @@ export class Refusal extends Retry {
   }
 }
 
+/** Converts the binding's error for a refused call, and returns any other error unchanged. */
+function asRefusal(error: unknown): unknown {
+  const refused = (error as plain.CallError | null)?.payload;
+  return refused && Object.getPrototypeOf(error) === Error.prototype ? new Refusal(refused) : error;
+}
+
 function ask<T>(call: () => T): T {
   try {
     return call();
   } catch (error) {
-    const refused = (error as plain.CallError | null)?.payload;
-    throw refused && Object.getPrototypeOf(error) === Error.prototype
-      ? new Refusal(refused)
-      : error;
+    throw asRefusal(error);
   }
 }
 
@@ -74,6 +79,11 @@ export interface Metadata extends Omit<plain.Metadata, "properties"> {
   properties: Record<string, string>;
 }
 
+const toMetadata = (about: plain.Metadata): Metadata => ({
+  ...about,
+  properties: Object.fromEntries(about.properties),
+});
+
 /** The message in hand. Its body stays with the host until it is asked for. */
 export class Message {
   /** @param plain The same message, for the plain interfaces of `wit/`. */
@@ -81,8 +91,7 @@ export class Message {
 
   /** Everything but the body. */
   metadata(): Metadata {
-    const about = this.plain.metadata();
-    return { ...about, properties: Object.fromEntries(about.properties) };
+    return toMetadata(this.plain.metadata());
   }
 
   /** The body. Loops over bytes are slow here: prefer `text` and `json`. */
@@ -93,9 +102,9 @@ export class Message {
   /** The body; throws a {@link Reject} if it is not UTF-8. */
   text(): string {
     try {
-      return ask(() => this.plain.text());
+      return this.plain.text();
     } catch (error) {
-      throw error instanceof Refusal ? new Reject("the body is not UTF-8") : error;
+      throw asRefusal(error) instanceof Refusal ? new Reject("the body is not UTF-8") : error;
     }
   }
 
@@ -112,6 +121,16 @@ export class Message {
   /** Puts it on to another queue as it is, without reading the body. Returns the new id. */
   forward(queue: string): string {
     return ask(() => queues.forward(this.plain, queue));
+  }
+
+  /**
+   * Puts a reply on the message's reply-to queue, and returns the reply's id. Throws a
+   * {@link Reject} if the message has no reply-to.
+   */
+  reply(value: unknown, options: PutOptions = {}): string {
+    const { replyTo, correlationId, id } = this.plain.metadata();
+    if (replyTo === null) throw new Reject("the message has no reply-to queue");
+    return put(replyTo, value, { correlationId: correlationId ?? id, ...options });
   }
 }
 
@@ -184,26 +203,101 @@ export interface PutOptions {
   idempotencyKey?: string | null;
 }
 
+/** Converts a body and its options to the types of the low-level interface. */
+function encode(value: unknown, options: PutOptions): [plain.Content, plain.PutOptions] {
+  if (typeof options !== "object") throw new TypeError("the options of a put must be an object");
+  const pairs = options.properties ?? [];
+  const properties = Symbol.iterator in pairs ? [...pairs] : Object.entries(pairs);
+  const all = { ...options, properties };
+  if (typeof value === "string") return [{ tag: "text", val: value }, all];
+  if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) {
+    return [{ tag: "bytes", val: value as Uint8Array }, all];
+  }
+  all.contentType ??= "application/json";
+  return [{ tag: "text", val: stringify(value) }, all];
+}
+
 /**
  * Puts a message to a queue of the manifest's `grants.put`, and returns its id. A string or bytes
  * are the body as they are; any other value is sent as JSON.
  * @throws {Refusal}
  */
-export function put(queue: string, value: unknown, options: PutOptions = {}): string {
-  if (typeof options !== "object") throw new TypeError("the options of a put must be an object");
-  const pairs = options.properties ?? [];
-  const properties = Symbol.iterator in pairs ? [...pairs] : Object.entries(pairs);
-  const all = { ...options, properties };
-  let content: plain.Content;
-  if (typeof value === "string") {
-    content = { tag: "text", val: value };
-  } else if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) {
-    content = { tag: "bytes", val: value as Uint8Array };
-  } else {
-    content = { tag: "text", val: stringify(value) };
-    all.contentType ??= "application/json";
+export function put(queue: string, value: unknown, options?: PutOptions): string {
+  try {
+    if (typeof value === "string" && options === undefined) {
+      return queues.put(queue, { tag: "text", val: value });
+    }
+    const encoded = encode(value, options ?? {});
+    return queues.put(queue, encoded[0], encoded[1]);
+  } catch (error) {
+    throw asRefusal(error);
   }
-  return ask(() => queues.put(queue, content, all));
+}
+
+/**
+ * Puts the next step of a long job. The message starts a new hop count, so the queue's `hop-limit`
+ * does not end the chain, and the handler must end it itself.
+ * @throws {Refusal}
+ */
+export function putRestartingHops(queue: string, value: unknown, options: PutOptions = {}): string {
+  return ask(() => jobs.putRestartingHops(queue, ...encode(value, options)));
+}
+
+/**
+ * Sends a request and returns the reply, for which it waits at most `wait` (up to 60 000). The
+ * request is put at once, outside the unit of work. A retry finds the first attempt's reply.
+ * @throws {Refusal} if no reply arrives in time, or for the reasons of {@link put}.
+ */
+export function request(
+  queue: string,
+  value: unknown,
+  wait: number,
+  options: PutOptions = {},
+): Message {
+  return new Message(ask(() => queues.request(queue, ...encode(value, options), wait)));
+}
+
+/** Selects the message for {@link get}. */
+export interface GetOptions {
+  /** How long to wait for a message, up to 60 000. The default is not to wait. */
+  wait?: number;
+  /** Only the message with this id matches. */
+  id?: string;
+  /** Only a message with this correlation id matches. */
+  correlationId?: string;
+}
+
+/**
+ * Takes a message from a queue of `grants.get`, or by default from the handler's own queue, as part
+ * of the unit of work. Returns undefined if there is none, or if the unit should end now.
+ * @throws {Refusal}
+ */
+export function get(queue?: string, options: GetOptions = {}): Message | undefined {
+  if (typeof options !== "object") throw new TypeError("the options of a get must be an object");
+  const got = ask(() => queues.get({ ...options, queue }));
+  return got.tag === "message" ? new Message(got.val) : undefined;
+}
+
+/** The number of messages that {@link browse} asks the host for at a time. */
+const PAGE = 100;
+
+/**
+ * Lists the messages on a queue of `grants.browse` without taking them.
+ * @throws {Refusal}
+ */
+export function* browse(queue: string): Generator<Metadata, void, undefined> {
+  let cursor: string | null = null;
+  do {
+    const page: queues.Page = ask(() => queues.browse(queue, cursor, PAGE));
+    yield* page.messages.map(toMetadata);
+    cursor = page.next;
+  } while (cursor !== null);
+}
+
+/** How a value of {@link state} is stored. */
+export interface StateOptions {
+  /** The key expires after so many milliseconds. Without this, it never expires. */
+  ttl?: number;
 }
 
 function withBucket<T>(use: (bucket: Bucket) => T): T {
@@ -225,8 +319,13 @@ export const state = {
   },
 
   /** Stores a text. */
-  setText(key: string, text: string): void {
-    withBucket((bucket) => bucket.set(key, text));
+  setText(key: string, text: string, options: StateOptions = {}): void {
+    if (typeof options !== "object" || Object.keys(options).some((name) => name !== "ttl")) {
+      throw new TypeError("the options of a state key must be { ttl: milliseconds }");
+    }
+    const { ttl } = options;
+    if (ttl === undefined) withBucket((bucket) => bucket.set(key, text));
+    else ask(() => setExpiring(key, text, ttl));
   },
 
   /** The value of a key that holds JSON, if it is there. `T` is not checked. */
@@ -237,8 +336,8 @@ export const state = {
   },
 
   /** Stores a value as JSON. */
-  setJson(key: string, value: unknown): void {
-    state.setText(key, stringify(value));
+  setJson(key: string, value: unknown, options?: StateOptions): void {
+    state.setText(key, stringify(value), options);
   },
 
   /** Removes a key, if it is there. */

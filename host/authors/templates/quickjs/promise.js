@@ -1,7 +1,6 @@
 // Promises whose reactions run in loop.js: the engine's own queue cannot be run from JavaScript.
 
-import { lastTimer, queueMicrotask, timers, unhandled } from "./loop.js";
-import { needInstance } from "./snapshot.js";
+import { queueMicrotask, scheduler, unhandled } from "./loop.js";
 
 export class Promise {
   #state = "pending";
@@ -13,9 +12,9 @@ export class Promise {
 
   constructor(executor) {
     if (typeof executor !== "function") throw new TypeError("a promise needs a function");
-    const next = lastTimer + 1;
+    const last = scheduler?.lastTimer;
     this.#follow(executor);
-    if (lastTimer === next) this.#timer = timers.get(next);
+    if (scheduler?.lastTimer === last + 1) this.#timer = scheduler.timers.get(last + 1);
   }
 
   // oxlint-disable-next-line no-thenable -- this is a promise
@@ -86,10 +85,7 @@ export class Promise {
   #settle(state, value) {
     this.#state = state;
     this.#value = value;
-    if (state === "rejected" && this.#reactions.length === 0) {
-      needInstance();
-      unhandled.set(this, value);
-    }
+    if (state === "rejected" && this.#reactions.length === 0) unhandled.set(this, value);
     for (const react of this.#reactions.splice(0)) queueMicrotask(react);
   }
 }

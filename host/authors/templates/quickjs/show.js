@@ -21,4 +21,7 @@ function asText(value) {
   }
 }
 
-export const show = (value) => (value instanceof Error ? withCauses : asText)(value).toWellFormed();
+export function show(value) {
+  if (typeof value === "string") return value.toWellFormed();
+  return (value instanceof Error ? withCauses : asText)(value).toWellFormed();
+}

@@ -2,7 +2,9 @@
 // A random number or a time in it would be the same for every message, so modules that ask for one
 // are left out of the snapshot and evaluated in each instance.
 
-let isBuilding = false;
+import { discardMicrotasks, runMicrotasks } from "./loop.js";
+
+let isBuilding = true;
 let wasAsked = false;
 
 /** Called by all that only a running instance can answer. */
@@ -24,14 +26,16 @@ export function snapshot(evaluate) {
       return Reflect.construct(target, parts, derived);
     },
   });
-  isBuilding = true;
+  wasAsked = false;
   try {
     const evaluated = evaluate();
+    runMicrotasks();
     return wasAsked ? undefined : evaluated;
   } catch (error) {
     if (!wasAsked) throw error;
   } finally {
     isBuilding = false;
+    discardMicrotasks();
     globalThis.Date = RealDate;
     Date.now = now;
   }

@@ -21,6 +21,20 @@ export function bytesOf(source) {
   return new Uint8Array(source.buffer, source.byteOffset, source.byteLength);
 }
 
+/** Returns a string with one character for each byte. */
+export function binaryOf(bytes) {
+  const parts = [];
+  for (let at = 0; at < bytes.length; at += CHUNK) {
+    parts.push(String.fromCharCode.apply(null, bytes.subarray(at, at + CHUNK)));
+  }
+  return parts.join("");
+}
+
+const isContinuation = (byte) => (byte & 0xc0) === 0x80;
+
+/** The start of a character whose last bytes have not arrived. */
+const INCOMPLETE = /(?:[\xc2-\xdf]|[\xe0-\xef][\x80-\xbf]?|[\xf0-\xf4][\x80-\xbf]{0,2})$/;
+
 /** The text of a string with one character for each byte; undefined if it is not UTF-8. */
 function strictly(binary) {
   try {
@@ -39,10 +53,21 @@ export class TextEncoder {
     for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
     return bytes;
   }
+
+  encodeInto(text, destination) {
+    const bytes = this.encode(text);
+    let written = Math.min(bytes.length, destination.length);
+    while (written < bytes.length && isContinuation(bytes[written])) written--;
+    const fitting = bytes.subarray(0, written);
+    destination.set(fitting);
+    return { read: strictly(binaryOf(fitting)).length, written };
+  }
 }
 
 export class TextDecoder {
   encoding = "utf-8";
+  #held = "";
+  #hasBegun = false;
 
   constructor(label = "utf-8", { fatal = false, ignoreBOM = false } = {}) {
     if (!/^utf-?8$/i.test(label)) throw new RangeError(`only UTF-8 is decoded here, not ${label}`);
@@ -50,16 +75,14 @@ export class TextDecoder {
   }
 
   decode(source = new Uint8Array(), { stream = false } = {}) {
-    if (stream) throw new TypeError("streams are not decoded here; join the bytes first");
-    const bytes = bytesOf(source);
-    const parts = [];
-    for (let at = 0; at < bytes.length; at += CHUNK) {
-      parts.push(String.fromCharCode.apply(null, bytes.subarray(at, at + CHUNK)));
-    }
-    const binary = parts.join("");
+    let binary = this.#held + binaryOf(bytesOf(source));
+    this.#held = stream ? (INCOMPLETE.exec(binary.slice(-3))?.[0] ?? "") : "";
+    if (this.#held) binary = binary.slice(0, -this.#held.length);
+    const dropsMark = !this.ignoreBOM && !this.#hasBegun;
+    this.#hasBegun = stream && (this.#hasBegun || binary !== "");
     let text = strictly(binary);
     if (text === undefined && this.fatal) throw new TypeError("the bytes are not UTF-8");
     text ??= binary.replace(SEQUENCE, (sequence) => strictly(sequence) ?? "\ufffd");
-    return !this.ignoreBOM && text.startsWith("\ufeff") ? text.slice(1) : text;
+    return dropsMark && text.startsWith("\ufeff") ? text.slice(1) : text;
   }
 }

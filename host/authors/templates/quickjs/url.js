@@ -3,3 +3,5 @@
 import { URL, URLSearchParams } from "whatwg-url";
 
 Object.assign(globalThis, { URL, URLSearchParams });
+
+export { URL, URLSearchParams };

@@ -138,7 +138,7 @@ declare module "oncue:handler/queues@0.1.0" {
   export function get(options: GetOptions): Got;
   export function browse(queue: string, cursor: string | null, max: number): Page;
   /** Answers the new message's id. */
-  export function put(queue: string, content: Content, options: PutOptions): string;
+  export function put(queue: string, content: Content, options?: PutOptions): string;
   /** Asks and waits, at most `wait` milliseconds, for the answer. */
   export function request(
     queue: string,
@@ -149,6 +149,64 @@ declare module "oncue:handler/queues@0.1.0" {
   /** Puts a message on as it is; answers the new message's id. */
   export function forward(message: Message, queue: string): string;
   export function depth(queue: string): number;
+}
+
+declare module "oncue:handler/jobs@0.1.0" {
+  import type { Content, PutOptions } from "oncue:handler/types@0.1.0";
+
+  export function putRestartingHops(queue: string, content: Content, options?: PutOptions): string;
+}
+
+declare module "oncue:handler/state-expiry@0.1.0" {
+  /** Text is stored as UTF-8. */
+  export function setExpiring(key: string, value: Uint8Array | string, ttl: number): void;
+}
+
+/** Unlike the other interfaces, this one has 64-bit integers as `bigint`. */
+declare module "oncue:sql/postgres@0.1.0" {
+  type Textual = "numeric" | "text" | "date" | "time" | "uuid" | "json";
+
+  export type Scalar =
+    | { tag: "null" }
+    | { tag: "boolean"; val: boolean }
+    | { tag: "integer"; val: bigint | number }
+    | { tag: "float"; val: number }
+    | { tag: "bytes"; val: Uint8Array }
+    | { tag: Textual | "timestamp" | "timestamptz"; val: string };
+
+  export type Value = { tag: "single"; val: Scalar } | { tag: "array"; val: Scalar[] };
+
+  export interface Rows {
+    columns: { name: string; typeOid: number }[];
+    rows: Value[][];
+    affected: bigint | number;
+  }
+
+  export interface ServerError {
+    sqlstate: string;
+    message: string;
+    detail: string | null;
+    hint: string | null;
+    table: string | null;
+    column: string | null;
+    constraint: string | null;
+  }
+
+  /** The `payload` of the error that a call throws. */
+  export type Failure =
+    | { tag: "server"; val: ServerError }
+    | { tag: "not-granted" | "refused" | "too-large" | "other"; val: string };
+
+  export function query(database: string | undefined, statement: string, values: Value[]): Rows;
+  export function begin(database: string | undefined): void;
+  export function commit(database: string | undefined): void;
+  export function rollback(database: string | undefined): void;
+}
+
+/** The kit's event loop, for the kit's own modules. */
+declare module "oncue:kit/loop" {
+  /** While this has an entry, the call cannot commit and fails with the entry's error. */
+  export const unfinished: Map<object, Error>;
 }
 
 declare module "oncue:handler/unit-of-work@0.1.0" {

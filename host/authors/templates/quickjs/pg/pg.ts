@@ -1,0 +1,181 @@
+/**
+ * PostgreSQL with the API of the package pg: `import { query } from "pg"`. Libraries that import
+ * or accept pg, such as Kysely and Drizzle, get this module. All statements run in the transaction
+ * that commits with the message, in which BEGIN starts a nested transaction.
+ */
+
+import * as host from "oncue:sql/postgres@0.1.0";
+import * as parsers from "pg-types";
+import { Session } from "./session.ts";
+import { commandOf, controlOf } from "./statement.ts";
+import { parameter, textOf } from "./values.ts";
+
+/** Converts the text of a field, given the id of its type. */
+export interface TypeParsers {
+  getTypeParser(oid: number, format?: "text"): (text: string) => unknown;
+}
+
+/** The parsers that all clients use unless they have their own. */
+export const types = { ...parsers };
+
+export interface ClientConfig {
+  /** The name of a granted database. It is needed only if the process has several. */
+  database?: string;
+  types?: TypeParsers;
+}
+
+export interface QueryConfig {
+  text: string;
+  values?: readonly unknown[];
+  /** Is ignored, because the host prepares statements as it sees fit. */
+  name?: string;
+  rowMode?: "array";
+  types?: TypeParsers;
+}
+
+// oxlint-disable-next-line no-explicit-any -- pg's own default, on which callers rely
+export type QueryResultRow = Record<string, any>;
+
+export interface QueryResult<Row = QueryResultRow> {
+  /** The kind of statement. Kysely requires this type, although CREATE and others occur too. */
+  command: "SELECT" | "INSERT" | "UPDATE" | "DELETE" | "MERGE" | "COMMIT" | "ROLLBACK";
+  /** The number of rows that the statement returned or changed. */
+  rowCount: number;
+  rows: Row[];
+  fields: { name: string; dataTypeID: number }[];
+}
+
+/** An error that PostgreSQL reported. Later statements fail until a ROLLBACK undoes this one. */
+export class DatabaseError extends Error {
+  override name = "DatabaseError";
+  /** The SQLSTATE, such as 23505 for a unique violation. */
+  readonly code: string;
+  readonly detail?: string;
+  readonly hint?: string;
+  readonly table?: string;
+  readonly column?: string;
+  readonly constraint?: string;
+
+  constructor({ sqlstate, message, ...details }: host.ServerError) {
+    super(message);
+    this.code = sqlstate;
+    for (const [name, value] of Object.entries(details)) Reflect.set(this, name, value ?? undefined);
+  }
+}
+
+/** Converts an error of the host, and gives it the stack of the query that caused it. */
+function translate(error: unknown, { stack }: Error): unknown {
+  const payload: host.Failure | undefined = Object(error).payload;
+  if (payload?.tag === "server") return Object.assign(new DatabaseError(payload.val), { stack });
+  return payload ? Object.assign(new Error(payload.val), { code: payload.tag, stack }) : error;
+}
+
+function convert(found: host.Rows, { rowMode, types: own = types }: QueryConfig) {
+  const fields = found.columns.map(({ name, typeOid }) => ({ name, dataTypeID: typeOid >>> 0 }));
+  const parse = fields.map(({ dataTypeID }) => (own as TypeParsers).getTypeParser(dataTypeID, "text"));
+  const rows = found.rows.map((row) => {
+    const values = row.map(textOf).map((text, at) => (text === null ? null : parse[at](text)));
+    if (rowMode === "array") return values;
+    return Object.fromEntries(fields.map(({ name }, at) => [name, values[at]]));
+  });
+  return { fields, rows, rowCount: Number(found.affected) };
+}
+
+function checked(config: ClientConfig): ClientConfig {
+  const address = ["connectionString", "host", "port", "user", "password"];
+  if (typeof config !== "object" || address.some((name) => Reflect.get(config, name))) {
+    throw new TypeError(
+      "a handler does not connect to PostgreSQL itself; define the database with " +
+        '"oncue database define", grant it, and pass at most { database: NAME }',
+    );
+  }
+  return config;
+}
+
+/** What a client and a pool have in common. Neither ever emits an event. */
+abstract class Queryable {
+  readonly options: ClientConfig;
+  readonly #session: Session;
+
+  constructor(config: ClientConfig = {}) {
+    this.options = checked(config);
+    this.#session = new Session(config.database);
+  }
+
+  /** Runs one statement, whose parameters are written $1, $2 and so on. */
+  query<Row = QueryResultRow>(
+    statement: string | QueryConfig,
+    values?: readonly unknown[],
+  ): Promise<QueryResult<Row>>;
+  /** @deprecated Throws, because there are no cursors. Libraries require this signature. */
+  query(cursor: { read: unknown }): never;
+  query(statement: unknown, values?: readonly unknown[], callback?: unknown): Promise<unknown> {
+    const given = typeof statement === "string" ? { text: statement } : (statement as QueryConfig);
+    if (callback || typeof values === "function" || "submit" in given) {
+      throw new TypeError("query takes no callback, cursor or stream here; await its result");
+    }
+    const config = { ...given, text: given.text, types: given.types ?? this.options.types };
+    const parameters = Array.from(values ?? given.values ?? [], parameter);
+    const origin = new Error();
+    return this.#session.enqueue(() => {
+      try {
+        return this.#run(config, parameters);
+      } catch (error) {
+        throw translate(error, origin);
+      }
+    });
+  }
+
+  #run(config: QueryConfig, parameters: host.Value[]): object {
+    if (typeof config.text !== "string") throw new TypeError("the statement must be a string");
+    const command = commandOf(config.text);
+    const control = controlOf(command, config.text);
+    if (control) {
+      this.#session.control(control);
+      return { command: control.toUpperCase(), rowCount: 0, rows: [], fields: [] };
+    }
+    const found = host.query(this.#session.database, config.text, parameters);
+    return { command, ...convert(found, config) };
+  }
+
+  /** Rolls back an open transaction, as closing a connection does. */
+  async end(): Promise<void> {
+    if (this.#session.isInTransaction) await this.query("ROLLBACK");
+  }
+
+  on(_event: string, _listener: (...values: never[]) => void): this {
+    return this;
+  }
+}
+
+export class Client extends Queryable {
+  /** Does nothing, because the host owns the connection. */
+  async connect(): Promise<this> {
+    return this;
+  }
+
+  /** Returns the client to its pool. With an argument, it also rolls back an open transaction. */
+  release(destroy?: boolean | Error): void {
+    if (destroy) void this.end();
+  }
+}
+
+export type PoolClient = Client;
+export type PoolConfig = ClientConfig;
+
+export class Pool extends Queryable {
+  /** Returns a client for a transaction. Other clients wait while that transaction is open. */
+  async connect(): Promise<Client> {
+    return new Client(this.options);
+  }
+}
+
+const shared = new Pool();
+
+/** Runs one statement on the default database. */
+export const query = <Row = QueryResultRow>(
+  statement: string | QueryConfig,
+  values?: readonly unknown[],
+): Promise<QueryResult<Row>> => shared.query(statement, values);
+
+export default { Client, DatabaseError, Pool, query, types };

@@ -1,0 +1,57 @@
+// Finds out what kind of command a statement is, because the host does not report the command tag.
+
+/** Matches a comment, a string, a quoted name, a word or any other single character. */
+const TOKEN = new RegExp(
+  [
+    "--.*|/\\*[^]*?\\*/",
+    "e'(?:[^'\\\\]|\\\\[^]|'')*'|'[^']*'|\"[^\"]*\"|(\\$(?:[a-z_]\\w*)?\\$)[^]*?\\1",
+    "[a-z_][\\w$]*|\\S",
+  ].join("|"),
+  "gi",
+);
+
+const CONTROL = /^(ABORT|BEGIN|COMMIT|END|ROLLBACK|START)$/;
+const MAIN_VERB = /^(DELETE|INSERT|MERGE|SELECT|TABLE|UPDATE|VALUES)$/;
+
+function* tokens(text: string): Generator<string> {
+  for (const [token] of text.matchAll(TOKEN)) {
+    if (!/^(--|\/\*|;)/.test(token)) yield token.toUpperCase();
+  }
+}
+
+/** Returns the first word of the command tag, such as UPDATE for `WITH a AS (...) UPDATE ...`. */
+export function commandOf(text: string): string {
+  let verb = /^\s*([a-z]+)/i.exec(text)?.[1].toUpperCase() ?? "WITH";
+  if (verb === "WITH") {
+    let [depth, hasWith] = [0, false];
+    for (const token of tokens(text)) {
+      if (token === "(") depth++;
+      else if (token === ")") depth--;
+      else if (hasWith ? depth === 0 && MAIN_VERB.test(token) : token !== "WITH") {
+        verb = token;
+        break;
+      } else hasWith = true;
+    }
+  }
+  return /^(TABLE|VALUES|WITH)$/.test(verb) ? "SELECT" : verb;
+}
+
+/** A nested transaction cannot have other modes than these, which are those of the outer one. */
+const BEGIN =
+  /^(BEGIN( WORK| TRANSACTION)?|START TRANSACTION)( ISOLATION LEVEL READ COMMITTED| READ WRITE| ,)*$/;
+
+export type Control = "begin" | "commit" | "rollback";
+
+/** Returns the call that stands for a statement which begins or ends a transaction. */
+export function controlOf(command: string, text: string): Control | undefined {
+  if (!CONTROL.test(command)) return undefined;
+  const words = [...tokens(text)].join(" ");
+  if (BEGIN.test(words)) return "begin";
+  if (/^(COMMIT|END)( WORK| TRANSACTION)?$/.test(words)) return "commit";
+  if (/^(ROLLBACK|ABORT)( WORK| TRANSACTION)?$/.test(words)) return "rollback";
+  if (command !== "BEGIN" && command !== "START") return undefined;
+  throw new Error(
+    `"${text}" is not possible, because it would be nested in the message's transaction; ` +
+      "use a plain BEGIN, and SELECT ... FOR UPDATE to lock rows",
+  );
+}

@@ -1,0 +1,71 @@
+// Converts parameters and results as the package pg does: through PostgreSQL's text form, so that
+// the type parsers of pg and of libraries such as Drizzle apply unchanged.
+
+import type { Scalar, Value } from "oncue:sql/postgres@0.1.0";
+
+const bytesOf = (view: ArrayBufferView): Uint8Array =>
+  new Uint8Array(view.buffer, view.byteOffset, view.byteLength);
+
+const hex = (bytes: Uint8Array): string =>
+  `\\x${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+
+const element = (text: string | null): string =>
+  text === null ? "NULL" : `"${text.replace(/["\\]/g, "\\$&")}"`;
+
+function parameterText(value: unknown): string | null {
+  if (value === null || value === undefined) return null;
+  if (typeof value === "function" || value instanceof Promise) {
+    throw new TypeError("a parameter is a function or a promise; call or await it");
+  }
+  if (typeof value !== "object") return String(value);
+  if (ArrayBuffer.isView(value)) return hex(bytesOf(value));
+  if (value instanceof Date) return value.toISOString();
+  if (Array.isArray(value)) {
+    const text = (it: unknown) => (Array.isArray(it) ? String : element)(parameterText(it));
+    return `{${Array.from(value, text).join(",")}}`;
+  }
+  if ("toPostgres" in value && typeof value.toPostgres === "function") {
+    return parameterText(value.toPostgres(parameterText));
+  }
+  return JSON.stringify(value);
+}
+
+export function parameter(value: unknown): Value {
+  if (ArrayBuffer.isView(value)) return { tag: "single", val: { tag: "bytes", val: bytesOf(value) } };
+  const text = parameterText(value);
+  if (text === null) return { tag: "single", val: { tag: "null" } };
+  // The binding would trap at half of a surrogate pair, without saying why.
+  if (/\p{Surrogate}/u.test(text)) throw new TypeError("a parameter has half of a character");
+  return { tag: "single", val: { tag: "text", val: text } };
+}
+
+function scalarText(scalar: Scalar): string | null {
+  switch (scalar.tag) {
+    case "null":
+      return null;
+    case "boolean":
+      return scalar.val ? "t" : "f";
+    case "bytes":
+      return hex(scalar.val);
+    case "timestamp":
+    case "timestamptz":
+      return scalar.val.replace("T", " ").replace("Z", "+00");
+    case "integer":
+      if (typeof scalar.val === "number" && !Number.isSafeInteger(scalar.val)) {
+        throw new RangeError("a bigint needs componentize-qjs 0.5 to stay exact; upgrade it");
+      }
+      return String(scalar.val);
+    default:
+      return String(scalar.val);
+  }
+}
+
+/** Quotes an element of a result only where PostgreSQL does. */
+const resultElement = (text: string | null): string =>
+  text === null || /^(null)?$|[\s"\\{},]/i.test(text) ? element(text) : text;
+
+/** Returns a field of a result as PostgreSQL would have written it. */
+export function textOf(value: Value): string | null {
+  if (value.tag === "single") return scalarText(value.val);
+  return `{${value.val.map(scalarText).map(resultElement).join(",")}}`;
+}

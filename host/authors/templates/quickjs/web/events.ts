@@ -1,0 +1,161 @@
+// Events and abort signals. The timeout of a signal is a weak timer, so it never delays a commit.
+
+import { queueMicrotask } from "../loop.js";
+import { elapsed, scheduler } from "../timers.ts";
+import { milliseconds } from "../values.js";
+import { expose } from "./expose.ts";
+
+type Listener = ((event: Event) => void) | { handleEvent(event: Event): void };
+type ListenerOptions = boolean | { once?: boolean; signal?: AbortSignal };
+
+/** The events whose remaining listeners are skipped. */
+const stopped = new WeakSet<Event>();
+
+export class Event {
+  readonly type: string;
+  readonly bubbles: boolean;
+  readonly cancelable: boolean;
+  defaultPrevented = false;
+  target: EventTarget | null = null;
+  currentTarget: EventTarget | null = null;
+
+  constructor(type: string, { bubbles = false, cancelable = false }: EventInit = {}) {
+    this.type = String(type);
+    this.bubbles = bubbles;
+    this.cancelable = cancelable;
+  }
+
+  preventDefault(): void {
+    this.defaultPrevented = this.cancelable;
+  }
+
+  /** Does nothing, because a target has no parent. */
+  stopPropagation(): void {}
+
+  stopImmediatePropagation(): void {
+    stopped.add(this);
+  }
+}
+
+export class CustomEvent extends Event {
+  readonly detail: unknown;
+
+  constructor(type: string, options: CustomEventInit = {}) {
+    super(type, options);
+    this.detail = options.detail ?? null;
+  }
+}
+
+/** Calls a listener. Its exception fails the message, and does not reach the dispatcher. */
+function notify(listener: Listener, event: Event): void {
+  try {
+    if (typeof listener === "function") listener.call(event.target, event);
+    else listener.handleEvent(event);
+  } catch (error) {
+    queueMicrotask(() => {
+      throw error;
+    });
+  }
+}
+
+export class EventTarget {
+  /** For each type, the listeners and whether each is called only once. */
+  readonly #listeners = new Map<string, Map<Listener, boolean>>();
+
+  addEventListener(type: string, listener: Listener | null, options?: ListenerOptions): void {
+    const { once = false, signal = undefined } = (typeof options === "object" && options) || {};
+    const listeners = this.#listeners.get(type) ?? new Map<Listener, boolean>();
+    if (!listener || signal?.aborted || listeners.has(listener)) return;
+    this.#listeners.set(type, listeners.set(listener, once));
+    signal?.addEventListener("abort", () => listeners.delete(listener));
+  }
+
+  removeEventListener(type: string, listener: Listener): void {
+    this.#listeners.get(type)?.delete(listener);
+  }
+
+  dispatchEvent(event: Event): boolean {
+    event.target = event.currentTarget = this;
+    const listeners = this.#listeners.get(event.type);
+    for (const [listener, once] of Array.from(listeners ?? [])) {
+      if (stopped.has(event) || !listeners?.has(listener)) continue;
+      if (once) listeners.delete(listener);
+      notify(listener, event);
+    }
+    stopped.delete(event);
+    event.currentTarget = null;
+    return !event.defaultPrevented;
+  }
+}
+
+let abort: (signal: AbortSignal, reason: unknown) => void;
+
+export class AbortSignal extends EventTarget {
+  onabort: ((event: Event) => void) | null = null;
+  #isAborted = false;
+  #reason: unknown;
+  /** Aborts the signal if its time has passed, which a timer cannot do while code is running. */
+  #refresh: (() => void) | undefined;
+
+  static {
+    abort = (signal, reason = new DOMException("This operation was aborted", "AbortError")) => {
+      if (signal.#isAborted) return;
+      signal.#isAborted = true;
+      signal.#reason = reason;
+      const event = new Event("abort");
+      signal.dispatchEvent(event);
+      if (signal.onabort) notify(signal.onabort, event);
+    };
+  }
+
+  static abort(reason?: unknown): AbortSignal {
+    const signal = new AbortSignal();
+    abort(signal, reason);
+    return signal;
+  }
+
+  static timeout(delay: number): AbortSignal {
+    const signal = new AbortSignal();
+    const period = Number(milliseconds(delay, "timeout"));
+    const due = elapsed() + period;
+    const expire = () => abort(signal, new DOMException("the operation timed out", "TimeoutError"));
+    scheduler.add("weak", expire, period);
+    signal.#refresh = () => void (elapsed() >= due && expire());
+    return signal;
+  }
+
+  static any(signals: Iterable<AbortSignal>): AbortSignal {
+    const signal = new AbortSignal();
+    const sources = [...signals];
+    const first = sources.find((source) => source.aborted);
+    if (first) return AbortSignal.abort(first.reason);
+    for (const source of sources) {
+      source.addEventListener("abort", () => abort(signal, source.reason), { signal });
+    }
+    signal.#refresh = () => void sources.some((source) => source.aborted);
+    return signal;
+  }
+
+  get aborted(): boolean {
+    if (!this.#isAborted) this.#refresh?.();
+    return this.#isAborted;
+  }
+
+  get reason(): unknown {
+    return this.#reason;
+  }
+
+  throwIfAborted(): void {
+    if (this.aborted) throw this.#reason;
+  }
+}
+
+export class AbortController {
+  readonly signal = new AbortSignal();
+
+  abort(reason?: unknown): void {
+    abort(this.signal, reason);
+  }
+}
+
+expose({ AbortController, AbortSignal, CustomEvent, Event, EventTarget });

@@ -1,0 +1,81 @@
+// `fetch` as Node has it, with redirects and compressed responses. The host checks each request,
+// including the target of a redirect, against `http` under [process.grants].
+
+import { decompressSync } from "fflate";
+import { needInstance } from "../snapshot.js";
+import { URL } from "../url.js";
+import { Content, contentOfBody } from "./body.ts";
+import type { Bytes } from "./bytes.ts";
+import { Headers } from "./headers.ts";
+import { Request, type RequestInit } from "./request.ts";
+import { REDIRECTS, Response, WITHOUT_BODY, withFacts } from "./response.ts";
+import { type Outgoing, send } from "./transport.ts";
+
+const MAX_REDIRECTS = 20;
+const BODY_HEADERS = ["content-encoding", "content-language", "content-location", "content-type"];
+const CREDENTIALS = ["authorization", "cookie", "proxy-authorization"];
+
+type Hop = Outgoing & { headers: Headers };
+
+/** Returns the request that a redirect asks for. */
+function redirected({ method, url, headers, body }: Hop, status: number, location: string): Hop {
+  const target = new URL(location, url);
+  const next = { method, url: target.href, headers: new Headers(headers), body };
+  if (target.origin !== new URL(url).origin) {
+    for (const name of CREDENTIALS) next.headers.delete(name);
+  }
+  if (status === 303 ? method === "HEAD" : status > 303 || method !== "POST") return next;
+  for (const name of BODY_HEADERS) next.headers.delete(name);
+  return { ...next, method: "GET", body: undefined };
+}
+
+function decompress(body: Bytes, encodings: string): Bytes {
+  let bytes = body;
+  for (const encoding of encodings.toLowerCase().split(/\s*,\s*/).reverse()) {
+    if (bytes.length === 0 || !/^((x-)?gzip|deflate|br|zstd|compress)$/.test(encoding)) continue;
+    try {
+      if (!/gzip|deflate/.test(encoding)) throw new Error("only gzip and deflate are supported");
+      bytes = decompressSync(bytes) as Bytes;
+    } catch (cause) {
+      throw new TypeError(`the body is packed (${encoding}) and cannot be unpacked`, { cause });
+    }
+  }
+  return bytes.slice();
+}
+
+async function follow(request: Request): Promise<Response> {
+  if (request.integrity) throw new TypeError("fetch does not check integrity here; use subtle");
+  const content = contentOfBody(request);
+  const { method, url, signal } = request;
+  let hop: Hop = { method, url, headers: request.headers, body: undefined };
+  if (content) hop.body = await content.read();
+  for (let redirects = 0; ; redirects++) {
+    const { status, headers: fields, body } = await send(hop, signal);
+    const headers = new Headers(fields);
+    const location = REDIRECTS.includes(status) ? headers.get("location") : null;
+    if (location === null || request.redirect === "manual") {
+      const encodings = headers.get("content-encoding") ?? "";
+      const hasBody = hop.method !== "HEAD" && !WITHOUT_BODY.includes(status);
+      const received = hasBody ? new Content(() => decompress(body, encodings)) : null;
+      const facts = { status, url: hop.url.split("#")[0], redirected: redirects > 0 };
+      return withFacts(new Response(received, { headers }), { ...facts, type: "basic" });
+    }
+    if (request.redirect === "error") throw new TypeError("fetch failed: unexpected redirect");
+    if (redirects === MAX_REDIRECTS) throw new TypeError("fetch failed: too many redirects");
+    hop = redirected(hop, status, location);
+  }
+}
+
+async function fetch(input: unknown, options?: RequestInit): Promise<Response> {
+  needInstance();
+  // A failure happens in the event loop, whose stack does not say which call it belongs to.
+  const { stack } = new Error();
+  try {
+    return await follow(new Request(input, options));
+  } catch (error) {
+    if (error instanceof TypeError) error.stack = stack;
+    throw error;
+  }
+}
+
+Object.assign(globalThis, { fetch });
