@@ -5,6 +5,7 @@
 
 mod cases;
 mod failures;
+mod javascript;
 mod kit_calls;
 mod kits;
 mod matrix;

@@ -1,4 +1,4 @@
-//! The calls that reach beyond a handler's own message, in the Rust, Go and C kits: requests, gets,
+//! The calls that reach beyond a handler's own message, in each kit: requests, gets,
 //! browsing, expiring state, long jobs and SQL.
 
 use std::fs;

@@ -125,6 +125,7 @@ fn the_rust_kit_does_a_handlers_usual_work() {
 fn the_javascript_kit_does_a_handlers_usual_work() {
     require(&["npm", "tsc", "componentize-qjs"]);
     let kit = Kit::check("ts", "handler.ts");
+    kit_calls::check(&kit.project);
     let url = "https://xn--bcher-kva.example/b?x=1&to=Zo%C3%AB+%26+co";
     kit.puts("url", "HTTPS://bücher.example:443/a/", url);
     kit.fails(

@@ -265,7 +265,8 @@ fn quickjs(lang: &str, add_dependency: &str) -> Matrix {
     assert_eq!(matrix.answer("recurse 3000"), "3000");
     matrix.fails("recurse 100000000", "trapped", "out of stack");
     matrix.fails("misspells key", "trapped", "is not an option");
-    matrix.fails("zone Asia/Tokyo", "trapped", "time zones");
+    assert_eq!(matrix.answer("zone Asia/Tokyo"), "1/1/1970, 9:00:00 AM");
+    matrix.fails("zone Asia/Atlantis", "trapped", "time zone");
     // A stack names the author's file, not the bundle.
     matrix.fails("leaves-failure x", "trapped", &format!("(handler.{lang}:"));
     matrix
@@ -293,9 +294,9 @@ fn javascript_is_never_wrong_quietly() {
 
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
-fn the_javascript_template_works_with_componentize_qjs_0_5() {
+fn the_javascript_template_works_with_componentize_qjs_0_4() {
     javascript(&format!(
-        "{NPM_INSTALL} --save-exact componentize-qjs@0.5.0"
+        "{NPM_INSTALL} --save-exact componentize-qjs@0.4.5"
     ));
 }
 
