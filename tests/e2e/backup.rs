@@ -76,7 +76,7 @@ fn a_stopped_host_is_backed_up_and_no_kill_or_cut_leaves_a_part_of_it_to_be_serv
     let cut = &whole[..whole.len() - 1];
     fs::write(other.path().join("b"), &whole).unwrap();
     fs::write(other.path().join("cut"), cut).unwrap();
-    expect(&other, "restore cut --data-dir data", 1, "is cut short");
+    expect(&other, "restore cut --data-dir data", 1, "is truncated");
     assert_eq!(other.data().read_dir().unwrap().count(), 0);
 
     let mut restore = Command::new(env!("CARGO_BIN_EXE_oncue"));
