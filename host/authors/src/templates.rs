@@ -45,6 +45,16 @@ macro_rules! text {
     };
 }
 
+/// Embeds a file of the Python kit, which has the same path in the project and in the template.
+macro_rules! python {
+    ($path:literal) => {
+        File {
+            path: $path,
+            content: Content::Text(include_str!(concat!("../templates/python/", $path))),
+        }
+    };
+}
+
 /// Embeds a binary file, given its path in the project and under `host/authors/templates/`.
 macro_rules! bytes {
     ($path:literal, $from:literal) => {
@@ -215,42 +225,49 @@ pub(crate) const TEMPLATES: &[Template] = &[
             MANIFEST,
             text!("app.py", "python/app.py"),
             text!("build.sh", "python/build.sh"),
-            text!("oncue/__init__.py", "python/oncue/__init__.py"),
-            text!("oncue/_failures.py", "python/oncue/_failures.py"),
-            text!("oncue/_messages.py", "python/oncue/_messages.py"),
-            text!("oncue/_values.py", "python/oncue/_values.py"),
-            text!("oncue/state.py", "python/oncue/state.py"),
-            text!("oncue_entry/__init__.py", "python/oncue_entry/__init__.py"),
-            text!(
-                "oncue_entry/dateutil_zones.py",
-                "python/oncue_entry/dateutil_zones.py"
-            ),
-            text!(
-                "oncue_entry/event_loop.py",
-                "python/oncue_entry/event_loop.py"
-            ),
-            text!(
-                "oncue_entry/http_client.py",
-                "python/oncue_entry/http_client.py"
-            ),
-            text!("oncue_entry/imports.py", "python/oncue_entry/imports.py"),
-            text!(
-                "oncue_entry/log_level.py",
-                "python/oncue_entry/log_level.py"
-            ),
-            text!(
-                "oncue_entry/pytz_zones.py",
-                "python/oncue_entry/pytz_zones.py"
-            ),
-            text!(
-                "oncue_entry/time_zones.py",
-                "python/oncue_entry/time_zones.py"
-            ),
-            text!("oncue_entry/snapshot.py", "python/oncue_entry/snapshot.py"),
-            text!(
-                "oncue_entry/unfinished.py",
-                "python/oncue_entry/unfinished.py"
-            ),
+            python!("oncue/__init__.py"),
+            python!("oncue/_failures.py"),
+            python!("oncue/_messages.py"),
+            python!("oncue/_queues.py"),
+            python!("oncue/_values.py"),
+            python!("oncue/sql/__init__.py"),
+            python!("oncue/sql/_connection.py"),
+            python!("oncue/sql/_errors.py"),
+            python!("oncue/sql/_placeholders.py"),
+            python!("oncue/sql/_values.py"),
+            python!("oncue/sql/dialect.py"),
+            python!("oncue/state.py"),
+            python!("oncue_entry/__init__.py"),
+            python!("oncue_entry/archive.py"),
+            python!("oncue_entry/dateutil_zones.py"),
+            python!("oncue_entry/event_loop.py"),
+            python!("oncue_entry/files.py"),
+            python!("oncue_entry/http_client.py"),
+            python!("oncue_entry/immortal.py"),
+            python!("oncue_entry/imports.py"),
+            python!("oncue_entry/libraries/__init__.py"),
+            python!("oncue_entry/libraries/for_botocore.py"),
+            python!("oncue_entry/libraries/for_httpx.py"),
+            python!("oncue_entry/libraries/for_jwt.py"),
+            python!("oncue_entry/libraries/for_sql.py"),
+            python!("oncue_entry/libraries/for_sqlalchemy.py"),
+            python!("oncue_entry/libraries/for_threads.py"),
+            python!("oncue_entry/libraries/for_urllib3.py"),
+            python!("oncue_entry/log_level.py"),
+            python!("oncue_entry/net/__init__.py"),
+            python!("oncue_entry/net/exchange.py"),
+            python!("oncue_entry/net/sockets.py"),
+            python!("oncue_entry/net/tcp.py"),
+            python!("oncue_entry/net/tls.py"),
+            python!("oncue_entry/net/transport.py"),
+            python!("oncue_entry/net/waiting.py"),
+            python!("oncue_entry/pytz_zones.py"),
+            python!("oncue_entry/seal.py"),
+            python!("oncue_entry/snapshot.py"),
+            python!("oncue_entry/time_zones.py"),
+            python!("oncue_entry/unfinished.py"),
+            python!("oncue_entry/unsupported.py"),
+            python!("oncue_entry/warm_up.py"),
             text!("wit/project.wit", "python/project.wit"),
             text!("build-requirements.txt", "python/build-requirements.txt"),
             text!("requirements.txt", "python/requirements.txt"),

@@ -27,6 +27,7 @@ pub(crate) const FILES: &[(&str, &str)] = files![
         "http.md",
         "kits.md",
         "languages.md",
+        "python.md",
         "replay.md",
         "sockets.md",
         "testing.md",

@@ -7,7 +7,7 @@ PATH="$PWD/.venv/bin:$PATH"
 
 install() {
     [ -x .venv/bin/pip ] || python3 -m venv .venv
-    .venv/bin/pip install --quiet --disable-pip-version-check --requirement "$1"
+    .venv/bin/pip install --quiet --no-compile --disable-pip-version-check --requirement "$1"
 }
 command -v componentize-py >/dev/null || install build-requirements.txt
 if grep -q '^[[:space:]]*[^#[:space:]]' requirements.txt; then
@@ -19,10 +19,27 @@ fi
 
 python3 oncue_entry/time_zones.py
 
-[ $# -gt 0 ] || set -- componentize oncue_entry -o {{name}}.wasm
-RUST_BACKTRACE=0 componentize-py -d wit -w project \
-    --import-interface-name oncue:handler/types@0.1.0=types \
-    --import-interface-name wasi:http/types@0.2.12=http_types "$@" 2>out/build.log && exit
+# Each interface adds to the cost of an instance, so sockets are left out if nothing can use them.
+world=project
+if grep -q '^[[:space:]]*[^#[:space:]]' requirements.txt ||
+    grep -rqE --include='*.py' --exclude-dir='oncue*' --exclude-dir='.?*' \
+        'socket|ssl|(ftp|imap|pop|smtp)lib|(create|open)_connection|logging.handlers' .; then
+    world=project-with-sockets
+fi
+
+componentize() {
+    RUST_BACKTRACE=0 componentize-py -d wit -w "$world" \
+        --import-interface-name oncue:handler/types@0.1.0=types \
+        --import-interface-name wasi:http/types@0.2.12=http_types \
+        --import-interface-name wasi:tls/types@0.2.0-draft=tls_types "$@" 2>out/build.log
+}
+if [ $# -gt 0 ]; then
+    world=project-with-sockets
+    componentize "$@" && exit
+elif componentize componentize oncue_entry -o out/snapshot.wasm; then
+    python3 oncue_entry/immortal.py out/snapshot.wasm
+    exec mv out/snapshot.wasm {{name}}.wasm
+fi
 if grep -E '^(error|help): ' out/build.log >&2; then
     echo "the whole traceback is in out/build.log" >&2
 else

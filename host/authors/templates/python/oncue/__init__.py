@@ -1,14 +1,16 @@
-"""The kit for handlers. What `print` and `logging` write goes to the task's log, and
-`urllib.request` reaches the origins of the manifest's `grants.http`."""
+"""The kit for handlers. What `print` and `logging` write goes to the task's log, HTTP
+libraries reach the origins of the manifest's `grants.http`, and `oncue.sql` reaches PostgreSQL."""
 
 import sys
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from wit_world.imports import types, wasi_config_store
 
 from . import state
 from ._failures import Defer, Refusal, Reject, Retry, ask
 from ._messages import Message, Metadata, put
+from ._queues import browse, get, request
 
 __all__ = [
     "Defer",
@@ -17,13 +19,24 @@ __all__ = [
     "Refusal",
     "Reject",
     "Retry",
+    "browse",
     "config",
+    "get",
     "handler",
     "put",
+    "request",
     "state",
 ]
 
 _Handle = Callable[[Message], Awaitable[None] | None]
+
+
+class _OnMessage:
+    def __init__(self, function: _Handle) -> None:
+        self._function = function
+
+    def handle(self, message: types.Message) -> object:
+        return self._function(Message(message))
 
 
 def handler(function: _Handle) -> _Handle:
@@ -32,12 +45,8 @@ def handler(function: _Handle) -> _Handle:
     When it returns, all that it has put and stored takes effect together. When it raises, nothing
     does, and the message is tried again unless the exception is a `Reject`.
     """
-
-    class OnMessage:
-        def handle(self, message: types.Message) -> object:
-            return function(Message(message))
-
-    if vars(sys.modules["app"]).setdefault("OnMessage", OnMessage) is not OnMessage:
+    export = partial(_OnMessage, function)
+    if vars(sys.modules["app"]).setdefault("OnMessage", export) is not export:
         raise RuntimeError("a plugin has one handler; use @handler once")
     return function
 

@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, TypedDict, Unpack
 
 from componentize_py_types import Err
-from wit_world.imports import queues, types
+from wit_world.imports import jobs, queues, types
 
 from ._failures import Reject, ask
 from ._values import from_json, milliseconds, number, optional, required, to_json
@@ -42,6 +42,31 @@ class Metadata:
     """Of the body, in bytes."""
 
 
+def to_metadata(plain: types.Metadata) -> Metadata:
+    fields = vars(plain)
+    fields["properties"] = dict(fields["properties"])
+    for name in ("put_time", "expires"):
+        if fields[name] is not None:
+            fields[name] = EPOCH + timedelta(milliseconds=min(fields[name], LATEST))
+    return Metadata(**fields)
+
+
+class PutOptions(TypedDict, total=False):
+    """The options that `put` describes."""
+
+    correlation_id: str | None
+    reply_to: str | None
+    group: str | None
+    group_sequence: int | None
+    priority: int | None
+    persistent: bool | None
+    content_type: str | None
+    properties: Mapping[str, str] | None
+    delay: timedelta | None
+    expiry: timedelta | None
+    idempotency_key: str | None
+
+
 class Message:
     """The message in hand. Its body stays with the host until it is asked for."""
 
@@ -51,12 +76,7 @@ class Message:
 
     def metadata(self) -> Metadata:
         """Everything but the body."""
-        fields = vars(self.plain.metadata())
-        fields["properties"] = dict(fields["properties"])
-        for name in ("put_time", "expires"):
-            if fields[name] is not None:
-                fields[name] = EPOCH + timedelta(milliseconds=min(fields[name], LATEST))
-        return Metadata(**fields)
+        return to_metadata(self.plain.metadata())
 
     def bytes(self) -> bytes:
         """The body."""
@@ -80,9 +100,17 @@ class Message:
         """Puts it on to another queue as it is, without reading the body. Returns the new id."""
         return ask(queues.forward, self.plain, required(queue, str, "queue"))
 
+    def reply(self, value: object, **options: Unpack[PutOptions]) -> str:
+        """Puts the reply to this request on its reply-to queue, with the options of `put`. Returns
+        the reply's id, or raises `Reject` if the message has no reply-to queue."""
+        about = self.plain.metadata()
+        if about.reply_to is None:
+            raise Reject("the message has no reply-to queue")
+        options.setdefault("correlation_id", about.correlation_id or about.id)
+        return put(about.reply_to, value, **options)
 
-def put(
-    queue: str,
+
+def outgoing(
     value: object,
     *,
     correlation_id: str | None = None,
@@ -96,27 +124,8 @@ def put(
     delay: timedelta | None = None,
     expiry: timedelta | None = None,
     idempotency_key: str | None = None,
-) -> str:
-    """Puts a message and returns its id. An option that is left out takes the queue's default.
-
-    Args:
-        queue: One of the manifest's `grants.put`.
-        value: `str` and `bytes` are the body as they are; all else, dataclasses too, goes as JSON.
-        correlation_id: Ties an answer to its question.
-        reply_to: The queue for answers.
-        group: Its members are handled in order, one at a time.
-        group_sequence: A position in the group, for the reader's information.
-        priority: From 0 to 9; higher ones are got first.
-        persistent: Whether it survives a restart.
-        content_type: The media type of the body.
-        properties: Names and values of your own.
-        delay: From the commit until it may be got.
-        expiry: From the commit until it is dropped.
-        idempotency_key: A repeat within the queue's `idempotency-window` puts nothing.
-
-    Raises:
-        Refusal: The queue is full, unknown or not granted, or the body is too large.
-    """
+) -> tuple[types.Content, types.PutOptions]:
+    """Returns the body and the options of a put in the binding's types."""
     if isinstance(value, str):
         body = value.encode()
     elif isinstance(value, (bytes, bytearray, memoryview)):
@@ -140,4 +149,40 @@ def put(
         expiry=milliseconds(expiry, "expiry"),
         idempotency_key=optional(idempotency_key, str, "idempotency_key"),
     )
-    return ask(queues.put, required(queue, str, "queue"), types.Content_Bytes(body), options)
+    return types.Content_Bytes(body), options
+
+
+_, NO_OPTIONS = outgoing("")
+
+
+def put(
+    queue: str, value: object, *, restart_hops: bool = False, **options: Unpack[PutOptions]
+) -> str:
+    """Puts a message and returns its id. An option that is left out takes the queue's default.
+
+    Args:
+        queue: One of the manifest's `grants.put`.
+        value: `str` and `bytes` are the body as they are; all else, dataclasses too, goes as JSON.
+        restart_hops: Starts a new hop count, so that `hop-limit` does not end a long job.
+        correlation_id: Ties an answer to its question.
+        reply_to: The queue for answers.
+        group: Its members are handled in order, one at a time.
+        group_sequence: A position in the group, for the reader's information.
+        priority: From 0 to 9; higher ones are got first.
+        persistent: Whether it survives a restart.
+        content_type: The media type of the body.
+        properties: Names and values of your own.
+        delay: From the commit until it may be got.
+        expiry: From the commit until it is dropped.
+        idempotency_key: A repeat within the queue's `idempotency-window` puts nothing.
+
+    Raises:
+        Refusal: The queue is full, unknown or not granted, or the body is too large.
+    """
+    content: types.Content
+    if isinstance(value, str) and not options:
+        content, given = types.Content_Bytes(value.encode()), NO_OPTIONS
+    else:
+        content, given = outgoing(value, **options)
+    send = jobs.put_restarting_hops if restart_hops else queues.put
+    return ask(send, required(queue, str, "queue"), content, given)

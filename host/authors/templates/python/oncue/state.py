@@ -1,11 +1,13 @@
 """Values kept between messages, for all versions of a plugin. Changes commit with the message."""
 
+from datetime import timedelta
 from typing import Any
 
+from wit_world.imports import state_expiry
 from wit_world.imports import wasi_keyvalue_store as store
 
 from ._failures import Retry, ask
-from ._values import from_json, required, to_json
+from ._values import from_json, milliseconds, required, to_json
 
 __all__ = ["delete", "json", "set_json", "set_text", "text"]
 
@@ -17,10 +19,14 @@ def text(key: str) -> str | None:
     return None if found is None else found.decode()
 
 
-def set_text(key: str, value: str) -> None:
-    """Stores a text."""
+def set_text(key: str, value: str, *, ttl: timedelta | None = None) -> None:
+    """Stores a text. With `ttl`, the key expires after that time; without, it never does."""
+    name, content = required(key, str, "key"), required(value, str, "value").encode()
+    if ttl is not None:
+        ask(state_expiry.set_expiring, name, content, milliseconds(ttl, "ttl"))
+        return
     with ask(store.open, "default") as bucket:
-        ask(bucket.set, required(key, str, "key"), required(value, str, "value").encode())
+        ask(bucket.set, name, content)
 
 
 def json(key: str, default: Any = None) -> Any:
@@ -32,9 +38,9 @@ def json(key: str, default: Any = None) -> Any:
         raise Retry(f'state key "{key}" is not JSON: {error}') from None
 
 
-def set_json(key: str, value: object) -> None:
-    """Stores a value as JSON."""
-    set_text(key, to_json(value))
+def set_json(key: str, value: object, *, ttl: timedelta | None = None) -> None:
+    """Stores a value as JSON. With `ttl`, the key expires after that time."""
+    set_text(key, to_json(value), ttl=ttl)
 
 
 def delete(key: str) -> None:

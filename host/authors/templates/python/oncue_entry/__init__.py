@@ -7,11 +7,13 @@ from collections.abc import Coroutine
 from typing import Any, get_args
 
 from componentize_py_types import Err, Ok
+from wit_world import exports
 from wit_world.imports.types import Failure, Failure_Defer, Failure_Reject, Failure_Retry, Retry
 
 import oncue
 
-from . import imports, unfinished
+from . import files, imports, unfinished, warm_up
+from .seal import seal
 from .snapshot import Snapshot
 
 FAILURES = get_args(Failure)
@@ -19,8 +21,12 @@ FAILURES = get_args(Failure)
 # Err is a frozen dataclass, but context managers assign to the traceback of an exception.
 del Err.__setattr__
 
+files.install()
 unfinished.guard_units()
 _snapshot = Snapshot()
+_kit_modules = set(sys.modules)
+# The exports of the world that componentize-py has yet to create.
+_missing_exports = {"OnMessage", "OnTrigger"} & vars(exports).keys()
 
 
 def _run(coroutine: Coroutine[Any, Any, object]) -> object:
@@ -88,6 +94,13 @@ class _Export:
         _snapshot.add(type(self).__name__)
         if imports.may_be_async():
             unfinished.unit_checks.append(unfinished.check_coroutines)
+        _missing_exports.discard(type(self).__name__)
+        if not _missing_exports:
+            seal(_kit_modules, lambda: warm_up.run(self._rehearse))
+
+    def _rehearse(self, function: Any, message: object) -> None:
+        with _snapshot.replaced(type(self).__name__, oncue._OnMessage(function)):
+            self.handle(message)
 
     def handle(self, given: object) -> None:
         try:

@@ -1,12 +1,16 @@
-"""An event loop for asyncio that needs no sockets: tasks and timers, within one call."""
+"""An event loop for asyncio that waits for timers and for the host's I/O, within one call."""
 
 import asyncio
+import contextlib
 import time
 import weakref
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 
 from . import unfinished
+from .net import transport, waiting
+
+T = TypeVar("T")
 
 # Tasks of this call that have not ended.
 _open: set[asyncio.Task[Any]] = set()
@@ -15,9 +19,14 @@ _loops: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 class _Sleeper:
-    """Takes the place of a selector: time is all that can be waited for."""
+    """Takes the place of a selector, and waits for time to pass or for the host's pollables."""
+
+    def __init__(self) -> None:
+        self.watched: dict[Any, Callable[[], None]] = {}
 
     def select(self, timeout: float | None) -> list[object]:
+        if pollables := list(self.watched):
+            return [pollables[index] for index in waiting.ready(pollables, timeout)]
         if timeout is None:
             raise RuntimeError("every task waits, and nothing is left to wake one")
         if timeout > 0:
@@ -34,20 +43,44 @@ def _is_work(handle: Any) -> bool:
         return not owner.cancelling()
     if handle._callback is vars(asyncio.futures)["_set_result_unless_cancelled"]:
         return not handle._args[0].cancelled()
-    return owner is not _open and not isinstance(owner, asyncio.Timeout)
+    return owner is not _open and not isinstance(owner, (asyncio.Timeout, transport.Transport))
 
 
 class _Loop(asyncio.BaseEventLoop):
-    _selector = _Sleeper()
     _ready: Any
     _scheduled: Any
 
     def __init__(self) -> None:
         super().__init__()
+        self._selector = _Sleeper()
         _loops.add(self)
 
     def _process_events(self, events: list[object]) -> None:
-        """There are no sockets to have events."""
+        for pollable in events:
+            if callback := self._selector.watched.get(pollable):
+                callback()
+
+    def watch(self, pollable: object, callback: Callable[[], None]) -> None:
+        """Calls `callback` in each iteration in which the pollable is ready."""
+        self._selector.watched[pollable] = callback
+
+    def unwatch(self, pollable: object) -> None:
+        self._selector.watched.pop(pollable, None)
+
+    async def create_connection(  # type: ignore[override]
+        self, protocol_factory: Any, host: Any = None, port: Any = None, **options: Any
+    ) -> Any:
+        return transport.connect(self, protocol_factory, (host, port), options)
+
+    async def sock_connect(self, sock: Any, address: Any) -> None:
+        sock.connect(address)
+
+    async def start_tls(  # type: ignore[override]
+        self, transport: Any, protocol: Any, sslcontext: Any, **options: Any
+    ) -> Any:
+        transport.start_tls(sslcontext, options.get("server_hostname"))
+        transport.set_protocol(protocol)
+        return transport
 
     def _write_to_self(self) -> None:
         """There is no other thread to be woken by."""
@@ -92,6 +125,24 @@ class _Loop(asyncio.BaseEventLoop):
                 self.run_until_complete(asyncio.sleep(due - self.time()))
             else:
                 return
+
+
+async def run(steps: waiting.Steps[T]) -> T:
+    """Runs an operation of the host to its end, and lets other tasks run while it waits."""
+    loop: Any = asyncio.get_running_loop()
+    with contextlib.closing(steps):
+        while True:
+            try:
+                pollable = next(steps)
+            except StopIteration as stop:
+                result: T = stop.value
+                return result
+            is_ready = asyncio.Event()
+            loop.watch(pollable, is_ready.set)
+            try:
+                await is_ready.wait()
+            finally:
+                loop.unwatch(pollable)
 
 
 def _check_unit() -> None:

@@ -1,107 +1,132 @@
-"""Sends the requests of `urllib.request` through wasi:http, since a handler has no sockets. The
-manifest names the origins that may be asked: `http` under [process.grants]."""
+"""Sends the requests of `http.client` through wasi:http. `urllib.request` and most other HTTP
+libraries are built on that module. The manifest lists the allowed origins in `grants.http`."""
 
 import http.client
 import io
-import urllib.request
-from urllib.error import URLError
-from urllib.response import addinfourl
+import socket
+from typing import Any
 
-from componentize_py_types import Err
-from wit_world.imports import http_types as wasi
-from wit_world.imports import outgoing_handler
-from wit_world.imports.streams import StreamError_Closed
+from .net import exchange, waiting
 
-# The most bytes of one blocking write, as WASI has it, and of one read.
-WRITE = 4096
-READ = 65536
-# Headers that are the host's business.
-HOST_HEADERS = {"host", "connection", "transfer-encoding"}
-# As urllib spells it.
-LENGTH = "Content-length"
+END_OF_HEAD = b"\r\n\r\n"
 
 
-def _options(timeout: object) -> wasi.RequestOptions:
-    options = wasi.RequestOptions()
-    if isinstance(timeout, (int, float)):
-        nanoseconds = int(timeout * 1e9)
-        options.set_connect_timeout(nanoseconds)
-        options.set_first_byte_timeout(nanoseconds)
-        options.set_between_bytes_timeout(nanoseconds)
-    return options
+class HttpSocket:
+    """Replaces the socket of a connection. It decodes the request that a library writes, and
+    encodes the host's response as if the server had sent it and closed the connection."""
+
+    def __init__(self, scheme: str, connection: http.client.HTTPConnection) -> None:
+        if getattr(connection, "_tunnel_host", None):
+            raise exchange.ConnectError(exchange.NO_PROXY)
+        host = connection.host.encode("idna").decode()
+        host = f"[{host}]" if ":" in host and not host.startswith("[") else host
+        is_default = connection.port == (443 if scheme == "https" else 80)
+        self._scheme = scheme
+        self._authority = host if is_default else f"{host}:{connection.port}"
+        self.settimeout(connection.timeout)
+        self._connect_timeout = self._timeout
+        self._written = bytearray()
+        self._request: exchange.Request | None = None
+        self._body = bytearray()
+        # The length of the body, or None if it is chunked.
+        self._length: int | None = 0
+        self._response: bytes | None = None
+
+    def settimeout(self, timeout: Any) -> None:
+        is_given = timeout is None or isinstance(timeout, (int, float))
+        self._timeout: float | None = timeout if is_given else socket.getdefaulttimeout()
+
+    def gettimeout(self) -> float | None:
+        return self._timeout
+
+    def setsockopt(self, *_: object) -> None:
+        """Does nothing, because the host owns the connection."""
+
+    def close(self) -> None:
+        """Does nothing, because the host owns the connection."""
+
+    def sendall(self, data: bytes) -> None:
+        self._written += data
+        if self._request is None and END_OF_HEAD in self._written:
+            self._take_head()
+        if self._request is not None and self._take_body():
+            self.on_complete()
+
+    def on_complete(self) -> None:
+        """Sends the request at once, because the caller might never ask for the response."""
+        self.exchange()
+
+    def makefile(self, *_: object) -> io.BytesIO:
+        return io.BytesIO(self.exchange())
+
+    def exchange(self) -> bytes:
+        """Sends the request unless that has been done, and returns the encoded response."""
+        if self._response is None:
+            if self._request is None or not self._take_body():
+                raise exchange.ConnectError("the request is shorter than its headers declare")
+            self._request.read_timeout = self._timeout
+            response = waiting.run(exchange.send(self._request))
+            reason = http.client.responses.get(response.status, "")
+            lines = [f"HTTP/1.1 {response.status} {reason}".encode(), b"Connection: close"]
+            lines += (
+                b"%s: %s" % (name.encode(), value)
+                for name, value in response.headers
+                if name.lower() not in ("connection", "transfer-encoding")
+            )
+            self._response = b"\r\n".join(lines) + END_OF_HEAD + response.body
+        return self._response
+
+    def _take_head(self) -> None:
+        head, _, self._written = self._written.partition(END_OF_HEAD)
+        first, *lines = bytes(head).replace(b"\r\n ", b" ").replace(b"\r\n\t", b" ").split(b"\r\n")
+        method, target, _version = first.decode().split(" ")
+        if not target.startswith("/") and "://" in target:
+            raise exchange.ConnectError(exchange.NO_PROXY)
+        fields = (line.partition(b":") for line in lines)
+        headers = [(name.decode(), value.strip()) for name, _, value in fields]
+        framing = {name.lower(): value.lower() for name, value in headers}
+        is_chunked = b"chunked" in framing.get("transfer-encoding", b"")
+        self._length = None if is_chunked else int(framing.get("content-length", 0))
+        self._request = exchange.Request(
+            method=method,
+            scheme=self._scheme,
+            authority=self._authority,
+            target=target,
+            headers=headers,
+            body=self._body,
+            connect_timeout=self._connect_timeout,
+            read_timeout=None,
+        )
+
+    def _take_body(self) -> bool:
+        """Moves the bytes written so far to the body. Returns whether the body is complete."""
+        while self._length is None:
+            start = self._written.find(b"\r\n") + 2
+            if start < 2:
+                return False
+            size = int(self._written[:start].partition(b";")[0], 16)
+            if len(self._written) < start + size + 2:
+                return False
+            self._body += self._written[start : start + size]
+            del self._written[: start + size + 2]
+            if size == 0:
+                self._length = len(self._body)
+        self._body += self._written[: self._length - len(self._body)]
+        self._written.clear()
+        return len(self._body) == self._length
 
 
-def _send(request: urllib.request.Request) -> wasi.FutureIncomingResponse:
-    data = request.data or b""
-    if not isinstance(data, (bytes, bytearray)):
-        raise TypeError("the data of a request must be bytes here")
-    headers = [
-        (name, value if isinstance(value, bytes) else str(value).encode("latin-1"))
-        for name, value in request.header_items()
-        if name.lower() not in HOST_HEADERS
-    ]
-    if request.get_method() in ("POST", "PUT", "PATCH") and not request.has_header(LENGTH):
-        headers.append((LENGTH, b"%d" % len(data)))
-    outgoing = wasi.OutgoingRequest(wasi.Fields.from_list(headers))
-    outgoing.set_method(wasi.Method_Other(request.get_method()))
-    outgoing.set_scheme(wasi.Scheme_Https() if request.type == "https" else wasi.Scheme_Http())
-    outgoing.set_authority(request.host)
-    outgoing.set_path_with_query("/" + request.selector.removeprefix("/"))
-    body = outgoing.body()
-    future = outgoing_handler.handle(outgoing, _options(request.timeout))
-    try:
-        with body.write() as stream:
-            for at in range(0, len(data), WRITE):
-                stream.blocking_write_and_flush(bytes(data[at : at + WRITE]))
-        wasi.OutgoingBody.finish(body, None)
-    except Err as error:
-        # The other side has stopped reading: the response, or its error, says why.
-        if not isinstance(error.value, StreamError_Closed):
-            raise
-    return future
+def _connect(connection: http.client.HTTPConnection) -> None:
+    connection.sock = HttpSocket("http", connection)
 
 
-def _receive(future: wasi.FutureIncomingResponse, url: str) -> addinfourl:
-    while (ready := future.get()) is None:
-        with future.subscribe() as pollable:
-            pollable.block()
-    if isinstance(ready, Err):
-        raise ready
-    if isinstance(ready.value, Err):
-        raise ready.value
-    headers, chunks = http.client.HTTPMessage(), []
-    with ready.value.value as response:
-        status = response.status()
-        with response.headers() as fields:
-            for name, value in fields.entries():
-                headers[name] = value.decode("latin-1")
-        with response.consume() as body, body.stream() as stream:
-            try:
-                while True:
-                    chunks.append(stream.blocking_read(READ))
-            except Err as error:
-                if not isinstance(error.value, StreamError_Closed):
-                    raise
-    answer = addinfourl(io.BytesIO(b"".join(chunks)), headers, url, status)
-    reason = http.client.responses.get(status, "")
-    vars(answer).update(msg=reason, reason=reason, getheader=headers.get, getheaders=headers.items)
-    return answer
-
-
-class _Handler(urllib.request.AbstractHTTPHandler):
-    def http_open(self, request: urllib.request.Request) -> addinfourl:
-        try:
-            with _send(request) as future:
-                return _receive(future, request.full_url)
-        except Err as error:
-            is_denied = isinstance(error.value, wasi.ErrorCode_HttpRequestDenied)
-            why = "denied; add its origin to grants.http" if is_denied else repr(error.value)
-            raise URLError(f"{request.type}://{request.host}: {why}") from None
-
-    https_open = http_open
-    http_request = https_request = urllib.request.AbstractHTTPHandler.do_request_
+def _connect_with_tls(connection: http.client.HTTPSConnection) -> None:
+    vars(connection)["_context"].check_supported()
+    connection.sock = HttpSocket("https", connection)
 
 
 def install() -> None:
-    """Makes every opener use it."""
-    vars(urllib.request).update(HTTPHandler=_Handler)
+    """Makes every connection use the host."""
+    module: Any = http.client
+    module.HTTPConnection.connect = _connect
+    module.HTTPSConnection.connect = _connect_with_tls

@@ -1,5 +1,7 @@
-"""A running handler has no files, so all that it will import is imported at build time."""
+"""Adapts libraries as they are imported, and imports at build time what the project will need. A
+module that is first imported by a running handler is compiled from `archive`, in each instance."""
 
+import contextlib
 import dis
 import importlib
 import sys
@@ -9,17 +11,37 @@ from inspect import CO_COROUTINE
 from os.path import dirname
 from types import CodeType, ModuleType
 
+from . import unsupported
+
 PROJECT = dirname(dirname(__file__)) + "/"
+KIT = (f"{PROJECT}oncue/", f"{PROJECT}oncue_entry/")
 
 # Modules of the standard library and of packages that need help here, and the module that gives it.
 # Each costs memory, so only a handler that imports one has it.
 ADAPTED = {
     "asyncio": ".event_loop",
+    "botocore.session": ".libraries.for_botocore",
+    "concurrent.futures.thread": ".libraries.for_threads",
     "dateutil.tz": ".dateutil_zones",
+    "http.client": ".http_client",
+    "httpx": ".libraries.for_httpx",
+    "jwt.algorithms": ".libraries.for_jwt",
     "logging": ".log_level",
+    "oncue.sql": ".libraries.for_sql",
     "pytz": ".pytz_zones",
-    "urllib.request": ".http_client",
+    "sqlalchemy": ".libraries.for_sqlalchemy",
+    "urllib3.connection": ".libraries.for_urllib3",
     "zoneinfo": ".time_zones",
+}
+
+# What a library imports on first use. Importing it at build time saves compiling it per instance.
+ALSO_NEEDED = {
+    "boto3": "boto3.s3.inject boto3.s3.transfer",
+    "email.message": "email.contentmanager email.generator email.policy",
+    "importlib.metadata": "importlib.metadata._adapters",
+    "openpyxl": "openpyxl.packaging.extended",
+    "requests": "netrc",
+    "socket": "encodings.idna",
 }
 
 # What the standard library imports when it is first used, by a name in the code that leads there.
@@ -47,6 +69,21 @@ class _Adapted(SourceFileLoader):
         importlib.import_module(ADAPTED[self.name], __package__).install()
 
 
+class _Socket(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        importlib.import_module(".net.sockets", __package__).prepare()
+        super().exec_module(module)
+
+
+class _Ssl(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        sys.modules["ssl"] = importlib.import_module(".net.tls", __package__)
+
+
+# Modules of the standard library whose native parts are replaced.
+REPLACED = {"socket": _Socket, "ssl": _Ssl}
+
+
 class Finder:
     """Keeps the code of the project's modules, so that they can be imported again without files."""
 
@@ -56,12 +93,16 @@ class Finder:
         if name in own:
             return own[name][0]
         spec = PathFinder.find_spec(name, path, target)
+        if spec is None:
+            unsupported.note_missing(name, path)
         if spec is None or not isinstance(spec.loader, SourceFileLoader):
             return spec
         file = spec.loader.path
         if name in ADAPTED:
             spec.loader = _Adapted(name, file)
-        elif file.startswith(PROJECT) and dirname(file) != dirname(__file__):
+        elif name in REPLACED:
+            spec.loader = REPLACED[name](name, file)
+        elif file.startswith(PROJECT) and not file.startswith(KIT):
             own[name] = (spec, compile(spec.loader.get_data(file), file, "exec"))
             spec.loader = _Own(name, file)
         return spec
@@ -72,6 +113,19 @@ def _functions(code: CodeType) -> Iterator[CodeType]:
         if isinstance(constant, CodeType):
             yield constant
             yield from _functions(constant)
+
+
+def own_strings() -> set[str]:
+    """Returns the string constants in the project's modules."""
+    values = [it.co_consts for _, code in own.values() for it in (code, *_functions(code))]
+    strings: set[str] = set()
+    while values:
+        for value in values.pop():
+            if isinstance(value, str):
+                strings.add(value)
+            elif isinstance(value, (tuple, frozenset)):
+                values.append(tuple(value))
+    return strings
 
 
 def may_be_async() -> bool:
@@ -88,18 +142,30 @@ def _import_for(function: CodeType, package: str | None) -> None:
         if step.opname == "IMPORT_NAME":
             try:
                 __import__(step.argval, {"__package__": package}, None, names.argval, level.argval)
-            except ImportError:
+            except ImportError as error:
                 # It may be optional. The function meets the same error when it runs.
-                continue
+                is_optional = {"ImportError", "ModuleNotFoundError"} & set(function.co_names)
+                if unsupported.explain(error) and not is_optional:
+                    raise
 
 
 def import_late_modules() -> None:
-    """Imports what the project's functions import, and the usual encodings."""
-    for encoding in ENCODINGS.split():
-        importlib.import_module(f"encodings.{encoding}")
+    """Imports what the project's functions and its libraries import on first use."""
     seen: set[str] = set()
     while unseen := sorted(own.keys() - seen):
         seen.update(unseen)
         for spec, code in (own[name] for name in unseen):
+            unsupported.check(spec.name, [code, *_functions(code)])
             for function in _functions(code):
                 _import_for(function, spec.parent)
+    for library, names in ALSO_NEEDED.items():
+        for name in names.split() if library in sys.modules else ():
+            # Another version of the library may not have the module.
+            with contextlib.suppress(ImportError):
+                importlib.import_module(name)
+
+
+def import_encodings() -> None:
+    """Imports the usual encodings."""
+    for encoding in ENCODINGS.split():
+        importlib.import_module(f"encodings.{encoding}")

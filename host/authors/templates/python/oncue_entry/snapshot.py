@@ -4,25 +4,32 @@ generators are seeded again in each instance, and if the project's own modules a
 while they are imported, each instance imports them anew. To installed packages an instance looks
 like a forked process: it has a process id of its own."""
 
+import _io
+import contextlib
 import gc
 import importlib
 import os
 import random
 import sys
 import weakref
+from collections.abc import Iterator
 from importlib.machinery import PathFinder
 from types import FrameType
 from typing import Any
 
-from . import imports
+from . import imports, unsupported
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
 CLOCKS |= {"clock_gettime", "clock_gettime_ns", "strftime", "gmtime", "localtime", "ctime"}
 CLOCKS |= {"asctime", "datetime.now", "datetime.utcnow", "datetime.today", "date.today"}
 
+SHARED_GENERATOR = vars(random)["_inst"]
 SEED = random.Random.seed.__code__
 READS_ENVIRONMENT = (type(os.environ).__getitem__.__code__, type(os.environ).__iter__.__code__)
+# The unqualified names of all functions that `Snapshot._observe` looks for.
+OBSERVED = {"seed", "_getpid", "__getitem__", "__iter__", "random", "getrandbits", "urandom"}
+OBSERVED |= {name.rpartition(".")[2] for name in CLOCKS} | {"open"}
 
 
 def _importing(frame: FrameType | None) -> str:
@@ -50,7 +57,8 @@ class Snapshot:
 
     def __init__(self) -> None:
         self._handlers: dict[str, Any] = {}
-        self._generators = weakref.WeakSet([vars(random)["_inst"]])
+        self._generators = weakref.WeakSet([SHARED_GENERATOR])
+        self._unseeded: list[random.Random] = []
         self._varies = False
         self._is_started = False
         # Where the project opens a file at import.
@@ -71,7 +79,9 @@ class Snapshot:
         except Exception as error:
             # build.sh shows the lines that begin with "error:" or "help:".
             error.add_note(f"error: {_cause(error)}")
-            if isinstance(error, ModuleNotFoundError):
+            if reason := unsupported.explain(error):
+                error.add_note(f"help: {reason}")
+            elif isinstance(error, ModuleNotFoundError):
                 error.add_note("help: packages go in requirements.txt, and must be pure Python")
             elif self._varies:
                 error.add_note(
@@ -82,6 +92,8 @@ class Snapshot:
         finally:
             sys.setprofile(None)
         self._check()
+        # componentize-py itself seeds the generator behind the functions of `random`.
+        self._unseeded = [it for it in self._generators if it is not SHARED_GENERATOR]
         # Neither the collector nor the search for unfinished work need look at what exists so far.
         gc.freeze()
 
@@ -111,6 +123,11 @@ class Snapshot:
         self._handlers[class_name] = getattr(app, class_name)()
 
     def _observe(self, frame: FrameType, event: str, called: Any) -> None:
+        # This runs for every call in every import, so most events must be dismissed quickly.
+        if event == "return":
+            return
+        if (frame.f_code.co_name if called is None else called.__name__) not in OBSERVED:
+            return
         if event == "call" and frame.f_code is SEED:
             # A seed of the author's own is meant to repeat.
             if frame.f_locals["a"] is None:
@@ -125,8 +142,8 @@ class Snapshot:
             self._note(frame, self._drawing)
         elif event == "c_call" and called.__qualname__ in CLOCKS:
             self._note(frame)
-        elif event == "c_return" and called is open:
-            while frame.f_back and frame.f_globals.get("__package__") == "pathlib":
+        elif event == "c_return" and called is _io.open:
+            while frame.f_back and frame.f_globals.get("__package__") in ("pathlib", __package__):
                 frame = frame.f_back
             if (module := frame.f_globals.get("__name__")) in imports.own:
                 self._opens = f"line {frame.f_lineno} of {module}"
@@ -145,12 +162,22 @@ class Snapshot:
         elif packages is not None and package not in sys.stdlib_module_names:
             packages.add(package)
 
+    @contextlib.contextmanager
+    def replaced(self, class_name: str, handler: object) -> Iterator[None]:
+        """Substitutes a handler at build time, without starting an instance."""
+        real = self._handlers[class_name]
+        self._handlers[class_name], self._is_started = handler, True
+        try:
+            yield
+        finally:
+            self._handlers[class_name], self._is_started = real, False
+
     def handler(self, class_name: str) -> Any:
         """The handler for this instance."""
         if not self._is_started:
             self._is_started = True
             self._pid = 2 + int.from_bytes(os.urandom(3))
-            for generator in self._generators:
+            for generator in self._unseeded:
                 generator.seed()
             if self._varies:
                 self._import_anew()

@@ -15,6 +15,8 @@ errors: list[BaseException] = []
 # Called at the end of each unit of work, and at the end of the call; they add to `errors`.
 unit_checks: list[Callable[[], None]] = []
 call_checks: list[Callable[[], None]] = []
+# Called when a unit of work is rolled back.
+on_rollback: list[Callable[[], None]] = []
 # Coroutines that an event loop answers for.
 scheduled: weakref.WeakSet[Any] = weakref.WeakSet()
 
@@ -50,6 +52,16 @@ def _end_unit(end: Callable[[], None]) -> None:
     end()
 
 
+def _rolled_back() -> None:
+    for notify in on_rollback:
+        notify()
+
+
+def _back_out(backout: Callable[[], None]) -> None:
+    _rolled_back()
+    _end_unit(backout)
+
+
 def guard_units() -> None:
     """Makes `commit` and `backout` refuse a unit with such work."""
     try:
@@ -57,8 +69,8 @@ def guard_units() -> None:
     except ModuleNotFoundError:
         # Only trigger style has them.
         return
-    for name in ("commit", "backout"):
-        unit[name] = partial(_end_unit, unit[name])
+    unit["commit"] = partial(_end_unit, unit["commit"])
+    unit["backout"] = partial(_back_out, unit["backout"])
 
 
 class Watch:
@@ -71,3 +83,5 @@ class Watch:
     def __exit__(self, raised: type[BaseException] | None, *_: object) -> None:
         if raised is None:
             _raise_first(call_checks + unit_checks)
+        else:
+            _rolled_back()

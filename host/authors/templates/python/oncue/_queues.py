@@ -1,0 +1,67 @@
+"""Getting and browsing messages, and sending requests."""
+
+from collections.abc import Iterator
+from datetime import timedelta
+from typing import Unpack
+
+from wit_world.imports import queues
+
+from ._failures import ask
+from ._messages import Message, Metadata, PutOptions, outgoing, to_metadata
+from ._values import milliseconds, optional, required
+
+# The number of messages that `browse` asks the host for at a time.
+PAGE = 100
+
+
+def get(
+    queue: str | None = None,
+    *,
+    wait: timedelta | None = None,
+    id: str | None = None,
+    correlation_id: str | None = None,
+) -> Message | None:
+    """Gets one more message, which leaves its queue when the handler succeeds.
+
+    Args:
+        queue: One of the manifest's `grants.get`. The default is the handler's own queue.
+        wait: How long to wait for a message, at most a minute. The default is not to wait.
+        id: If given, only the message with this id matches.
+        correlation_id: If given, only a message with this correlation id matches.
+
+    Returns:
+        None if no message matches, or if the host wants the unit of work to end.
+    """
+    options = queues.GetOptions(
+        queue=optional(queue, str, "queue"),
+        wait=milliseconds(wait, "wait"),
+        id=optional(id, str, "id"),
+        correlation_id=optional(correlation_id, str, "correlation_id"),
+    )
+    got = ask(queues.get, options)
+    return Message(got.value) if isinstance(got, queues.Got_Message) else None
+
+
+def browse(queue: str) -> Iterator[Metadata]:
+    """Yields the metadata of the messages on a queue, without removing them. A queue other than
+    the handler's own must be in the manifest's `grants.browse`."""
+    cursor = None
+    while True:
+        page = ask(queues.browse, required(queue, str, "queue"), cursor, PAGE)
+        yield from map(to_metadata, page.messages)
+        if (cursor := page.next) is None:
+            return
+
+
+def request(
+    queue: str, value: object, *, wait: timedelta, **options: Unpack[PutOptions]
+) -> Message:
+    """Puts a request at once, outside the unit of work, and returns the reply. A retry of the
+    handler finds the first attempt's request and reply. The options are those of `put`.
+
+    Raises:
+        Refusal: The put was refused, or no reply arrived within `wait` (at most a minute).
+    """
+    content, given = outgoing(value, **options)
+    limit = milliseconds(required(wait, timedelta, "wait"), "wait")
+    return Message(ask(queues.request, required(queue, str, "queue"), content, given, limit))

@@ -1,0 +1,89 @@
+"""The SQLAlchemy dialect. Its URL is `postgresql+oncue://`, or `postgresql+oncue:///NAME` for a
+database other than the default."""
+
+from types import ModuleType, SimpleNamespace
+from typing import Any
+
+from sqlalchemy import exc, pool
+from sqlalchemy.dialects.postgresql import base, pg8000, ranges
+
+from oncue import sql
+
+from ._placeholders import Parameters
+
+SETTINGS = (
+    "SELECT current_setting('server_version_num')::int, current_schema()::text, "
+    "current_setting('transaction_isolation'), current_setting('standard_conforming_strings')"
+)
+
+
+class _Connection(sql.Connection):
+    def bind(self, statement: str, parameters: Parameters | None) -> tuple[str, list[Any]]:
+        """Changes nothing, because SQLAlchemy already writes the placeholders as `$1`."""
+        return statement, list(parameters or ())
+
+
+class Dialect(base.PGDialect):
+    driver = "oncue"
+    default_paramstyle = "numeric_dollar"
+    supports_statement_cache = True
+    supports_sane_multi_rowcount = True
+    supports_native_json_deserialization = True
+    dialect_injects_custom_json_deserializer = True
+    # pg8000 also lets the server infer the parameters' types, so it needs the same casts.
+    colspecs = {  # noqa: RUF012 (declared by the base class)
+        kind: implementation
+        for kind, implementation in pg8000.PGDialect_pg8000.colspecs.items()
+        if not issubclass(kind, ranges.AbstractRange)
+    }
+
+    @classmethod
+    def import_dbapi(cls) -> Any:
+        module = ModuleType(sql.__name__)
+        vars(module).update(vars(sql), paramstyle=cls.default_paramstyle)
+        return module
+
+    @classmethod
+    def get_pool_class(cls, url: Any) -> type[pool.Pool]:
+        return pool.NullPool
+
+    def create_connect_args(self, url: Any) -> tuple[list[Any], dict[str, Any]]:
+        if url.host or url.port or url.username or url.password or url.query:
+            raise exc.ArgumentError(
+                "the host has the address and the credentials of a database; "
+                "use the URL postgresql+oncue:// or postgresql+oncue:///NAME"
+            )
+        return [url.database or None], {}
+
+    def connect(self, *arguments: Any, **options: Any) -> Any:
+        connection = _Connection(*arguments, **options)
+        connection.parse_json = self._json_deserializer or connection.parse_json
+        return connection
+
+    def initialize(self, connection: Any) -> None:
+        """Reads the server's settings in one statement, because every instance repeats this."""
+        database = connection.connection.dbapi_connection.database
+        row = sql.connect(database, autocommit=True).execute(SETTINGS).fetchall()[0]
+        self._server = SimpleNamespace(
+            version=divmod(row[0], 10000), schema=row[1], isolation=row[2].upper(), strings=row[3]
+        )
+        super().initialize(connection)
+
+    def _get_server_version_info(self, connection: Any) -> Any:
+        return self._server.version
+
+    def _get_default_schema_name(self, connection: Any) -> Any:
+        return self._server.schema
+
+    def _set_backslash_escapes(self, connection: Any) -> None:
+        self._backslash_escapes = self._server.strings == "off"
+
+    def get_isolation_level(self, dbapi_connection: Any) -> Any:
+        return self._server.isolation
+
+    def get_isolation_level_values(self, dbapi_connection: Any) -> Any:
+        """Returns the levels that need no change, because the host has begun the transaction."""
+        return ("AUTOCOMMIT", "READ COMMITTED")
+
+    def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
+        dbapi_connection.autocommit = level == "AUTOCOMMIT"

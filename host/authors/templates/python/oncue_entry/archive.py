@@ -1,0 +1,68 @@
+"""Copies the standard library and the installed packages into the snapshot, so that a library can
+import a module late, read its data files and look up its own version. The project's own files are
+not copied, because its folder may hold secrets."""
+
+import contextlib
+import os
+import sys
+from collections import Counter
+from collections.abc import Callable, Iterator
+
+from . import files
+from .imports import KIT, PROJECT
+
+# The limit for all files together, after compression.
+MAX_BYTES = 32 << 20
+STANDARD_LIBRARY = os.path.dirname(contextlib.__file__)
+# Parts of the standard library and of a virtual environment that a handler cannot use.
+UNUSED = {"_pyrepl", "curses", "ensurepip", "idlelib", "pydoc_data", "tkinter", "turtledemo"}
+UNUSED |= {"bin", "componentize_py", "config-3.14-wasm32-wasi", "pip", "setuptools", "venv"}
+UNUSED_ENDINGS = (".a", ".c", ".dll", ".dylib", ".exe", ".h", ".pxd", ".pyd", ".pyi", ".pyx", ".so")
+
+# Further folders to leave out, and the functions that adapters register to choose them.
+excluded: set[str] = set()
+before_packing: list[Callable[[], None]] = []
+
+
+def package_folders() -> list[str]:
+    """Returns the folders from which the project has imported installed packages."""
+    paths = [vars(module).get("__file__") or "" for module in _modules()]
+    # componentize-py mounts the project at /0, and each folder of packages at the next number.
+    folders = (it for it in sys.path if it[1:].isdigit() and f"{it}/" != PROJECT)
+    return [it for it in folders if any(path.startswith(f"{it}/") for path in paths)]
+
+
+def _modules() -> list[object]:
+    return [module for module in list(sys.modules.values()) if hasattr(module, "__dict__")]
+
+
+def _walk(path: str) -> Iterator[str]:
+    if not os.path.isdir(path):
+        yield path
+    elif path not in excluded and not path.endswith("/__pycache__"):
+        for name in os.listdir(path):
+            yield from _walk(f"{path}/{name}")
+
+
+def pack() -> None:
+    """Copies the files. The sources of modules that are already imported are not needed."""
+    for prepare in before_packing:
+        prepare()
+    imported = {vars(module).get("__file__") for module in _modules()}
+    tops = [*(folder.rstrip("/") for folder in KIT), f"{PROJECT}out/time-zones"]
+    for folder in (STANDARD_LIBRARY, *package_folders()):
+        tops += (f"{folder}/{name}" for name in os.listdir(folder) if name not in UNUSED)
+    sizes: Counter[str] = Counter()
+    for top in filter(os.path.exists, tops):
+        for path in _walk(top):
+            # An `__init__.py` stays, because it marks its folder as a package.
+            is_needed = path not in imported or path.endswith("/__init__.py")
+            if is_needed and not path.endswith(UNUSED_ENDINGS):
+                with open(path, "rb") as file:
+                    sizes[os.path.basename(top)] += files.add(path, file.read())
+        if sizes.total() > MAX_BYTES:
+            largest = ", ".join(f"{name} ({size >> 20} MiB)" for name, size in sizes.most_common(3))
+            error = RuntimeError(f"the installed packages exceed {MAX_BYTES >> 20} MiB")
+            error.add_note(f"error: {error}; the largest are {largest}")
+            error.add_note("help: delete .venv, and list only what the handler needs")
+            raise error

@@ -1,0 +1,1 @@
+"""Adapters for single libraries. `imports.ADAPTED` lists the import that installs each one."""

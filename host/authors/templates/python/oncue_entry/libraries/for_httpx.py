@@ -1,0 +1,85 @@
+"""Replaces the default transports of httpx with ones that use wasi:http."""
+
+import asyncio  # noqa: F401 (its import installs event_loop)
+import contextlib
+from collections.abc import Iterator
+from typing import Any
+
+import httpx
+
+from .. import event_loop
+from ..net import exchange, tls, waiting
+
+
+def _initialize(
+    transport: Any, verify: Any = True, cert: Any = None, *_: Any, **options: Any
+) -> None:
+    if options.get("proxy") or options.get("uds"):
+        raise httpx.ProxyError(exchange.NO_PROXY)
+    if cert or not isinstance(verify, bool):
+        context: Any = httpx.create_ssl_context(verify=verify, cert=cert)
+        context.check_supported()
+    # Entering and closing a transport only enter and close its pool.
+    transport._pool = _NoPool()
+
+
+class _NoPool(contextlib.nullcontext[None]):
+    def close(self) -> None:
+        pass
+
+    async def aclose(self) -> None:
+        pass
+
+
+def _send(request: httpx.Request, body: bytes) -> waiting.Steps[httpx.Response]:
+    url, timeouts = request.url, request.extensions.get("timeout", {})
+    if url.scheme not in ("http", "https"):
+        raise httpx.UnsupportedProtocol("the URL must begin with http:// or https://")
+    outgoing = exchange.Request(
+        method=request.method,
+        scheme=url.scheme,
+        authority=url.netloc.decode(),
+        target=url.raw_path.decode(),
+        headers=[(name.decode(), value) for name, value in request.headers.raw],
+        body=body,
+        connect_timeout=timeouts.get("connect"),
+        read_timeout=timeouts.get("read"),
+    )
+    with _httpx_errors():
+        response = yield from exchange.send(outgoing)
+    headers = [(name.encode(), value) for name, value in response.headers]
+    return httpx.Response(response.status, headers=headers, stream=httpx.ByteStream(response.body))
+
+
+@contextlib.contextmanager
+def _httpx_errors() -> Iterator[None]:
+    try:
+        yield
+    except exchange.ConnectTimeoutError as error:
+        raise httpx.ConnectTimeout(str(error)) from None
+    except TimeoutError as error:
+        raise httpx.ReadTimeout(str(error)) from None
+    except (exchange.ConnectError, tls.SSLError) as error:
+        raise httpx.ConnectError(str(error)) from None
+    except OSError as error:
+        raise httpx.ReadError(str(error)) from None
+
+
+def _handle(_: object, request: httpx.Request) -> httpx.Response:
+    stream: Any = request.stream
+    return waiting.run(_send(request, b"".join(stream)))
+
+
+async def _handle_async(_: object, request: httpx.Request) -> httpx.Response:
+    stream: Any = request.stream
+    return await event_loop.run(_send(request, b"".join([part async for part in stream])))
+
+
+def install() -> None:
+    blocking: Any = httpx.HTTPTransport
+    asynchronous: Any = httpx.AsyncHTTPTransport
+    blocking.__init__ = asynchronous.__init__ = _initialize
+    blocking.handle_request = _handle
+    asynchronous.handle_async_request = _handle_async
+    # The original imports httpcore on first use, whose exceptions cannot occur here.
+    blocking.__exit__.__globals__["map_httpcore_exceptions"] = contextlib.nullcontext

@@ -1,0 +1,1 @@
+"""HTTP, sockets and TLS for Python's libraries, implemented with the host's interfaces."""

@@ -1,0 +1,230 @@
+"""Replaces the native base of the `socket` module. A handler can only open TCP connections, to the
+hosts and ports in `grants.sockets`."""
+
+import _socket
+import errno
+import itertools
+import os
+import select
+import selectors
+import time
+import weakref
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
+
+from . import waiting
+
+if TYPE_CHECKING:
+    from .tcp import Connection
+
+try:
+    from . import tcp
+except ImportError:
+    tcp = None  # type: ignore[assignment]
+
+# The open sockets, by descriptor. The numbers are above those of files.
+_open: weakref.WeakValueDictionary[int, "Socket"] = weakref.WeakValueDictionary()
+_descriptors = itertools.count(1 << 30)
+
+
+def _error(number: int) -> OSError:
+    return OSError(number, os.strerror(number))
+
+
+def _resolve(host: str | bytes | None) -> list[str]:
+    if tcp is None:
+        raise OSError("the component was built without sockets; import socket in app.py")
+    name = host.decode() if isinstance(host, bytes) else host or "localhost"
+    return waiting.run(tcp.resolve(name))
+
+
+def getaddrinfo(
+    host: str | bytes | None, port: int | str | None, family: int = 0, *_: int
+) -> list[tuple[int, int, int, str, tuple[str, int]]]:
+    found = [(_socket.AF_INET6 if ":" in it else _socket.AF_INET, it) for it in _resolve(host)]
+    return [
+        (kind, _socket.SOCK_STREAM, _socket.IPPROTO_TCP, "", (address, int(port or 0)))
+        for kind, address in found
+        if family in (_socket.AF_UNSPEC, kind)
+    ]
+
+
+def gethostbyname(host: str) -> str:
+    if host == "localhost":
+        return "127.0.0.1"
+    if found := getaddrinfo(host, 0, _socket.AF_INET):
+        return found[0][4][0]
+    raise _socket.gaierror(_socket.EAI_NONAME, f"{host} has no IPv4 address")
+
+
+def gethostbyaddr(address: str) -> None:
+    raise _socket.herror(1, f"{address}: a handler cannot look up the name of an address")
+
+
+class Socket:
+    """The base class of `socket.socket`."""
+
+    __slots__ = ("__dict__",)
+
+    def __init__(self, family: int, kind: int, proto: int, fileno: int | None) -> None:
+        if kind != _socket.SOCK_STREAM or fileno is not None:
+            raise OSError(errno.ENOTSUP, "a handler can only open new TCP connections")
+        self._family = family
+        self._timeout = _socket.getdefaulttimeout()
+        self._connection: Connection | None = None
+        self._peer = ("", 0)
+        self._descriptor = next(_descriptors)
+        _open[self._descriptor] = self
+
+    family = property(lambda self: self._family)
+    type = property(lambda _: _socket.SOCK_STREAM)
+    proto = property(lambda _: _socket.IPPROTO_TCP)
+    timeout = property(lambda self: self._timeout)
+
+    @property
+    def connection(self) -> "Connection":
+        if self._connection is None:
+            raise _error(errno.EBADF if self._descriptor < 0 else errno.ENOTCONN)
+        return self._connection
+
+    def take_over(self, other: "Socket") -> None:
+        """Moves the connection and the settings of `other` to this socket, and closes `other`."""
+        self._connection, other._connection = other._connection, None
+        self._peer, self._timeout = other._peer, other._timeout
+        other.close()
+
+    def connect(self, address: tuple[Any, ...]) -> None:
+        """Connects. This waits even if the socket is non-blocking."""
+        if self._connection or self._descriptor < 0:
+            raise _error(errno.EISCONN if self._connection else errno.EBADF)
+        found = getaddrinfo(address[0], address[1], self._family)
+        if not found:
+            raise _error(errno.EAFNOSUPPORT)
+        connection, peer = tcp.Connection(), found[0][4]
+        try:
+            waiting.run(connection.connect(*peer), self._timeout or None)
+        except BaseException:
+            connection.close()
+            raise
+        self._connection, self._peer = connection, peer
+
+    def connect_ex(self, address: tuple[Any, ...]) -> int:
+        try:
+            self.connect(address)
+        except OSError as error:
+            return error.errno or errno.ETIMEDOUT
+        return 0
+
+    def recv(self, size: int, flags: int = 0) -> bytes:
+        if self._timeout == 0 and not self.connection.can_read():
+            raise _error(errno.EAGAIN)
+        is_peek = bool(flags & _socket.MSG_PEEK)
+        data = waiting.run(self.connection.read(size, is_peek), self._timeout)
+        while flags & _socket.MSG_WAITALL and not is_peek and 0 < len(data) < size:
+            if not (more := self.recv(size - len(data))):
+                break
+            data += more
+        return data
+
+    def recv_into(self, buffer: Any, size: int = 0, flags: int = 0) -> int:
+        view = memoryview(buffer).cast("B")
+        data = self.recv(size or len(view), flags)
+        view[: len(data)] = data
+        return len(data)
+
+    def send(self, data: Any, flags: int = 0) -> int:
+        """Sends all of the data. This waits even if the socket is non-blocking."""
+        view = memoryview(data).cast("B")
+        waiting.run(self.connection.write(view), self._timeout or None)
+        return len(view)
+
+    def sendall(self, data: Any, flags: int = 0) -> None:
+        self.send(data, flags)
+
+    def bind(self, *_: object) -> None:
+        raise OSError(errno.EACCES, "a handler cannot bind a socket or listen on it")
+
+    listen = bind
+
+    def settimeout(self, timeout: float | None) -> None:
+        if timeout is not None and timeout < 0:
+            raise ValueError("Timeout value out of range")
+        self._timeout = timeout
+
+    def gettimeout(self) -> float | None:
+        return self._timeout
+
+    def setblocking(self, is_blocking: bool) -> None:
+        self._timeout = None if is_blocking else 0.0
+
+    def getblocking(self) -> bool:
+        return self._timeout != 0
+
+    def setsockopt(self, *_: object) -> None:
+        """Does nothing, because the host chooses the options."""
+
+    def getsockopt(self, level: int, option: int) -> int:
+        is_type = (level, option) == (_socket.SOL_SOCKET, _socket.SO_TYPE)
+        return _socket.SOCK_STREAM if is_type else 0
+
+    def getpeername(self) -> tuple[str, int]:
+        if self._connection is None:
+            raise _error(errno.ENOTCONN)
+        return self._peer
+
+    def getsockname(self) -> tuple[str, int]:
+        return self.connection.local_address()
+
+    def fileno(self) -> int:
+        return self._descriptor
+
+    def shutdown(self, how: int) -> None:
+        self.connection.shut_down(how)
+
+    def close(self) -> None:
+        if self._connection:
+            self._connection.close()
+        _open.pop(self._descriptor, None)
+        self._connection, self._descriptor = None, -1
+
+
+def _connection_of(item: Any) -> "Connection":
+    socket = _open.get(item if isinstance(item, int) else item.fileno())
+    if socket is None:
+        raise _error(errno.EBADF)
+    return socket.connection
+
+
+def select_sockets(
+    readers: Iterable[Any], writers: Iterable[Any], _: Iterable[Any], timeout: float | None = None
+) -> tuple[list[Any], list[Any], list[Any]]:
+    """Replaces `select.select`. A socket is always writable, because `send` waits."""
+    connections = [(item, _connection_of(item)) for item in readers]
+    writable = list(writers)
+    deadline = None if timeout is None else time.monotonic() + timeout
+    while True:
+        readable = [item for item, connection in connections if connection.can_read()]
+        left = None if deadline is None else deadline - time.monotonic()
+        if readable or writable or (left is not None and left <= 0):
+            return readable, writable, []
+        if not connections and left is None:
+            raise _error(errno.EDEADLK)
+        waiting.ready([connection.readable for _, connection in connections], left)
+
+
+def prepare() -> None:
+    """Replaces the native parts before `socket` is built from them."""
+    vars(_socket).update(
+        socket=Socket,
+        SocketType=Socket,
+        getaddrinfo=getaddrinfo,
+        gethostbyaddr=gethostbyaddr,
+        gethostbyname=gethostbyname,
+        gethostname=lambda: "localhost",
+    )
+    # Libraries fall back to `select` where `poll` is missing.
+    vars(select).pop("poll", None)
+    vars(select).update(select=select_sockets)
+    selector = selectors.SelectSelector
+    selector._select = staticmethod(select_sockets)  # type: ignore[attr-defined]
+    vars(selectors).update(DefaultSelector=selector, PollSelector=selector)

@@ -1,0 +1,41 @@
+"""The last steps of the build, after the project has been imported and before the snapshot."""
+
+import gc
+import importlib
+import os
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import wit_world.exports
+import wit_world.imports
+
+from . import archive, files, immortal, imports
+
+
+def _uses_libraries(kit_modules: set[str]) -> bool:
+    """Returns whether the project has imported more than itself and what the kit imports."""
+    others = sys.modules.keys() - kit_modules - imports.own.keys()
+    return any(not name.startswith("wit_world") for name in others)
+
+
+def seal(kit_modules: set[str], warm_up: Callable[[], None]) -> None:
+    """Prepares the interpreter for running without files, and for cheap instances."""
+    if _uses_libraries(kit_modules):
+        archive.pack()
+    imports.import_encodings()
+    # componentize-py imports its bindings after this, when the real files are out of reach.
+    for package in (wit_world.exports, wit_world.imports):
+        for name in os.listdir(package.__path__[0]):
+            if name.endswith(".py") and name != "__init__.py":
+                importlib.import_module(f"{package.__name__}.{name.removesuffix('.py')}")
+    # One write for each line, instead of one for each part of a `print`.
+    stream: Any
+    for stream in (sys.stdout, sys.stderr):
+        stream.reconfigure(line_buffering=True, write_through=False)
+    warm_up()
+    gc.unfreeze()
+    gc.collect()
+    immortal.record()
+    files.end_build()
+    gc.freeze()
