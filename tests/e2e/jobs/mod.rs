@@ -1,6 +1,7 @@
 //! The table of job by language: each sample in `sample-plugins/jobs` runs on a real host against
 //! real servers. A job's effect is checked at the server, not only in the handler's result.
 
+mod python;
 mod scene;
 mod servers;
 
@@ -34,6 +35,7 @@ fn python_does_every_job() {
     let scene = jobs_of_every_language("python");
     sends_mail(&scene);
     increments_in_redis(&scene);
+    python::passes_the_checks(&scene);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::host::{Dirs, Host, oncue};
 use crate::languages::project::{build_from, copy_into, large_plugin, new_project};
 use crate::shared::database::Database;
 use crate::wait::until;
+use crate::web::Web;
 
 const OUTPUT: &str = "jobs.out";
 const DEAD_LETTERS: &str = "oncue.dead-letter";
@@ -21,6 +22,7 @@ pub(super) struct Scene {
     pub smtp: Server,
     pub redis: Server,
     customers: Server,
+    web: Web,
     home: Dirs,
 }
 
@@ -31,6 +33,9 @@ impl Scene {
         let place = tempfile::tempdir().unwrap();
         let folder = new_project(place.path(), "jobs", lang);
         copy_into(&samples.join(lang), &folder);
+        if lang == "python" {
+            super::python::add_checks(&folder);
+        }
         let project = build_from(&folder, &format!("jobs-{lang}"));
 
         let (home, smtp) = (Dirs::new(), Server::smtp());
@@ -42,6 +47,7 @@ impl Scene {
             smtp,
             redis: Server::redis(),
             customers: Server::customers(),
+            web: Web::start(),
             home,
         };
         scene.database.psql(
@@ -65,9 +71,19 @@ impl Scene {
     fn manifest(&self, original: &Path) -> String {
         let mut manifest: toml::Table = fs::read_to_string(original).unwrap().parse().unwrap();
         let process = &mut manifest["process"];
-        process["grants"]["http"] = vec![self.customers.origin(), self.s3.origin()].into();
+        // Only Python's checks use the web server, and the mail server's address.
+        let web = self.web.origin();
+        let config = process["config"].as_table_mut().unwrap();
+        config.insert("web".to_owned(), web.clone().into());
+        let secure = web.replace("http:", "https:");
+        let origins = vec![self.customers.origin(), self.s3.origin(), web, secure];
+        process["grants"]["http"] = origins.into();
         let (smtp, redis) = (self.smtp.port, self.redis.port);
-        let sockets = vec![format!("localhost:{smtp}"), format!("127.0.0.1:{redis}")];
+        let sockets = vec![
+            format!("localhost:{smtp}"),
+            format!("127.0.0.1:{smtp}"),
+            format!("127.0.0.1:{redis}"),
+        ];
         process["grants"]["sockets"] = sockets.into();
         process["config"]["customers-url"] = self.customers.origin().into();
         process["config"]["s3-endpoint"] = self.s3.origin().into();
@@ -80,7 +96,7 @@ impl Scene {
     }
 
     /// Runs one job. Returns its result, or the dead letter.
-    fn run(&self, job: &str, body: &Value) -> Result<Value, Value> {
+    pub fn run(&self, job: &str, body: &Value) -> Result<Value, Value> {
         let depths = || (self.host.depth(OUTPUT), self.host.depth(DEAD_LETTERS));
         let (results, dead) = depths();
         let (property, text) = (format!("job={job}"), body.to_string());

@@ -156,6 +156,7 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
 fn the_python_kit_does_a_handlers_usual_work() {
     require(&["python3", "componentize-py"]);
     let kit = Kit::check("python", "app.py");
+    kit_calls::check(&kit.project);
     for library in ["zone", "dateutil", "pytz"] {
         kit.puts(library, "Asia/Kolkata", "05:30");
     }

@@ -16,6 +16,7 @@ fn import(lines: &str) -> Result<(), String> {
     // It needs the host's interfaces.
     write("oncue_entry/__init__.py", "");
     write("../tickets.py", "import os\nPREFIX = os.urandom(4)");
+    write("../orjson.cpython-39-darwin.so", "");
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
     let output = Command::new("python3")
@@ -70,4 +71,24 @@ fn a_failed_import_names_the_authors_file_and_line() {
     is_refused("import absent", "error: app.py:2: ModuleNotFoundError");
     is_refused("import absent", "help: packages go in requirements.txt");
     is_refused("def", "error: app.py:2: SyntaxError");
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn a_native_extension_fails_the_build_with_an_alternative_unless_it_is_optional() {
+    require(&["python3"]);
+    let help = "help: orjson is a native extension, which cannot run in WebAssembly; use json";
+    is_refused("import orjson", help);
+    is_refused("def parse():\n import orjson", help);
+    let optional = "def parse():\n try: import orjson\n except ImportError: pass";
+    assert_eq!(import(optional), Ok(()));
+}
+
+#[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
+fn starting_a_thread_fails_the_build_but_a_lock_does_not() {
+    require(&["python3"]);
+    let starts = "import threading\ndef work(): threading.Thread(target=print).start()";
+    is_refused(starts, "has one thread");
+    assert_eq!(import("import threading\nlock = threading.Lock()"), Ok(()));
 }
