@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use oncue_core::outcome::Outcome;
 use oncue_core::trace::{SpanId, TraceContext};
 use oncue_manager::observe::traces::consumer::Consumed;
-use oncue_manager::observe::traces::{Fired, HandlerWork, Span, What};
+use oncue_manager::observe::traces::{Fired, HandlerWork, Span, Statement, What};
 use opentelemetry::trace::{Event, Link, SpanContext, SpanKind, Status, TraceFlags, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue, Value};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
@@ -66,6 +66,7 @@ pub(super) fn span_data(span: Span) -> SpanData {
         What::Trigger(fired) => trigger(&mut data, *fired),
         What::Process(work) => process(&mut data, *work),
         What::Consumer(consumed) => consumer(&mut data, *consumed),
+        What::Statement(ran) => statement(&mut data, ran),
     }
     data
 }
@@ -89,6 +90,23 @@ fn consumer(data: &mut SpanData, consumed: Consumed) {
         let error = KeyValue::new("error.type", step.as_str());
         data.attributes.push(error);
         data.status = Status::error(step.as_str());
+    }
+}
+
+/// Fills in the span for an SQL statement, following the conventions for database clients.
+fn statement(data: &mut SpanData, statement: Statement) {
+    let (database, operation) = (statement.database, statement.operation);
+    data.span_kind = SpanKind::Client;
+    data.name = format!("{} {database}", operation.unwrap_or("SQL")).into();
+    data.attributes = vec![
+        KeyValue::new("db.system.name", "postgresql"),
+        KeyValue::new("oncue.database", database.to_string()),
+    ];
+    let operation = operation.map(|name| KeyValue::new("db.operation.name", name));
+    data.attributes.extend(operation);
+    if let Some(error) = statement.error {
+        (data.attributes).push(KeyValue::new("error.type", error.clone()));
+        data.status = Status::error(error);
     }
 }
 

@@ -9,12 +9,12 @@ use oncue_core::outcome::Outcome;
 use oncue_core::trace::{PARENT, STATE, SpanId, TraceContext, state_of};
 use oncue_core::unit_of_work::Put;
 
-use super::{HandlerWork, MAX_LINKS, Sending, Span, What, new_span, set};
+use super::{HandlerWork, MAX_LINKS, Sending, Span, Statement, What, new_span, set};
 use crate::contract::random::Random;
 use crate::contract::task::TaskSpec;
 
-/// The maximum number of puts per handler call that get their own span. Further puts are only
-/// counted.
+/// The maximum number of puts, and of SQL statements, per handler call that get their own span.
+/// Further puts are only counted.
 const MAX_SENDS: usize = 128;
 
 /// The trace of one handler call. For a trigger-style handler, which gets its own messages, the
@@ -48,6 +48,7 @@ struct Recorded {
     fuel: u64,
     puts: u64,
     sends: Vec<Sent>,
+    statements: Vec<Span>,
     links: Vec<TraceContext>,
     more_links: u32,
 }
@@ -131,6 +132,7 @@ impl CallTrace {
             fuel: 0,
             puts: 0,
             sends: Vec::new(),
+            statements: Vec::new(),
             links,
             more_links: 0,
         };
@@ -201,6 +203,24 @@ impl CallTrace {
         }
     }
 
+    /// Records an SQL statement that ran from `began` to `ended`.
+    pub(crate) fn queried(&mut self, statement: Statement, began: u64, ended: u64) {
+        if let Some(recorded) = &mut self.recorded
+            && recorded.statements.len() < MAX_SENDS
+        {
+            recorded.statements.push(Span {
+                context: self.context.at(new_span(&recorded.random)),
+                parent: Some(self.context.span),
+                state: self.state.clone(),
+                began,
+                ended: ended.max(began),
+                what: What::Statement(statement),
+                links: Vec::new(),
+                more_links: 0,
+            });
+        }
+    }
+
     /// Records the end of the call. If the call did not commit, the spans of its puts are
     /// discarded.
     pub(crate) fn end(&mut self, now: u64, outcome: Outcome, detail: Option<String>, fuel: u64) {
@@ -247,6 +267,7 @@ impl CallTrace {
             more_links: 0,
         });
         let mut spans: Vec<Span> = sends.collect();
+        spans.extend(recorded.statements);
         let work = HandlerWork {
             queue: spec.queue.clone(),
             process: spec.process.clone(),

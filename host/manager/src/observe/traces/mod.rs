@@ -10,13 +10,14 @@
 //! | `send` | a put is durable or rejected | the producer's context, if any |
 //! | `trigger` | the triggered task has ended | the task's first sampled message |
 //! | `process` | a call is committed or rolled back | the message (first call: the trigger) |
+//! | SQL statement | its `process` span is emitted | the `process` span |
 //! | `receive`, `ack`, `nack`, ... | a lease or its end is durable | the message |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::message::MessageId;
-use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::names::{DatabaseName, ProcessName, QueueName};
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use oncue_core::trace::{PARENT, SpanId, TraceContext, TraceId, state_of};
@@ -106,6 +107,19 @@ pub enum What {
     Process(Box<HandlerWork>),
     /// An operation of an external consumer.
     Consumer(Box<Consumed>),
+    /// An SQL statement of a handler.
+    Statement(Statement),
+}
+
+/// The span attributes of an SQL statement. Its text is omitted, because it may contain the data of
+/// a message.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    pub database: DatabaseName,
+    /// The statement's first keyword, if that is a common one.
+    pub operation: Option<&'static str>,
+    /// The SQLSTATE or the kind of error, if the statement failed.
+    pub error: Option<String>,
 }
 
 /// The span attributes of a trigger that started a task.

@@ -92,9 +92,7 @@ impl LiveSession {
         deletions.extend(records.map(deletion));
         drop(state);
         if is_certain {
-            if !canary("full-queue-refuses-committed-unit") {
-                (self.unit.lock().puts.iter_mut()).for_each(|put| put.max_depth = None);
-            }
+            (self.unit.lock().puts.iter_mut()).for_each(|put| put.max_depth = None);
             // No await may come between the database's commit and this call.
             self.pipeline.submit_certain(self, deletions, doubts);
         } else {
@@ -137,7 +135,8 @@ impl LiveSession {
     }
 
     /// Ensures that every message that the unit removes has a locked row and a durable intent.
-    /// Returns the rows' keys, oldest message first, and whether they belong to real messages.
+    /// Returns the rows' keys, and whether they belong to real messages. The first key is that of
+    /// the message that is most likely to be in any backup that has one of the others.
     async fn prepare_commit(
         &self,
         sql: &SqlWork,
@@ -149,7 +148,12 @@ impl LiveSession {
             let unit = self.unit.lock();
             let removed = unit.taken.iter();
             let removed = removed.filter(|it| it.disposition == Some(Disposition::Remove));
-            let keys = Vec::from_iter(removed.map(|taken| inbox_key(&taken.delivered)));
+            let mut removed = Vec::from_iter(removed.map(|taken| &taken.delivered));
+            removed.sort_by_key(|delivered| {
+                let header = &delivered.message.header;
+                (!header.persistent, header.expires.is_some(), header.id.sequence)
+            });
+            let keys = Vec::from_iter(removed.into_iter().map(|it| inbox_key(it)));
             (keys, unit.output_bytes)
         };
         if bytes > MAX_PUT_BYTES {
@@ -158,7 +162,6 @@ impl LiveSession {
                  database \"{database}\"; put less in one unit [too-large]"
             )));
         }
-        keys.sort_by_key(|key| key.message.sequence);
         let has_messages = !keys.is_empty();
         if !has_messages {
             // The puts still need a row, so it is named after an id that no message has.

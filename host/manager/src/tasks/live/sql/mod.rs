@@ -7,6 +7,7 @@
 mod claims;
 mod commit;
 mod intents;
+mod spans;
 mod transactions;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use oncue_core::unit_of_work::Unit;
 use tokio::sync::Mutex;
 
 use self::intents::Intents;
+use self::spans::StatementSpan;
 use self::transactions::Transactions;
 use super::session::LiveSession;
 use crate::contract::database::DatabaseError;
@@ -135,7 +137,11 @@ impl LiveSession {
             begun.map_err(|why| sql.interrupted(why))?
         };
         let was_aborted = open.transaction.is_aborted();
+        let span = StatementSpan::begin(self, &request.action);
         let result = open.transaction.run(request.action).await;
+        if let Some(span) = span {
+            span.end(self, database, result.as_ref().err());
+        }
         match result {
             Ok(rows) => Ok(Ok(rows)),
             Err(DatabaseError::Statement(error)) => {
