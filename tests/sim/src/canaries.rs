@@ -127,3 +127,12 @@ pub const CHANNEL_CANARIES: &[&str] = &[
     "move-overtakes-outputs",
     "move-ends-pause",
 ];
+
+/// Those for handlers that use a database.
+pub const DATABASE_CANARIES: &[&str] = &[
+    "failed-call-keeps-sql",
+    "commit-before-intent",
+    "lost-reply-means-rollback",
+    "intents-forgotten",
+    "recovery-drops-puts",
+];

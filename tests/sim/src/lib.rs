@@ -8,6 +8,7 @@
 //! | `database`, `fiber` | what those three share, and how they wait for it |
 //! | `fleet` | managers and workers on a network |
 //! | `spread`, `scale` | carry a plan out on a fleet and audit it; count what a large one costs |
+//! | `payments` | carry a plan out on a manager whose handlers use a database, and audit it |
 //! | `machine` | what outlives a process: disk, tables, clock |
 //! | `host` | one process: the product, with scripted handlers and clients |
 //! | `oracle` | predicts, without calling a rule of the product |
@@ -27,6 +28,7 @@ mod host;
 mod machine;
 mod mode;
 mod oracle;
+mod payments;
 mod plan;
 pub mod report;
 mod run;

@@ -22,6 +22,9 @@ struct Args {
     /// So many workers, dealt out to the managers
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=64))]
     workers: Option<u8>,
+    /// One manager whose handlers book payments in a database; the seed decides on workers
+    #[arg(long, conflicts_with_all = ["hosts", "managers", "workers"])]
+    database: bool,
     /// Cause no faults: count what each manager holds, sends and asks with so many queues in all
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     #[arg(requires = "managers")]
@@ -58,6 +61,7 @@ fn canary(name: &str) -> Result<&'static str, String> {
 impl Args {
     fn mode(&self) -> Mode {
         match (self.hosts.as_deref(), self.managers, self.workers) {
+            _ if self.database => Mode::Database,
             (Some("3"), ..) => Mode::ThreeHosts,
             (Some(_), ..) => Mode::OneHost,
             (None, None, None) => {

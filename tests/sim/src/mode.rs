@@ -1,7 +1,9 @@
 //! The kinds of run.
 
 use crate::Plan;
-use crate::canaries::{CANARIES, CHANNEL_CANARIES, SHARED_CANARIES, WORKER_CANARIES};
+use crate::canaries::{
+    CANARIES, CHANNEL_CANARIES, DATABASE_CANARIES, SHARED_CANARIES, WORKER_CANARIES,
+};
 
 /// Which machines a run has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +16,8 @@ pub enum Mode {
         managers: usize,
         workers: usize,
     },
+    /// One manager, with or without workers and a shared store, whose handlers use a database.
+    Database,
 }
 
 impl Mode {
@@ -26,11 +30,12 @@ impl Mode {
         workers: 0,
     };
     /// Between them they catch every canary.
-    pub const BASIC: [Self; 4] = [
+    pub const BASIC: [Self; 5] = [
         Self::OneHost,
         Self::ThreeHosts,
         Self::WORKERS,
         Self::CHANNELS,
+        Self::Database,
     ];
 
     #[must_use]
@@ -40,6 +45,7 @@ impl Mode {
             Self::OneHost => plan,
             Self::ThreeHosts => plan.shared(),
             Self::Spread { managers, workers } => plan.spread(managers, workers),
+            Self::Database => plan.payments(),
         }
     }
 
@@ -49,6 +55,7 @@ impl Mode {
         match self {
             Self::OneHost => CANARIES.to_vec(),
             Self::ThreeHosts => SHARED_CANARIES.to_vec(),
+            Self::Database => DATABASE_CANARIES.to_vec(),
             Self::Spread { managers: 1, .. } => WORKER_CANARIES.to_vec(),
             Self::Spread { workers: 0, .. } => CHANNEL_CANARIES.to_vec(),
             Self::Spread { .. } => [WORKER_CANARIES, CHANNEL_CANARIES].concat(),

@@ -10,7 +10,9 @@ pub fn command(plan: &Plan) -> String {
         command += " --hosts 3";
     }
     let mut whole = Plan::new(plan.seed, None);
-    if let Some(layout) = plan.layout {
+    if plan.has_database {
+        command += " --database";
+    } else if let Some(layout) = plan.layout {
         whole = whole.spread(layout.managers, layout.workers);
         command += &format!(
             " --managers {} --workers {}",

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::auditor::{Finding, Promise, SharedAuditor};
 use crate::cluster::Cluster;
+use crate::payments::Payments;
 use crate::plan::Plan;
 use crate::spread::Spread;
 use crate::world::World;
@@ -46,6 +47,7 @@ pub fn run_traced(plan: &Plan) -> Run {
 fn run_with(plan: &Plan, is_traced: bool) -> Run {
     // After a panic its destructors may panic again.
     let mut scene = ManuallyDrop::<Box<dyn Scene>>::new(match (plan.layout, plan.sharing) {
+        (Some(layout), _) if plan.has_database => Box::new(Payments::new(plan, layout, is_traced)),
         (Some(layout), _) => Box::new(Spread::new(plan, layout, is_traced)),
         (None, Some(sharing)) => Box::new(Cluster::new(plan, sharing, is_traced)),
         (None, None) => Box::new(World::new(plan, is_traced)),

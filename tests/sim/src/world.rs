@@ -107,7 +107,9 @@ impl World {
             }
             Action::Restart(end) => self.restart(end)?,
             Action::Damage => self.damage()?,
-            Action::Fault(_) | Action::Spread(_) => unreachable!("these need several machines"),
+            Action::Fault(_) | Action::Spread(_) | Action::Payments(_) => {
+                unreachable!("these need several machines")
+            }
         }
         for _ in 0..step.moves {
             if !self.make_a_move(DiskIs::Answering)? {

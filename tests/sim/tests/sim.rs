@@ -92,6 +92,15 @@ const CHANNEL_SITUATIONS: [&str; 22] = [
     "undeliverable",
 ];
 
+const DATABASE_SITUATIONS: [&str; 6] = [
+    "commit after its error",
+    "ended with messages in doubt",
+    "failover",
+    "handled on a worker",
+    "restored",
+    "settled from the inbox",
+];
+
 fn pass(mode: Mode, seed: u64) -> Run {
     let plan = mode.plan(seed, None);
     let run = run(&plan);
@@ -154,6 +163,11 @@ fn three_managers_pass_the_fixed_seeds_and_reach_the_hard_situations() {
 }
 
 #[test]
+fn payments_pass_the_fixed_seeds_and_reach_the_hard_situations() {
+    pass_and_reach(Mode::Database, 0..24, &DATABASE_SITUATIONS);
+}
+
+#[test]
 fn the_seeds_that_once_failed_pass() {
     let lines = include_str!("../failed-seeds.txt").lines();
     for line in lines.filter(|line| !line.starts_with('#')) {
@@ -196,6 +210,11 @@ fn every_canary_of_workers_is_caught() {
 #[test]
 fn every_canary_of_channels_and_moves_is_caught() {
     catch_all(Mode::CHANNELS);
+}
+
+#[test]
+fn every_canary_of_payments_is_caught() {
+    catch_all(Mode::Database);
 }
 
 #[test]

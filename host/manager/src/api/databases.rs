@@ -10,6 +10,7 @@ use crate::contract::database_command::{
     DatabaseCommand, DatabasePing, DatabaseView, DatabasesView,
 };
 use crate::contract::error::ApiError;
+use crate::queues::databases::DatabaseCounts;
 
 impl Databases<'_> {
     /// Returns all databases.
@@ -28,6 +29,12 @@ impl Databases<'_> {
     pub async fn get(self, name: DatabaseName) -> Result<DatabaseView, ApiError> {
         self.try_ask(|answer| Command::DatabaseOne(name, answer))
             .await
+    }
+
+    /// Returns a database's counters without asking the scheduler.
+    #[must_use]
+    pub fn counts(self, name: &DatabaseName) -> DatabaseCounts {
+        self.shared.databases.counts(name)
     }
 
     /// Creates a database or alters an existing one. The flag is true if it was created. The

@@ -4,6 +4,8 @@
 //! messages: the commit protocol is in `tasks::sql`, and `host/docs/design/databases.md` explains
 //! it. Each method is meant to cost one round trip.
 
+pub mod simulated;
+
 use std::pin::Pin;
 use std::sync::Arc;
 

@@ -391,6 +391,16 @@ fn situations() -> Vec<(&'static str, &'static str, Rig)> {
             "circuit-closed",
             crate::circuits::outage(&[], 9),
         ),
+        (
+            "database-busy",
+            "database-connection",
+            crate::databases::held(false),
+        ),
+        (
+            "database-unavailable",
+            "database-connection",
+            crate::databases::held(true),
+        ),
         ("home-elsewhere", "at-home", crate::homes::held(true)),
         ("queue-moving", "at-home", crate::homes::held(false)),
         ("store-stopped", "store-writes", host("store")),

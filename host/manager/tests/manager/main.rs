@@ -20,6 +20,7 @@ mod clock_steps;
 mod consumers;
 mod counting;
 mod database_definitions;
+mod databases;
 mod defined_again;
 mod expired_dead_letters;
 mod explain;

@@ -61,6 +61,7 @@ impl ManagerProcess {
             left_in_flight: Some(std::mem::take(&mut machine.in_flight)),
             member: ownership.as_ref().map(|it| Arc::clone(&it.member)),
             channel_link: Some(site.clone()),
+            databases: site.workload.databases(&site),
             worker_timeout: site.layout.worker_timeout,
             ..ManagerConfig::default()
         };

@@ -9,6 +9,7 @@ use oncue_core::names::ManagerName;
 use oncue_core::time::Millis;
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::channel::{ChannelLink, ChannelTask};
+use oncue_manager::contract::database::Databases;
 use oncue_manager::contract::link::Reply;
 use oncue_manager::tasks::{StartError, TaskHost, TaskSession};
 use oncue_manager::worker::OwnerLink;
@@ -31,6 +32,11 @@ pub(crate) trait Workload: Send + Sync {
 
     /// Sees each unit on its way to a manager's store.
     fn submitted(&self, _manager: Address, _unit: &Unit) {}
+
+    /// Returns a manager's connections to its handlers' databases.
+    fn databases(&self, _site: &Site) -> Option<Arc<dyn Databases>> {
+        None
+    }
 }
 
 /// The surroundings of one process.

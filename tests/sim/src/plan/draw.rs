@@ -56,6 +56,7 @@ impl Plan {
             setup,
             sharing: None,
             layout: None,
+            has_database: false,
             steps,
         }
     }

@@ -3,6 +3,7 @@
 
 mod draw;
 mod faults;
+mod payments;
 mod spread;
 mod spread_draw;
 
@@ -15,6 +16,7 @@ use oncue_core::time::Millis;
 pub(crate) use self::faults::{
     Fault, HOSTS, Harm, Mishap, STORE_LEASE, Sharing, Statement, Trap, Whom,
 };
+pub(crate) use self::payments::{BOOKING, Handling, Incident, Payment};
 pub(crate) use self::spread::{
     Address, Conduct, Event, HANDLED, HOMED, Layout, MISSING, Medium, ONLINE, PROTECTED, Parcel,
     RECEIPTS, TICKS, Trouble, UNRESTRICTED, WORKER_TIMEOUT, Weather,
@@ -71,6 +73,8 @@ pub struct Plan {
     pub(crate) sharing: Option<Sharing>,
     /// `None` without channels and workers.
     pub(crate) layout: Option<Layout>,
+    /// Whether the handlers book payments in a database.
+    pub(crate) has_database: bool,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -161,6 +165,7 @@ pub(crate) enum Action {
     Damage,
     Fault(Fault),
     Spread(Event),
+    Payments(Incident),
 }
 
 #[derive(Clone, Debug)]

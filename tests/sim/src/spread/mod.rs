@@ -8,7 +8,7 @@ mod label;
 mod ledger;
 mod moves;
 mod operators;
-mod saves;
+pub(crate) mod saves;
 mod troubles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,7 @@ use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 use oncue_manager::ManualClock;
 
+pub(crate) use self::ledger::read_queue;
 use self::ledger::{Ledger, SharedLedger};
 use self::saves::Save;
 use self::troubles::Chore;

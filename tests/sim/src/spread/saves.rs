@@ -8,14 +8,14 @@ use crate::machine::Machine;
 use crate::plan::{Address, End, Medium};
 use crate::run::Checked;
 
-pub(super) enum Save {
+pub(crate) enum Save {
     Backup(Vec<u8>),
     Copy(Machine),
     /// A dump of a shared store's database. Like a copy, it keeps the store's origin.
     Database(Box<Tables>),
 }
 
-fn back_up(handle: &Handle) -> Result<Vec<u8>, ApiError> {
+pub(crate) fn back_up(handle: &Handle) -> Result<Vec<u8>, ApiError> {
     let (id, mut file) = (handle.backups().begin()?.id, Vec::new());
     loop {
         let piece = handle.backups().read(&id, file.len() as u64)?;

@@ -46,6 +46,7 @@ fn label(mode: Mode) -> String {
     match mode {
         Mode::OneHost => "hosts=1".to_owned(),
         Mode::ThreeHosts => "hosts=3".to_owned(),
+        Mode::Database => "database".to_owned(),
         Mode::Spread { managers, workers } => format!("managers={managers},workers={workers}"),
     }
 }

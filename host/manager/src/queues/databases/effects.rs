@@ -33,7 +33,7 @@ const SALT_BYTES: usize = 16;
 pub(crate) struct Effects {
     /// The token of the task that committed the row, as in its intents' names.
     pub(crate) token: String,
-    /// The puts of the whole unit of work. Only the row of the unit's oldest message has them.
+    /// The puts of the whole unit of work. Only one of the unit's rows has them.
     pub(crate) puts: Vec<StoredPut>,
 }
 

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 pub(super) use self::calls::Assignment;
 use self::calls::Call;
-pub(super) use self::census::{Found, Holdings, read_queue};
+pub(crate) use self::census::{Found, Holdings, read_queue};
 use self::orders::Orders;
 use self::restores::Restores;
 use super::label::Label;

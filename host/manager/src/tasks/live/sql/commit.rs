@@ -151,7 +151,11 @@ impl LiveSession {
             let mut removed = Vec::from_iter(removed.map(|taken| &taken.delivered));
             removed.sort_by_key(|delivered| {
                 let header = &delivered.message.header;
-                (!header.persistent, header.expires.is_some(), header.id.sequence)
+                (
+                    !header.persistent,
+                    header.expires.is_some(),
+                    header.id.sequence,
+                )
             });
             let keys = Vec::from_iter(removed.into_iter().map(|it| inbox_key(it)));
             (keys, unit.output_bytes)

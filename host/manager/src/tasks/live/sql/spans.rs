@@ -8,7 +8,9 @@ use crate::observe::traces::Statement;
 use crate::tasks::task::Task;
 
 /// The keywords that a span may be named after. Any other first word could be a message's data.
-const OPERATIONS: [&str; 7] = ["SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "WITH", "CALL"];
+const OPERATIONS: [&str; 7] = [
+    "SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "WITH", "CALL",
+];
 
 /// The span of a running statement.
 pub(super) struct StatementSpan {

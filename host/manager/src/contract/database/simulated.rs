@@ -1,0 +1,386 @@
+//! A database in memory, for the manager's tests and the simulator. It has PostgreSQL's locks on
+//! inbox rows, savepoints and aborted transactions, and it fails only on request.
+//!
+//! Its one table is a list of strings. It understands these statements:
+//!
+//! | Statement | Effect |
+//! |---|---|
+//! | `insert VALUE` | appends the value; the value `orphan` violates a deferred constraint |
+//! | `count` | returns the number of committed values |
+//! | `deadlock`, `disconnect` | ends the transaction in that way |
+//! | anything else | fails, and aborts the transaction |
+
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use oncue_core::definition::DatabaseAttributes;
+use oncue_core::names::DatabaseName;
+use oncue_core::sql::{Rows, ServerError, SqlAction, SqlError};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::{
+    Begin, Begun, CallSavepoint, Completion, DatabaseError, DatabaseFuture, Databases, InboxKey,
+    Lookup, PoolStatus, Transaction,
+};
+use crate::contract::clock::Clock;
+
+/// A way in which a commit goes wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitFault {
+    /// The connection breaks before the server gets the request.
+    RequestLost,
+    /// The connection breaks after the transaction has committed.
+    ReplyLost,
+    /// The connection breaks, and the request arrives at [`SimulatedDatabase::deliver_late`].
+    Late,
+    /// The transaction commits, and the client waits forever.
+    Unanswered,
+}
+
+/// The uncommitted changes of a transaction.
+#[derive(Clone, Default)]
+struct Changes {
+    values: Vec<String>,
+    claims: Vec<InboxKey>,
+}
+
+#[derive(Default)]
+struct Open {
+    changes: Changes,
+    /// The changes as of the current call's savepoint, and as of each nested transaction.
+    call: Option<Changes>,
+    nested: Vec<Changes>,
+    is_aborted: bool,
+    /// The commit request that is still on its way.
+    late: Option<Completion>,
+}
+
+#[derive(Default)]
+struct Server {
+    table: Vec<String>,
+    inbox: BTreeMap<InboxKey, Bytes>,
+    /// The number of times that the inbox table was replaced.
+    generation: u32,
+    open: BTreeMap<u64, Open>,
+    begun: u64,
+    is_down: bool,
+    faults: VecDeque<CommitFault>,
+    prunes: u64,
+}
+
+fn unavailable() -> DatabaseError {
+    DatabaseError::Unavailable("database \"simulated\": the connection was lost".to_owned())
+}
+
+fn rejected(sqlstate: &str, message: &str) -> DatabaseError {
+    DatabaseError::Statement(SqlError::Server(Box::new(ServerError {
+        sqlstate: sqlstate.to_owned(),
+        message: message.to_owned(),
+        ..ServerError::default()
+    })))
+}
+
+impl Server {
+    fn check(&self) -> Result<(), DatabaseError> {
+        (!self.is_down).then_some(()).ok_or_else(unavailable)
+    }
+
+    fn is_locked(&self, keys: &[InboxKey], except: u64) -> bool {
+        let mut others = self.open.iter().filter(|(id, _)| **id != except);
+        others.any(|(_, open)| keys.iter().any(|key| open.changes.claims.contains(key)))
+    }
+
+    fn commit(&mut self, id: u64, completion: Completion) -> Result<(), DatabaseError> {
+        let open = self.open.remove(&id).ok_or_else(unavailable)?;
+        let is_free =
+            |key: &InboxKey| open.changes.claims.contains(key) && !self.inbox.contains_key(key);
+        if open.is_aborted || !completion.rows.iter().all(|(key, _)| is_free(key)) {
+            return Err(rejected("25P02", "the transaction cannot commit"));
+        }
+        if open.changes.values.iter().any(|value| value == "orphan") {
+            return Err(rejected("23503", "a deferred constraint is violated"));
+        }
+        self.inbox.extend(completion.rows);
+        self.table.extend(open.changes.values);
+        Ok(())
+    }
+
+    fn run(&mut self, id: u64, action: SqlAction) -> Result<Rows, DatabaseError> {
+        let open = self.open.get_mut(&id).ok_or_else(unavailable)?;
+        let mut affected = 0;
+        match action {
+            SqlAction::Rollback => {
+                let none = || DatabaseError::Statement(SqlError::Refused("no begin".to_owned()));
+                open.changes = open.nested.pop().ok_or_else(none)?;
+                open.is_aborted = false;
+            }
+            _ if open.is_aborted => return Err(rejected("25P02", "the transaction is aborted")),
+            SqlAction::Begin => open.nested.push(open.changes.clone()),
+            SqlAction::Commit => drop(open.nested.pop()),
+            SqlAction::Query { statement, .. } => match statement.split_once(' ') {
+                Some(("insert", value)) => open.changes.values.push(value.to_owned()),
+                _ if statement == "count" => affected = self.table.len() as u64,
+                _ if statement == "deadlock" => {
+                    self.open.remove(&id);
+                    let why = "database \"simulated\": deadlock detected".to_owned();
+                    return Err(DatabaseError::Conflict(why));
+                }
+                _ if statement == "disconnect" => {
+                    self.open.remove(&id);
+                    return Err(unavailable());
+                }
+                _ => {
+                    open.is_aborted = true;
+                    return Err(rejected("42601", "syntax error"));
+                }
+            },
+        }
+        Ok(Rows {
+            affected,
+            ..Rows::default()
+        })
+    }
+}
+
+/// A client of the simulated server. Clones use the same server, whatever database they name.
+#[derive(Clone, Default)]
+pub struct SimulatedDatabase {
+    server: Arc<Mutex<Server>>,
+    unlocked: Arc<Notify>,
+    /// The clock on which each request and each reply takes a millisecond, if they take any time.
+    clock: Option<Arc<dyn Clock>>,
+}
+
+impl SimulatedDatabase {
+    /// Returns a client whose requests and replies each take a millisecond on `clock`.
+    #[must_use]
+    pub fn with_latency(&self, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock: Some(clock),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the committed values, in the order of their commits.
+    #[must_use]
+    pub fn table(&self) -> Vec<String> {
+        self.server.lock().table.clone()
+    }
+
+    /// Returns the number of open transactions.
+    #[must_use]
+    pub fn open_transactions(&self) -> usize {
+        self.server.lock().open.len()
+    }
+
+    /// Returns how often the inbox was pruned.
+    #[must_use]
+    pub fn prunes(&self) -> u64 {
+        self.server.lock().prunes
+    }
+
+    /// Reads or edits the completed inbox rows, as a handler's own connection could.
+    pub fn edit_inbox<T>(&self, edit: impl FnOnce(&mut BTreeMap<InboxKey, Bytes>) -> T) -> T {
+        edit(&mut self.server.lock().inbox)
+    }
+
+    /// Gives the inbox table the identity that has this number. It starts as number 0.
+    pub fn set_inbox_identity(&self, generation: u32) {
+        self.server.lock().generation = generation;
+    }
+
+    /// Stops or starts the server. Stopping it rolls back all open transactions.
+    pub fn set_down(&self, is_down: bool) {
+        self.change(|server| {
+            server.is_down = is_down;
+            server.open.retain(|_, _| !is_down);
+        });
+    }
+
+    /// Makes one upcoming commit go wrong.
+    pub fn fail_commit(&self, fault: CommitFault) {
+        self.server.lock().faults.push_back(fault);
+    }
+
+    /// Delivers the commit requests that [`CommitFault::Late`] has delayed, and counts them.
+    pub fn deliver_late(&self) -> usize {
+        self.change(|server| {
+            let open = server.open.iter_mut();
+            let late = Vec::from_iter(open.filter_map(|(id, it)| Some((*id, it.late.take()?))));
+            let count = late.len();
+            for (id, completion) in late {
+                // The client is gone, so it cannot learn the result.
+                let _ = server.commit(id, completion);
+            }
+            count
+        })
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Server) -> T) -> T {
+        let result = change(&mut self.server.lock());
+        self.unlocked.notify_waiters();
+        result
+    }
+
+    async fn travel(&self) {
+        if let Some(clock) = &self.clock {
+            clock.sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Performs a request once no other transaction than `id` has claimed any of `keys`.
+    async fn request<T>(
+        &self,
+        (keys, id): (&[InboxKey], u64),
+        perform: impl FnOnce(&mut Server) -> Result<T, DatabaseError>,
+    ) -> Result<T, DatabaseError> {
+        self.travel().await;
+        loop {
+            let mut unlocked = pin!(self.unlocked.notified());
+            unlocked.as_mut().enable();
+            if !self.server.lock().is_locked(keys, id) {
+                break;
+            }
+            unlocked.await;
+        }
+        let result = self.change(|server| server.check().and_then(|()| perform(server)));
+        self.travel().await;
+        result
+    }
+}
+
+struct SimulatedTransaction {
+    client: SimulatedDatabase,
+    id: u64,
+}
+
+impl Databases for SimulatedDatabase {
+    fn define(&self, _: &DatabaseName, _: Option<Arc<DatabaseAttributes>>) {}
+
+    fn begin(&self, begin: Begin) -> DatabaseFuture<'static, Begun> {
+        let client = self.clone();
+        Box::pin(async move {
+            let (id, generation) = client.change(|server| {
+                server.check()?;
+                server.begun += 1;
+                server.open.insert(server.begun, Open::default());
+                Ok::<_, DatabaseError>((server.begun, server.generation))
+            })?;
+            let mut transaction = Box::new(SimulatedTransaction { client, id });
+            let completed = transaction.claim(begin.claims.unwrap_or_default()).await?;
+            Ok(Begun {
+                transaction,
+                inbox: format!("inbox-{generation}"),
+                completed,
+            })
+        })
+    }
+
+    fn look_up(&self, _: &DatabaseName, keys: Vec<InboxKey>) -> DatabaseFuture<'static, Lookup> {
+        let client = self.clone();
+        Box::pin(async move {
+            let read = |server: &mut Server| {
+                Ok(Lookup {
+                    inbox: format!("inbox-{}", server.generation),
+                    values: Vec::from_iter(keys.iter().map(|key| server.inbox.get(key).cloned())),
+                })
+            };
+            client.request((&keys, 0), read).await
+        })
+    }
+
+    fn check(&self, _: &DatabaseName, _: bool) -> DatabaseFuture<'static, String> {
+        let result = self.server.lock().check();
+        Box::pin(std::future::ready(result.map(|()| "simulated".to_owned())))
+    }
+
+    fn prune(&self, _: &DatabaseName) -> DatabaseFuture<'static, bool> {
+        self.server.lock().prunes += 1;
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
+    fn pool(&self, _: &DatabaseName) -> PoolStatus {
+        let open = u32::try_from(self.open_transactions()).unwrap_or(u32::MAX);
+        PoolStatus {
+            open,
+            in_use: open,
+            waiting: 0,
+        }
+    }
+}
+
+impl Transaction for SimulatedTransaction {
+    fn claim(&mut self, keys: Vec<InboxKey>) -> DatabaseFuture<'_, Vec<InboxKey>> {
+        Box::pin(async move {
+            let id = self.id;
+            let claim = |server: &mut Server| {
+                let open = server.open.get_mut(&id).ok_or_else(unavailable)?;
+                open.changes.claims.extend(keys.iter().cloned());
+                let completed = keys.iter().filter(|key| server.inbox.contains_key(*key));
+                Ok(Vec::from_iter(completed.cloned()))
+            };
+            self.client.request((&keys, id), claim).await
+        })
+    }
+
+    fn run(&mut self, action: SqlAction) -> DatabaseFuture<'_, Rows> {
+        let id = self.id;
+        let run = move |server: &mut Server| server.run(id, action);
+        Box::pin(self.client.request((&[], id), run))
+    }
+
+    fn savepoint(&mut self, change: CallSavepoint) {
+        self.client.change(|server| {
+            let Some(open) = server.open.get_mut(&self.id) else {
+                return;
+            };
+            open.nested.clear();
+            match (change, open.call.take()) {
+                (CallSavepoint::Set, _) => open.call = Some(open.changes.clone()),
+                (CallSavepoint::RollBack, Some(before)) => {
+                    (open.changes, open.is_aborted) = (before, false);
+                }
+                (CallSavepoint::Release, Some(_)) => {}
+                (_, None) => open.is_aborted = true,
+            }
+        });
+    }
+
+    fn is_aborted(&self) -> bool {
+        let server = self.client.server.lock();
+        server.open.get(&self.id).is_some_and(|it| it.is_aborted)
+    }
+
+    fn commit(self: Box<Self>, completion: Completion) -> DatabaseFuture<'static, ()> {
+        Box::pin(async move {
+            let (client, id) = (&self.client, self.id);
+            let commit = |server: &mut Server| {
+                let fault = server.faults.pop_front();
+                match (fault, server.open.get_mut(&id)) {
+                    (Some(CommitFault::RequestLost), _) => {}
+                    (Some(CommitFault::Late), Some(open)) => open.late = Some(completion),
+                    _ => server.commit(id, completion)?,
+                }
+                Ok(fault)
+            };
+            let fault = client.request((&[], id), commit).await?;
+            if fault == Some(CommitFault::Unanswered) {
+                std::future::pending::<()>().await;
+            }
+            drop(self);
+            fault.map_or(Ok(()), |_| Err(unavailable()))
+        })
+    }
+}
+
+impl Drop for SimulatedTransaction {
+    fn drop(&mut self) {
+        self.client.change(|server| {
+            (server.open).retain(|id, open| *id != self.id || open.late.is_some());
+        });
+    }
+}
