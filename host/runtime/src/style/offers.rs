@@ -28,7 +28,14 @@ const KEYVALUE: &[&str] = &["store", "atomics", "batch"];
 const COMMON: &[Offer] = &[
     offer(
         PACKAGE,
-        &["types", "queues", "unit-of-work", "budget"],
+        &[
+            "types",
+            "queues",
+            "unit-of-work",
+            "budget",
+            "jobs",
+            "state-expiry",
+        ],
         VERSION,
     ),
     offer("oncue:sql", &["postgres"], "0.1"),
