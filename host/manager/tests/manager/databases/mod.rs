@@ -27,7 +27,7 @@ use crate::values::{Pairs, at_once, owned, plain, report, retry, text, trapped};
 pub(crate) use admission::held;
 
 const DEAD: &str = "oncue.dead-letter";
-const GRANTS: Pairs<'static> = &[("grants.put", "out"), ("grants.database", "ledger")];
+pub(crate) const GRANTS: Pairs<'static> = &[("grants.put", "out"), ("grants.database", "ledger")];
 
 /// A manager with the database `ledger`, and the queue `out`.
 struct Bank {
@@ -36,7 +36,7 @@ struct Bank {
     store: Arc<Faulty>,
 }
 
-fn ledger() -> DatabaseName {
+pub(crate) fn ledger() -> DatabaseName {
     "ledger".parse().unwrap()
 }
 
@@ -52,7 +52,7 @@ fn request(action: SqlAction) -> SqlRequest {
     SqlRequest { database, action }
 }
 
-async fn query(session: &TaskSession, statement: &str) -> Result<SqlResult, PortError> {
+pub(crate) async fn query(session: &TaskSession, statement: &str) -> Result<SqlResult, PortError> {
     let action = match statement {
         "begin" => SqlAction::Begin,
         "rollback" => SqlAction::Rollback,

@@ -6,12 +6,14 @@ mod lapses;
 mod poison;
 mod roster;
 mod time;
+mod transactions;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
+use oncue_manager::contract::database::simulated::SimulatedDatabase;
 use oncue_manager::{ManagerConfig, ManualClock};
 use oncue_store::cluster::{Identity, LEASE, Member};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, Follower, Step};
@@ -30,6 +32,8 @@ const START: Timestamp = Timestamp(1_800_000_000_000);
 
 struct World {
     database: MemoryDatabase,
+    /// The database that handlers use.
+    ledger: SimulatedDatabase,
     directory: tempfile::TempDir,
 }
 
@@ -68,6 +72,7 @@ impl World {
         database.0.lock().roster.state.now = START;
         Self {
             database,
+            ledger: SimulatedDatabase::default(),
             directory: tempfile::tempdir().unwrap(),
         }
     }
@@ -133,6 +138,7 @@ impl World {
         let store = Arc::new(Stepped(follower.promote().unwrap().unwrap()));
         let config = ManagerConfig {
             member: Some(member.clone()),
+            databases: Some(Arc::new(self.ledger.clone())),
             lease_grace: 3_000,
             in_flight: Some(self.file(&member.identity().name)),
             ..ManagerConfig::default()
