@@ -82,12 +82,11 @@ pub(crate) async fn prepare(connection: &mut Connection) -> Result<String, Fault
         let cause = format!("user {user} lacks privileges on it");
         return Err(Fault::Inbox { cause, fix: grant });
     };
-    connection.command("BEGIN ISOLATION LEVEL READ COMMITTED")?;
     connection.command(&format!(
-        "INSERT INTO {table} VALUES ('', '', 0, uuid_send(gen_random_uuid()), 'infinity')
-         ON CONFLICT DO NOTHING"
+        "INSERT INTO {table} SELECT '', '', 0, uuid_send(gen_random_uuid()), 'infinity'
+         WHERE {} IS NULL ON CONFLICT DO NOTHING",
+        identity(&table)
     ))?;
-    connection.command("COMMIT")?;
     connection.run(HOST_TIMEOUT).await?;
     connection.facts.inbox = Some(table.clone());
     Ok(table)
