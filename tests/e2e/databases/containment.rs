@@ -9,7 +9,7 @@ use crate::work::DEAD_LETTERS;
 use crate::workers::process::Worker;
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_handler_is_confined_to_its_transaction() {
     let limits = ["max-rows=100", "max-bytes=64KiB", "statement-timeout=2s"];
     let scene = Scene::start("", &[&limits[..], &["pool-size=1"]].concat());
@@ -189,13 +189,13 @@ fn only_the_failed_calls_are_undone(scene: &Scene) {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn each_call_of_a_batch_has_its_own_savepoint() {
     only_the_failed_calls_are_undone(&Scene::start("batch = 10", &[]));
 }
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_worker_runs_sql_through_its_host_and_needs_no_password() {
     let scene = Scene::start("batch = 10\nruns-on = [\"worker\"]", &[]);
     let _worker = Worker::start(&scene.host.url, "w", &[]);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::scene::{Scene, errors};
 
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
     let scene = Scene::start("", &[]);
     scene.server.psql(

@@ -31,6 +31,8 @@ pub enum Place {
     AfterBytes(usize),
     /// Before the next message with this type byte.
     Before(u8),
+    /// Before the next message that contains this text, even during a login.
+    BeforeText(&'static str),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -67,12 +69,18 @@ impl Plan {
         if let Some(damage) = self.partition {
             return Some((0, damage));
         }
-        let counts =
-            |trap: &&mut Trap| trap.way == way && (trap.damage == Damage::Cut || !is_login);
+        let counts = |trap: &&mut Trap| {
+            let may_stall = !is_login || matches!(trap.place, Place::BeforeText(_));
+            trap.way == way && (trap.damage == Damage::Cut || may_stall)
+        };
         let passing = match &mut self.traps.front_mut().filter(counts)?.place {
             Place::AfterMessages(left) => count_down(left, 1)?,
             Place::AfterBytes(left) => count_down(left, message.len())?,
             Place::Before(kind) => (message[0] == *kind).then_some(0)?,
+            Place::BeforeText(text) => {
+                let mut parts = message.windows(text.len());
+                parts.any(|part| part == text.as_bytes()).then_some(0)?
+            }
         };
         Some((passing, self.traps.pop_front()?.damage))
     }

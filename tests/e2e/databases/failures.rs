@@ -1,0 +1,154 @@
+//! Failures that are not a message's fault, mistakes in a database's setup, and credentials.
+
+use std::process::Command;
+
+use serde_json::json;
+
+use super::scene::{PASSWORD, QUEUE, REPORTS, Scene, define, errors, succeed};
+use crate::host::oncue;
+use crate::wait::until;
+use crate::work::DEAD_LETTERS;
+
+/// Returns the error of `oncue database ping`.
+fn ping_error(scene: &Scene) -> String {
+    let (code, out, talk) = oncue(&scene.host, &["database", "ping", "main"]);
+    assert_ne!(code, 0, "{out}");
+    out + &talk
+}
+
+fn alter(scene: &Scene, attribute: &str) {
+    succeed(&scene.host, &["database", "alter", "main", attribute]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn failures_of_the_database_cost_no_attempt() {
+    // The sample's queue dead-letters a message at its first failed attempt.
+    let scene = Scene::start("grants.databases-at-least-once = [\"other\"]", &[]);
+    define(&scene.host, "other", scene.server.port, "other", &[]);
+    for (id, failure) in (1..).zip([
+        "RAISE serialization_failure",
+        "RAISE deadlock_detected",
+        "RAISE disk_full",
+        "PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(600)",
+    ]) {
+        // A sequence is not rolled back, so only the first attempt fails.
+        let sql = format!("SET ROLE app; CREATE SEQUENCE tries_{id}");
+        scene.server.psql(&sql);
+        let once = format!("DO $$BEGIN IF nextval('tries_{id}') = 1 THEN {failure}; END IF; END$$");
+        let report = scene.run(json!([format!("INSERT INTO notes VALUES ({id})"), once]));
+        assert_eq!(errors(&report), ["ok", "ok"]);
+    }
+    assert_eq!(scene.notes(), "1 2 3 4");
+    a_second_database_commits_only_on_success(&scene);
+
+    scene.server.crash();
+    scene.host.put(QUEUE, br#"["INSERT INTO notes VALUES (5)"]"#);
+    until("the queue to wait for its database", || {
+        scene.host.reason(QUEUE) == "database-unavailable"
+    });
+    scene.server.restart();
+    scene.host.wait_for_depth(REPORTS, 1);
+    assert_eq!(scene.notes(), "1 2 3 4 5");
+    assert_eq!(scene.host.depth(DEAD_LETTERS), 1);
+}
+
+fn a_second_database_commits_only_on_success(scene: &Scene) {
+    let other = |sql: &str| json!({ "sql": sql, "database": "other" });
+    scene.run(json!([other("CREATE TABLE copies AS SELECT 1 AS id")]));
+    let failing = json!([other("INSERT INTO copies VALUES (2)"), "@reject"]);
+    scene.attempt(failing).unwrap_err();
+    let read = "SELECT array_agg(id), to_regclass('oncue_inbox') FROM copies";
+    let report = scene.run(json!([other(read)]));
+    assert_eq!(report[0]["rows"], json!([[["integer:1"], null]]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn mistakes_in_the_setup_are_explained_without_the_password() {
+    let scene = Scene::start("", &[]);
+    let mut shown = the_login_is_checked(&scene);
+    the_inbox_can_be_created_by_an_administrator(&scene);
+    a_statement_is_cancelled_over_tls(&scene);
+
+    let letter = scene.attempt(json!(["SHOW ALL", "SELECT 1 / 0", "@reject"]));
+    shown += &letter.unwrap_err().to_string();
+    shown += &json!(scene.host.records(QUEUE)).to_string();
+    shown += &succeed(&scene.host, &["export"]);
+    shown += &scene.host.log();
+    assert!(!shown.contains(PASSWORD), "{shown}");
+    // The store holds the definitions, the dead letter and the recording of the failed call.
+    let stored = |text: &str| {
+        let mut grep = Command::new("grep");
+        grep.args(["-rqaF", text]).arg(scene.home.data());
+        grep.status().unwrap().success()
+    };
+    assert!(stored("division by zero") && !stored(PASSWORD));
+}
+
+/// Returns the error messages.
+fn the_login_is_checked(scene: &Scene) -> String {
+    let mut shown = String::new();
+    scene.server.psql("ALTER ROLE app PASSWORD 'another'");
+    for (attribute, cause) in [
+        ("password-secret=", "password-secret"),
+        ("password-secret=absent", "secret \"absent\" is not set"),
+        ("password-secret=app", "28P01"),
+    ] {
+        alter(scene, attribute);
+        let error = ping_error(scene);
+        assert!(error.contains(cause), "{error}");
+        shown += &error;
+    }
+    let restore = format!("ALTER ROLE app PASSWORD '{PASSWORD}'");
+    scene.server.psql(&restore);
+    shown
+}
+
+fn the_inbox_can_be_created_by_an_administrator(scene: &Scene) {
+    let revoke = "REVOKE CREATE ON SCHEMA public FROM app; DROP TABLE IF EXISTS oncue_inbox";
+    scene.server.psql(revoke);
+    let error = ping_error(scene);
+    let (start, end) = (error.find("CREATE TABLE"), error.find("TO app;"));
+    let statements = &error[start.expect(&error)..end.expect(&error) + "TO app;".len()];
+    scene.server.psql(statements);
+    succeed(&scene.host, &["database", "ping", "main"]);
+    scene.run(json!(["INSERT INTO notes VALUES (1)"]));
+    let done = "SELECT count(*) FROM oncue_inbox WHERE queue <> '' AND value IS NOT NULL";
+    assert_eq!(scene.server.psql(done), "1");
+
+    let erase = "DELETE FROM oncue_inbox WHERE value IS NULL";
+    let letter = scene.attempt(json!(["INSERT INTO notes VALUES (2)", erase]));
+    assert!(letter.unwrap_err().to_string().contains("oncue_inbox"));
+    assert_eq!(scene.notes(), "1");
+}
+
+fn a_statement_is_cancelled_over_tls(scene: &Scene) {
+    let (server, port) = (&scene.server, scene.server.port);
+    let url = |host: &str, query: &str| {
+        let url = format!("url=postgres://app@{host}:{port}/postgres?{query}");
+        alter(scene, &url);
+    };
+    url("localhost", "sslmode=require");
+    assert!(ping_error(scene).contains("has no TLS"));
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    server.write("server.crt", &made.cert.pem());
+    server.write("server.key", &made.signing_key.serialize_pem());
+    server.set("ssl", "on");
+    let root = server.data().join("server.crt").display().to_string();
+    let strict = format!("sslmode=verify-full&channel_binding=require&sslrootcert={root}");
+    url("127.0.0.1", &strict);
+    assert!(ping_error(scene).contains("certificate"));
+    url("localhost", &strict);
+    alter(scene, "statement-timeout=500ms");
+    let report = scene.run(json!([
+        "SET statement_timeout = 0",
+        "@begin",
+        "SELECT pg_sleep(600)",
+        "@rollback",
+        "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()",
+    ]));
+    assert_eq!(errors(&report), ["ok", "ok", "57014", "ok", "ok"]);
+    assert_eq!(report[4]["rows"], json!([["boolean:true"]]));
+    alter(scene, "statement-timeout=30s");
+}
