@@ -28,6 +28,7 @@ pub(crate) use oncue::{InProcess, OverHttp};
 pub(crate) use postgres::Postgres;
 pub(crate) use rabbit::{Node, QueueType, Rabbit};
 pub(crate) use redis::Redis;
+pub(crate) use server::find;
 
 /// The length of a message body, in bytes.
 pub(crate) const LENGTH: usize = 1 << 10;

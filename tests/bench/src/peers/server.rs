@@ -31,7 +31,7 @@ fn places() -> Vec<PathBuf> {
 }
 
 /// Returns the path of `program`, or `None` if it is not installed.
-pub(super) fn find(program: &str) -> Option<PathBuf> {
+pub(crate) fn find(program: &str) -> Option<PathBuf> {
     places()
         .iter()
         .map(|place| place.join(program))

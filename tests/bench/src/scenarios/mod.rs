@@ -15,6 +15,8 @@ mod reload;
 mod shared;
 mod smoke;
 mod soak;
+#[cfg(feature = "peers")]
+mod sql;
 mod store;
 mod trigger;
 mod waiting;
@@ -37,6 +39,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     store::SCENARIO,
     #[cfg(feature = "peers")]
     shared::SCENARIO,
+    #[cfg(feature = "peers")]
+    sql::SCENARIO,
     trigger::SCENARIO,
     latency::SCENARIO,
     puts::SCENARIO,
