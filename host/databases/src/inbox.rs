@@ -164,7 +164,7 @@ pub(crate) fn claim(
     let source = Source::new(key_columns(BTreeSet::from_iter(keys)), false);
     let (rows, retention) = (&source.sql, retention + RETENTION_SLACK);
     let statement = format!(
-        "INSERT INTO {table} AS inbox SELECT *, NULL, now() + interval '{retention} ms'
+        "INSERT INTO {table} AS inbox SELECT *, NULL, now() + {retention} * interval '1 ms'
          FROM {rows} key ON CONFLICT (queue, message, put_time) DO UPDATE SET value = inbox.value
          RETURNING value IS NOT NULL, queue, message, put_time"
     );
@@ -201,7 +201,7 @@ pub(crate) fn complete(
     let (source, count) = (Source::new(columns, false), rows.len());
     let statement = format!(
         "WITH done AS (UPDATE {table} inbox SET value = key.value,
-             keep_until = greatest(keep_until, clock_timestamp() + interval '{keep_for} ms')
+             keep_until = greatest(keep_until, clock_timestamp() + {keep_for} * interval '1 ms')
              FROM {} key (queue, message, put_time, value)
              WHERE {SAME_KEY} AND inbox.value IS NULL RETURNING 1)
          SELECT CASE count(*) WHEN {count} THEN '0' ELSE 'an inbox row was changed' END::integer
