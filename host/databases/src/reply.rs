@@ -30,8 +30,6 @@ pub(crate) struct Reply {
     current: Rows,
     decoder: Decoder,
     max_rows: usize,
-    /// The number of leading statements whose rows are discarded.
-    ignored: usize,
 }
 
 impl Reply {
@@ -45,13 +43,7 @@ impl Reply {
             current: Rows::default(),
             decoder: Decoder::new(max_bytes),
             max_rows,
-            ignored: 0,
         }
-    }
-
-    /// Discards the rows of the first `count` statements, so that the limits do not apply to them.
-    pub(crate) fn ignore(&mut self, count: usize) {
-        self.ignored = count;
     }
 
     /// Returns the size of the largest row that is worth reading.
@@ -66,7 +58,7 @@ impl Reply {
                 self.current.columns = columns(body).ok_or_else(malformed)?;
                 self.decoder.describe(&self.current.columns);
             }
-            b'D' if self.violation.is_some() || self.results.len() < self.ignored => {}
+            b'D' if self.violation.is_some() => {}
             b'D' if body.len() < length => self.violation = Some(Violation::Bytes),
             b'D' if self.current.rows.len() >= self.max_rows => {
                 self.violation = Some(Violation::Rows);

@@ -43,7 +43,9 @@ fn failures_of_the_database_cost_no_attempt() {
     a_second_database_commits_only_on_success(&scene);
 
     scene.server.crash();
-    scene.host.put(QUEUE, br#"["INSERT INTO notes VALUES (5)"]"#);
+    scene
+        .host
+        .put(QUEUE, br#"["INSERT INTO notes VALUES (5)"]"#);
     until("the queue to wait for its database", || {
         scene.host.reason(QUEUE) == "database-unavailable"
     });

@@ -121,7 +121,10 @@ fn start_host(home: &Dirs, fail_points: Option<&str>) -> Host {
     let mut environment = vec![("ONCUE_SECRET_APP", PASSWORD), ("ONCUE_FUEL", "1000 G")];
     environment.extend(fail_points.map(|points| ("ONCUE_FAIL_POINT", points)));
     let flags = ["--plugin-settle", "10ms", "--worker-timeout", "3s"];
-    home.start_with(&[&flags[..], &["--store-ballast", "0"]].concat(), &environment)
+    home.start_with(
+        &[&flags[..], &["--store-ballast", "0"]].concat(),
+        &environment,
+    )
 }
 
 fn start_worker(home: &Dirs, to_host: &Proxy) -> Worker {

@@ -3,7 +3,6 @@
 //! The server skips the rest of a group after an error, so the `COMMIT` runs only if everything
 //! before it has succeeded.
 
-use oncue_core::quantity::format_bytes;
 use oncue_core::sql::SqlError;
 use oncue_manager::contract::database::Completion;
 
@@ -12,14 +11,9 @@ use crate::connection::Connection;
 use crate::fault::Fault;
 use crate::inbox;
 
-/// The maximum total size of the inbox values of one commit. They travel as hexadecimal text, and
-/// PostgreSQL accepts at most 1 GiB in a message.
-const VALUES_BYTES_MAX: u64 = 256 << 20;
-
 impl OpenTransaction {
     pub(super) async fn commit_with(&mut self, completion: Completion) -> Result<(), Failure> {
         self.refuse_if_aborted()?;
-        check_size(&completion)?;
         let timeout = host_timeout(&self.lease.pool.attributes);
         let connection = self.lease.connection()?;
         // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
@@ -55,17 +49,4 @@ impl OpenTransaction {
         }
         Err(self.abort(error))
     }
-}
-
-fn check_size(completion: &Completion) -> Result<(), SqlError> {
-    let values = completion.rows.iter();
-    let bytes: u64 = values.map(|(_, value)| value.len() as u64).sum();
-    if bytes <= VALUES_BYTES_MAX {
-        return Ok(());
-    }
-    Err(SqlError::TooLarge(format!(
-        "the unit of work puts {}, but a unit with a database may put {}; put less, or lower batch",
-        format_bytes(bytes),
-        format_bytes(VALUES_BYTES_MAX)
-    )))
 }

@@ -64,8 +64,6 @@ struct OpenTransaction {
     savepoints: Savepoints,
     /// Whether a call has begun whose savepoint is not set yet. A call without SQL needs none.
     owes_savepoint: bool,
-    /// The keys that were claimed inside a savepoint. A rollback undoes their claims.
-    nested_claims: Vec<InboxKey>,
     /// The error that aborted the transaction.
     aborted_by: Option<String>,
 }
@@ -78,7 +76,6 @@ impl OpenTransaction {
             is_read_only: false,
             savepoints: Savepoints::default(),
             owes_savepoint: false,
-            nested_claims: Vec::new(),
             aborted_by: None,
         }
     }
@@ -121,21 +118,14 @@ impl OpenTransaction {
         Ok(connection)
     }
 
-    /// Queues a rollback to the savepoint at `position`, and renews the claims that it undoes.
+    /// Queues a rollback to the savepoint at `position`.
     fn roll_back(&mut self, position: usize, releases: bool) -> Result<(), Fault> {
-        let retention = self.lease.pool.attributes.inbox_retention;
         let connection = self.lease.connection()?;
         connection.command(&self.savepoints.roll_back_to(position))?;
         if releases {
             connection.command(&self.savepoints.release(position))?;
         }
         self.aborted_by = None;
-        if let (Some(table), [_, ..]) = (&self.inbox, &self.nested_claims[..]) {
-            inbox::claim(connection, table, &self.nested_claims, retention)?;
-        }
-        if self.savepoints.depth() == 0 {
-            self.nested_claims.clear();
-        }
         Ok(())
     }
 
@@ -150,7 +140,6 @@ impl OpenTransaction {
             return self.roll_back(position, true);
         }
         let release = self.savepoints.release(position);
-        self.nested_claims.clear();
         match self.aborted_by {
             Some(_) => Ok(()),
             None => self.lease.connection()?.command(&release),
@@ -177,11 +166,7 @@ impl OpenTransaction {
                 return Err(fault.into());
             }
         };
-        let completed = inbox::completed(&keys, results.last())?;
-        if self.savepoints.depth() > 0 {
-            self.nested_claims.extend(keys);
-        }
-        Ok(completed)
+        Ok(inbox::completed(&keys, results.last())?)
     }
 }
 

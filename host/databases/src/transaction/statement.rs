@@ -102,7 +102,6 @@ impl OpenTransaction {
         let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
         connection.query(statement, &parameters, stop_after)?;
         let mut reply = Reply::new(attributes.max_rows as usize, max_bytes);
-        reply.ignore(earlier);
         let limit = Duration::from_millis(attributes.statement_timeout) + CANCEL_DELAY;
         match connection.send_cancellable(&mut reply, limit).await {
             Err(Fault::Timeout(limit)) => return Err(self.give_up(limit).await),

@@ -84,7 +84,10 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
         }
     }
     for connections in CONNECTIONS {
-        let (oncue, inbox) = (format!("oncue-{connections}"), format!("inbox-{connections}"));
+        let (oncue, inbox) = (
+            format!("oncue-{connections}"),
+            format!("inbox-{connections}"),
+        );
         run.ratio(&oncue, &inbox);
         run.ratio(&oncue, &format!("plain-{connections}"));
         run.verdict(&oncue, &format!("{oncue}/{inbox}"), Bound::AtLeast(0.5));
@@ -101,7 +104,10 @@ fn measure_pgbench(
 ) -> anyhow::Result<f64> {
     let output = Command::new(pgbench)
         .args(["--no-vacuum", "--protocol=extended"])
-        .args([format!("--client={connections}"), format!("--time={seconds}")])
+        .args([
+            format!("--client={connections}"),
+            format!("--time={seconds}"),
+        ])
         .arg("--file")
         .arg(script)
         .arg(url)
