@@ -10,6 +10,9 @@ const STACK: &str = ", stack: Some(\"";
 /// The start of the first line of a Rust panic.
 const PANIC: &str = "thread '";
 
+/// The maximum number of lines from the start of the panic to the exception's message.
+const HEADER_LINES: usize = 3;
+
 /// The start of the line that follows a Rust panic message.
 const BACKTRACE_HINT: &str = "note: run with `RUST_BACKTRACE";
 
@@ -32,13 +35,10 @@ impl ScriptError {
         let stack = stack.and_then(unescape).unwrap_or_default().0;
         let frames = stack.lines().map(str::trim).filter(|it| !it.is_empty());
 
-        // The panic begins on the line before the exception's.
-        let line_start = |text: &str| text.rfind('\n').map_or(0, |at| at + 1);
-        let own_line = line_start(before);
-        let previous = line_start(before[..own_line].trim_end_matches('\n'));
-        let has_header = before[previous..].starts_with(PANIC);
-        let start = if has_header { previous } else { own_line };
-        let mut after = next_line(rest);
+        let header = before.rfind(PANIC);
+        let header = header.filter(|at| before[*at..].lines().count() <= HEADER_LINES);
+        let start = header.unwrap_or(before.len());
+        let mut after = next_line(rest).trim_start_matches('\n');
         if after.starts_with(BACKTRACE_HINT) {
             after = next_line(after);
         }
@@ -103,7 +103,7 @@ mod tests {
         let stack = "    at f (handler.js:8)\n    at g (handler.js:2)\n";
         let text = format!(
             "first\nthread '<unnamed>' (1) panicked at src/a.rs:1:2:\nFailed to call 'handle': \
-             Exception {{ message: Some({message:?}), stack: Some({stack:?}) }}\n\
+             Exception(\nException {{ message: Some({message:?}), stack: Some({stack:?}) }})\n\n\n\
              {BACKTRACE_HINT}=1`\nlast\n"
         );
         let error = ScriptError::find(&text).expect("an exception");
