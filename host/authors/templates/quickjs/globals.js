@@ -36,6 +36,15 @@ for (const [{ prototype }, name] of [
   };
 }
 
+// The engine applies the default rules of case to every language, and these four have others.
+for (const name of ["toLocaleLowerCase", "toLocaleUpperCase"]) {
+  const plain = String.prototype[name];
+  String.prototype[name] = function (locale) {
+    if (!/^(az|el|lt|tr)\b/i.test(locale)) return plain.call(this);
+    throw new RangeError(`${name} has no rules for the locale ${locale} here`);
+  };
+}
+
 String.prototype.localeCompare = function (other, locale, options) {
   if (locale === undefined && options === undefined) return collate(String(this), String(other));
   throw new RangeError("localeCompare has no locales or options here; compare keys of your own");

@@ -1,9 +1,8 @@
 // RSA signatures and encryption.
 
 import { hexToBytes } from "@noble/hashes/utils.js";
-import { bytesToNumberBE, numberToVarBytesBE } from "@noble/curves/utils.js";
+import { bytesToNumberBE } from "@noble/curves/utils.js";
 import * as rsa from "micro-rsa-dsa-dh/rsa.js";
-import { invert } from "micro-rsa-dsa-dh/utils.js";
 import { type Bytes, copy } from "../bytes.ts";
 import type { Algorithm, Key, KeyEncoding, Material, Parameters } from "./algorithm.ts";
 import { fail, hashOf, required, withHashSize } from "./algorithm.ts";
@@ -43,14 +42,9 @@ function describe(material: Material, parameters: Parameters): Partial<Parameter
   };
 }
 
-function generate({ modulusLength, publicExponent }: Parameters): Material {
-  const e = bytesToNumberBE(required(publicExponent, "publicExponent"));
-  const { p, q } = rsa.IFCPrimes(required(modulusLength, "modulusLength"), e);
-  const d = invert(e, (p - 1n) * (q - 1n));
-  const numbers = [p * q, e, d, p, q, d % (p - 1n), d % (q - 1n), invert(q, p)];
-  const material = numbers.map((number) => copy(numberToVarBytesBE(number)));
-  return named(PRIVATE, material);
-}
+/** The search for primes would use more than a message's default fuel. */
+const generate = (): never =>
+  fail("NotSupportedError", "RSA keys cannot be generated here; import one, or use ECDSA");
 
 const publicKey = ({ material }: Key): rsa.PublicKey => ({
   n: bytesToNumberBE(material.n),

@@ -62,6 +62,10 @@ function resolve(given: Options): Options {
   }
   const { hourCycle: asked, ...fields } = checked;
   const styles = { ...DATE_STYLES[fields.dateStyle ?? ""], ...TIME_STYLES[fields.timeStyle ?? ""] };
+  const others = { ...fields, dateStyle: undefined, timeStyle: undefined };
+  if ((fields.dateStyle ?? fields.timeStyle) && (hasDate(others) || hasTime(others))) {
+    throw new TypeError("dateStyle and timeStyle cannot be combined with single fields");
+  }
   const options = { ...fields, ...(hasDate(fields) || hasTime(fields) ? styles : DATE) };
   if (!options.hour) return options;
   const hourCycle = given.hour12 === undefined ? (asked ?? "h12") : given.hour12 ? "h12" : "h23";

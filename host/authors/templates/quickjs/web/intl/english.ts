@@ -97,9 +97,13 @@ export function patternFor(options: Options): string {
   let date = choose(dates, "weekday year month day", options);
   if (options.era) date += options.year ? " {era}" : unsupported("pattern for an era alone");
   let time = choose(TIMES, "hour minute second fractionalSecondDigits", options);
+  if (time === "{hour}" && !options.hour12 && (date === "{weekday}" || options.timeZoneName)) {
+    unsupported("pattern for these fields without minute");
+  }
   if (options.hour12) time += " {dayPeriod}";
   if (options.timeZoneName) time += time ? " {timeZoneName}" : "{timeZoneName}";
   if (!date || !time) return date + time;
-  if (date === "{weekday}" && options.hour) return `${date} ${time}`;
+  const isPlainTime = !options.timeZoneName && !options.fractionalSecondDigits;
+  if (date === "{weekday}" && isPlainTime) return `${date} ${time}`;
   return date + (options.month === "long" ? " at " : ", ") + time;
 }
