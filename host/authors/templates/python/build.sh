@@ -18,14 +18,7 @@ if [ -d .venv ]; then
 fi
 
 python3 oncue_entry/time_zones.py
-
-# Each interface adds to the cost of an instance, so sockets are left out if nothing can use them.
-world=project
-if grep -q '^[[:space:]]*[^#[:space:]]' requirements.txt ||
-    grep -rqE --include='*.py' --exclude-dir='oncue*' --exclude-dir='.?*' \
-        'socket|ssl|(ftp|imap|pop|smtp)lib|(create|open)_connection|logging.handlers' .; then
-    world=project-with-sockets
-fi
+world=$(python3 oncue_entry/world.py)
 
 componentize() {
     RUST_BACKTRACE=0 componentize-py -d wit -w "$world" \
@@ -34,7 +27,7 @@ componentize() {
         --import-interface-name wasi:tls/types@0.2.0-draft=tls_types "$@" 2>out/build.log
 }
 if [ $# -gt 0 ]; then
-    world=project-with-sockets
+    world=project-with-network
     componentize "$@" && exit
 elif componentize componentize oncue_entry -o out/snapshot.wasm; then
     python3 oncue_entry/immortal.py out/snapshot.wasm

@@ -3,6 +3,7 @@
 import gc
 import importlib
 import os
+import random
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -10,7 +11,17 @@ from typing import Any
 import wit_world.exports
 import wit_world.imports
 
-from . import archive, files, immortal, imports
+from . import archive, files, heap, immortal, imports
+from .warm_up import ROUNDS
+
+_seed = random.seed
+
+
+def _seed_instance() -> None:
+    """Stands in for `random.seed`, which componentize-py looks up next and calls once in each
+    instance. That function would ask the host for 2.5 KB, in ten calls."""
+    vars(random)["seed"] = _seed
+    _seed(int.from_bytes(os.urandom(32)))
 
 
 def _uses_libraries(kit_modules: set[str]) -> bool:
@@ -34,8 +45,13 @@ def seal(kit_modules: set[str], warm_up: Callable[[], None]) -> None:
     for stream in (sys.stdout, sys.stderr):
         stream.reconfigure(line_buffering=True, write_through=False)
     warm_up()
+    for _ in range(ROUNDS):
+        _seed_instance()
     gc.unfreeze()
     gc.collect()
     immortal.record()
     files.end_build()
+    vars(random)["seed"] = _seed_instance
+    gc.freeze()
+    heap.fill_gaps()
     gc.freeze()

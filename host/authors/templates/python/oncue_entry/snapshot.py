@@ -98,6 +98,7 @@ class Snapshot:
         gc.freeze()
 
     def _getpid(self) -> int:
+        self._pid = self._pid or 2 + int.from_bytes(os.urandom(3))
         return self._pid
 
     def _check(self) -> None:
@@ -176,7 +177,8 @@ class Snapshot:
         """The handler for this instance."""
         if not self._is_started:
             self._is_started = True
-            self._pid = 2 + int.from_bytes(os.urandom(3))
+            # A new one is drawn when it is first asked for.
+            self._pid = 0
             for generator in self._unseeded:
                 generator.seed()
             if self._varies:

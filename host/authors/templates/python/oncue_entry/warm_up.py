@@ -3,7 +3,6 @@ its caches and specializes the code on first use, which would otherwise happen i
 
 import contextlib
 import io
-import random
 import weakref
 from collections.abc import Callable
 from typing import Any
@@ -32,7 +31,6 @@ def run(call: Callable[[Callable[[oncue.Message], None], types.Message], None]) 
         with contextlib.redirect_stdout(io.TextIOWrapper(io.BytesIO())):
             for _ in range(ROUNDS):
                 # The binding does the same for each message.
-                random.seed()
                 message: Any = types.Message.__new__(types.Message)
                 message.handle = 0
                 message.finalizer = weakref.finalize(message, print)

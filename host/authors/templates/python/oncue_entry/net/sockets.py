@@ -10,17 +10,10 @@ import selectors
 import time
 import weakref
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from . import waiting
-
-if TYPE_CHECKING:
-    from .tcp import Connection
-
-try:
-    from . import tcp
-except ImportError:
-    tcp = None  # type: ignore[assignment]
+from . import tcp, waiting
+from .tcp import Connection
 
 # The open sockets, by descriptor. The numbers are above those of files.
 _open: weakref.WeakValueDictionary[int, "Socket"] = weakref.WeakValueDictionary()
@@ -32,8 +25,6 @@ def _error(number: int) -> OSError:
 
 
 def _resolve(host: str | bytes | None) -> list[str]:
-    if tcp is None:
-        raise OSError("the component was built without sockets; import socket in app.py")
     name = host.decode() if isinstance(host, bytes) else host or "localhost"
     return waiting.run(tcp.resolve(name))
 
@@ -82,7 +73,7 @@ class Socket:
     timeout = property(lambda self: self._timeout)
 
     @property
-    def connection(self) -> "Connection":
+    def connection(self) -> Connection:
         if self._connection is None:
             raise _error(errno.EBADF if self._descriptor < 0 else errno.ENOTCONN)
         return self._connection
@@ -100,7 +91,7 @@ class Socket:
         found = getaddrinfo(address[0], address[1], self._family)
         if not found:
             raise _error(errno.EAFNOSUPPORT)
-        connection, peer = tcp.Connection(), found[0][4]
+        connection, peer = Connection(), found[0][4]
         try:
             waiting.run(connection.connect(*peer), self._timeout or None)
         except BaseException:
@@ -188,7 +179,7 @@ class Socket:
         self._connection, self._descriptor = None, -1
 
 
-def _connection_of(item: Any) -> "Connection":
+def _connection_of(item: Any) -> Connection:
     socket = _open.get(item if isinstance(item, int) else item.fileno())
     if socket is None:
         raise _error(errno.EBADF)
