@@ -310,11 +310,11 @@ fn a_message_is_a_request() {
 
 #[test]
 fn a_request_has_the_path_that_the_process_names() {
-    let (_home, host) = echo(&[("[process]\n", "[process]\npath = '/hooks/a%20b?v=2'\n")]);
-    host.define_plain("shown");
-    host.put_with("http-echo", &[("oncue-reply-to", "shown")], b"!shows");
-    host.wait_for_depth("shown", 1);
-    let shown = host.bodies("shown").remove(0);
+    let path = ("[process]", "[process]\npath = '/hooks/a%20b?v=2'");
+    let (_home, host) = echo(&[OUTPUT, path]);
+    host.put("http-echo", b"!shows");
+    host.wait_for_depth("answers", 1);
+    let shown = host.bodies("answers").remove(0);
     assert!(shown.starts_with("path: /hooks/a%20b?v=2\n"), "{shown}");
 }
 
