@@ -11,41 +11,45 @@ type MetricSpec = (&'static str, &'static str, fn(&DatabaseView) -> u64);
 
 const GAUGES: [MetricSpec; 5] = [
     (
-        "oncue_database_pool_size",
+        "oncue_handler_database_pool_size",
         "Maximum number of connections for handlers",
         |it| it.attributes.pool_size.into(),
     ),
-    ("oncue_database_connections", "Open connections", |it| {
-        it.connections.into()
-    }),
     (
-        "oncue_database_connections_in_use",
+        "oncue_handler_database_connections",
+        "Open connections",
+        |it| it.connections.into(),
+    ),
+    (
+        "oncue_handler_database_connections_in_use",
         "Connections that are in a transaction",
         |it| it.in_use.into(),
     ),
     (
-        "oncue_database_waiting_transactions",
+        "oncue_handler_database_waiting_transactions",
         "Transactions that wait for a connection",
         |it| it.waiting.into(),
     ),
     (
-        "oncue_database_in_doubt_messages",
+        "oncue_handler_database_in_doubt_messages",
         "Messages whose transaction may or may not have committed",
         |it| it.in_doubt,
     ),
 ];
 
 const COUNTERS: [MetricSpec; 3] = [
-    ("oncue_database_commits", "Committed transactions", |it| {
-        it.commits
-    }),
     (
-        "oncue_database_rollbacks",
+        "oncue_handler_database_commits",
+        "Committed transactions",
+        |it| it.commits,
+    ),
+    (
+        "oncue_handler_database_rollbacks",
         "Transactions that ended without a confirmed commit",
         |it| it.rollbacks,
     ),
     (
-        "oncue_database_recovered_messages",
+        "oncue_handler_database_recovered_messages",
         "Messages settled from the inbox table without a handler call",
         |it| it.recovered,
     ),

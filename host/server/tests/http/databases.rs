@@ -34,7 +34,7 @@ async fn only_an_administrator_says_where_a_password_is_sent() {
     assert!(host.audited(&admin).await.iter().any(is_noted));
     host.page(&made[0], "/databases").await.has("d-reports");
     let metrics = host.call(&made[0], "GET", "/metrics").await.text;
-    assert!(metrics.contains("oncue_database_pool_size{database=\"ledger\"} 8"));
+    assert!(metrics.contains("oncue_handler_database_pool_size{database=\"ledger\"} 8"));
 }
 
 #[tokio::test]
