@@ -60,7 +60,8 @@ fn the_queues_example_defines_applies_and_clears() {
 
 #[test]
 fn the_databases_example_defines_and_exports_a_database() {
-    check(page!("databases"), &[]);
+    let server = crate::closed_port::address().to_string();
+    check(&page!("databases").replace("db.example.com", &server), &[]);
 }
 
 #[test]
