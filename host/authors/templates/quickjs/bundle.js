@@ -6,7 +6,7 @@ import { SourceMap } from "node:module";
 import { build, formatMessages } from "esbuild";
 import { featuresOf } from "./build/features.js";
 import { kitModules } from "./build/modules.js";
-import { explain } from "./build/unsupported.js";
+import { absentApis, explain } from "./build/unsupported.js";
 
 async function print(messages, kind) {
   const color = process.stderr.isTTY;
@@ -50,12 +50,13 @@ async function bundle(options) {
   const imports = new Set(metafile.outputs["bundle.js"].imports.map(({ path }) => path));
   const interfaces = [...imports].filter((name) => /^(oncue|wasi|stub):/.test(name));
   const restore = (probe) => `async function* () {${probe.replace(/[^\n]/g, "")}}`;
-  return { code: output(".js").replace(LOWERED_PROBE, restore), map: output(".map"), interfaces };
+  const map = options.sourcemap && JSON.parse(output(".map"));
+  return { code: output(".js").replace(LOWERED_PROBE, restore), map, interfaces };
 }
 
 /** For each line of the code, the index of the file that it comes from, and its line there. */
 function originsOf({ code, map }) {
-  const sourceMap = new SourceMap(JSON.parse(map));
+  const sourceMap = new SourceMap(map);
   const files = new Map();
   const lines = code.split("\n").map((text, line) => {
     const { originalSource, originalLine } = sourceMap.findEntry(line, text.length);
@@ -72,6 +73,7 @@ const handler = await bundle({
   format: "cjs",
   sourcemap: "external",
 });
+for (const warning of absentApis(handler.map)) console.error(warning);
 
 // Bundled apart, so that it is in the snapshot even when the handler's modules are not.
 const features = featuresOf(handler.code).map((module) => `import "./${module}";`);

@@ -46,7 +46,8 @@ for (const name of ["toLocaleLowerCase", "toLocaleUpperCase"]) {
 }
 
 String.prototype.localeCompare = function (other, locale, options) {
-  if (locale === undefined && options === undefined) return collate(String(this), String(other));
+  const isDefault = locale === undefined || locale === "en" || locale === "en-US";
+  if (isDefault && options === undefined) return collate(String(this), String(other));
   throw new RangeError("localeCompare has no locales or options here; compare keys of your own");
 };
 

@@ -80,3 +80,22 @@ export function explain(errors) {
   });
   return { explanations, others };
 }
+
+/** Uses of Web APIs that a handler does not have. */
+const ABSENT = /\b(WebAssembly)\.(?:instantiate|compile|Module)|\bnew (WebSocket|Worker)\(/;
+
+/**
+ * Returns a warning for each file that uses a Web API which a handler does not have. These are not
+ * errors, because the file may check for the API first.
+ * @param {{ sources: string[], sourcesContent: (string | null)[] }} sourceMap
+ * @returns {string[]}
+ */
+export function absentApis({ sources, sourcesContent }) {
+  return sources.flatMap((file, at) => {
+    const [, module, constructor] = ABSENT.exec(sourcesContent[at] ?? "") ?? [];
+    const name = module ?? constructor;
+    const hint = module ? "a package in plain JavaScript" : "fetch, or another handler";
+    const problem = `${file} uses ${name}, which a handler does not have`;
+    return name ? [`warning: ${problem}; unless that code is optional, use ${hint}`] : [];
+  });
+}

@@ -59,7 +59,8 @@ export class DatabaseError extends Error {
   constructor({ sqlstate, message, ...details }: host.ServerError) {
     super(message);
     this.code = sqlstate;
-    for (const [name, value] of Object.entries(details)) Reflect.set(this, name, value ?? undefined);
+    for (const [name, value] of Object.entries(details))
+      Reflect.set(this, name, value ?? undefined);
   }
 }
 
@@ -72,7 +73,9 @@ function translate(error: unknown, { stack }: Error): unknown {
 
 function convert(found: host.Rows, { rowMode, types: own = types }: QueryConfig) {
   const fields = found.columns.map(({ name, typeOid }) => ({ name, dataTypeID: typeOid >>> 0 }));
-  const parse = fields.map(({ dataTypeID }) => (own as TypeParsers).getTypeParser(dataTypeID, "text"));
+  const parse = fields.map(({ dataTypeID }) =>
+    (own as TypeParsers).getTypeParser(dataTypeID, "text"),
+  );
   const rows = found.rows.map((row) => {
     const values = row.map(textOf).map((text, at) => (text === null ? null : parse[at](text)));
     if (rowMode === "array") return values;

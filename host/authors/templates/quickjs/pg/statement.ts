@@ -37,8 +37,8 @@ export function commandOf(text: string): string {
 }
 
 /** A nested transaction cannot have other modes than these, which are those of the outer one. */
-const BEGIN =
-  /^(BEGIN( WORK| TRANSACTION)?|START TRANSACTION)( ISOLATION LEVEL READ COMMITTED| READ WRITE| ,)*$/;
+const MODES = "( ISOLATION LEVEL READ COMMITTED| READ WRITE| ,)*";
+const BEGIN = new RegExp(`^(BEGIN( WORK| TRANSACTION)?|START TRANSACTION)${MODES}$`);
 
 export type Control = "begin" | "commit" | "rollback";
 

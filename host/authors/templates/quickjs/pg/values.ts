@@ -31,7 +31,8 @@ function parameterText(value: unknown): string | null {
 }
 
 export function parameter(value: unknown): Value {
-  if (ArrayBuffer.isView(value)) return { tag: "single", val: { tag: "bytes", val: bytesOf(value) } };
+  if (ArrayBuffer.isView(value))
+    return { tag: "single", val: { tag: "bytes", val: bytesOf(value) } };
   const text = parameterText(value);
   if (text === null) return { tag: "single", val: { tag: "null" } };
   // The binding would trap at half of a surrogate pair, without saying why.

@@ -31,7 +31,10 @@ function redirected({ method, url, headers, body }: Hop, status: number, locatio
 
 function decompress(body: Bytes, encodings: string): Bytes {
   let bytes = body;
-  for (const encoding of encodings.toLowerCase().split(/\s*,\s*/).reverse()) {
+  for (const encoding of encodings
+    .toLowerCase()
+    .split(/\s*,\s*/)
+    .reverse()) {
     if (bytes.length === 0 || !/^((x-)?gzip|deflate|br|zstd|compress)$/.test(encoding)) continue;
     try {
       if (!/gzip|deflate/.test(encoding)) throw new Error("only gzip and deflate are supported");

@@ -64,7 +64,7 @@ function* write(outgoing: http.OutgoingBody, bytes: Uint8Array, own: Own): Steps
     if (bytes.length > 0) {
       const stream = own(outgoing.write());
       const writable = own(stream.subscribe());
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         const room = Number(stream.checkWrite());
         if (room === 0) yield writable;
         else stream.write(bytes.subarray(at, (at += room)));

@@ -107,7 +107,10 @@ class SubtleCrypto {
     const material = reportingAs("OperationError", () => generate(algorithm));
     const usagesOf = (isPublic: boolean): string[] =>
       usages.filter((usage) => PUBLIC_USAGES.includes(usage) === isPublic);
-    const [own, shared] = [material, publicPart(material)].map((it) => ({ material: it, algorithm }));
+    const [own, shared] = [material, publicPart(material)].map((it) => ({
+      material: it,
+      algorithm,
+    }));
     return {
       privateKey: new CryptoKey(implementation, own, extractable, usagesOf(false)),
       publicKey: new CryptoKey(implementation, shared, true, usagesOf(true)),

@@ -83,7 +83,8 @@ const numberIn = (value: number, width: string | undefined): string =>
 const PARTS: Record<string, (local: Date, options: Options) => string> = {
   weekday: (local, { weekday }) => nameIn(WEEKDAYS, local.getUTCDay(), weekday),
   era(local, { era }) {
-    const [long, short] = local.getUTCFullYear() > 0 ? ["Anno Domini", "AD"] : ["Before Christ", "BC"];
+    const [long, short] =
+      local.getUTCFullYear() > 0 ? ["Anno Domini", "AD"] : ["Before Christ", "BC"];
     return era === "long" ? long : era === "short" ? short : short[0];
   },
   year(local, { year }) {

@@ -63,7 +63,8 @@ const unpacked = new Map<string, Zone>();
 
 /** Returns the zone with an IANA name, or with a fixed offset such as +05:30. */
 export function zoneNamed(wanted: string): Zone {
-  const [, sign, hours, minutes = "00"] = /^([+-])([01]\d|2[0-3])(?::?([0-5]\d))?$/.exec(wanted) ?? [];
+  const [, sign, hours, minutes = "00"] =
+    /^([+-])([01]\d|2[0-3])(?::?([0-5]\d))?$/.exec(wanted) ?? [];
   if (sign) {
     const seconds = Number(`${sign}60`) * (Number(hours) * 60 + Number(minutes));
     return { name: `${sign}${hours}:${minutes}`, offsetAt: () => ({ seconds, abbreviation: "" }) };
