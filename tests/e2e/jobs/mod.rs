@@ -42,7 +42,16 @@ fn python_does_every_job() {
 #[ignore = "needs guest toolchains and servers: run .ci/tool-tests"]
 fn javascript_does_the_jobs_without_sockets() {
     require(&["npm", "componentize-qjs"]);
-    jobs_of_every_language("js");
+    let scene = jobs_of_every_language("js");
+    for (job, total) in [("sql-kysely", 5), ("sql-drizzle", 10)] {
+        let result = json!({"order": job, "total": total});
+        scene.succeeds(job, &order(job, "Ada", 5), &result);
+        scene.rejects(job, &order(job, "Ada", 99));
+    }
+    let object = json!({"key": "notes/ü", "text": "Zoë"});
+    scene.succeeds("s3", &object, &json!({"key": "notes/ü"}));
+    scene.succeeds("s3-get", &object, &object);
+    scene.rejects("s3-get", &json!({"key": "missing"}));
 }
 
 #[test]

@@ -21,6 +21,10 @@ fn build(folder: &str, label: &str) -> Project {
     build_from(&project, label)
 }
 
+fn web_apis() -> Project {
+    build("tests/fixtures/javascript", "javascript-web-apis")
+}
+
 fn passes(file: &str, project: &Project, database: &str) {
     let output = Command::new("node")
         .arg(file)
@@ -39,8 +43,7 @@ fn passes(file: &str, project: &Project, database: &str) {
 #[test]
 #[ignore = "needs guest toolchains and PostgreSQL: run .ci/tool-tests"]
 fn web_apis_and_pg_behave_as_in_node() {
-    let project = build("tests/fixtures/javascript", "javascript-web-apis");
-    let database = Database::start();
+    let (project, database) = (web_apis(), Database::start());
     passes("web-apis.test.js", &project, &database.url());
 }
 
@@ -55,10 +58,9 @@ fn common_packages_work() {
 #[test]
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_package_that_needs_node_is_refused_with_an_alternative() {
-    require(&["npm", "componentize-qjs"]);
+    let tools = web_apis().folder.join("node_modules");
     let place = tempfile::tempdir().unwrap();
     let folder = new_project(place.path(), "jobs", "js");
-    let tools = in_repository("target/guest-tools/node/node_modules");
     std::os::unix::fs::symlink(tools, folder.join("node_modules")).unwrap();
     for (path, text) in [
         (

@@ -16,7 +16,9 @@ const TIMEOUT = 10_000;
  */
 const enrich = (load) => async (body) => {
   const order = validate(Order, body);
-  const found = await load(`${setting("customers-url")}/${encodeURIComponent(order.customer)}.json`);
+  const found = await load(
+    `${setting("customers-url")}/${encodeURIComponent(order.customer)}.json`,
+  );
   if (found === undefined) throw new Reject(`there is no customer "${order.customer}"`);
   return { ...order, ...Customer.parse(found) };
 };

@@ -19,7 +19,10 @@ export async function charge(body) {
   });
   // The request is outside the unit of work, so the key keeps a retry from charging twice.
   const options = { idempotencyKey: order };
-  const payment = await stripe.paymentIntents.create({ amount, customer, currency: "eur" }, options);
+  const payment = await stripe.paymentIntents.create(
+    { amount, customer, currency: "eur" },
+    options,
+  );
   return { order, payment: payment.id };
 }
 
