@@ -25,6 +25,7 @@ pub(crate) const FILES: &[(&str, &str)] = files![
     "host/docs/handlers" => [
         "README.md",
         "http.md",
+        "javascript.md",
         "kits.md",
         "languages.md",
         "python.md",
