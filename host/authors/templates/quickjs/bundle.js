@@ -54,6 +54,9 @@ async function bundle(options) {
   return { code: output(".js").replace(LOWERED_PROBE, restore), map, interfaces };
 }
 
+/** An exception unpacks only the pages of origins that its stack refers to. */
+const LINES_PER_PAGE = 256;
+
 /** For each line of the code, the index of the file that it comes from, and its line there. */
 function originsOf({ code, map }) {
   const sourceMap = new SourceMap(map);
@@ -64,7 +67,11 @@ function originsOf({ code, map }) {
     if (!files.has(originalSource)) files.set(originalSource, files.size);
     return `${files.get(originalSource)}:${originalLine + 1}`;
   });
-  return { files: [...files.keys()].join("\n"), lines: lines.join("\n") };
+  const pages = [];
+  for (let at = 0; at < lines.length; at += LINES_PER_PAGE) {
+    pages.push(lines.slice(at, at + LINES_PER_PAGE).join(" "));
+  }
+  return { files: [...files.keys()], pages, pageSize: LINES_PER_PAGE };
 }
 
 // The body of a function, so that entry.js decides when the modules are evaluated.

@@ -100,6 +100,12 @@ function checked({ tag, val }) {
   }
 }
 
+/** Returns the source file and line of a line of the bundle, counted from 0. */
+function originOf(line, { files, pages, pageSize }) {
+  const origin = pages[Math.floor(line / pageSize)]?.split(" ")[line % pageSize];
+  return origin?.replace(/^\d+/, (file) => files[file]);
+}
+
 /** What was thrown, in a form of which the binding loses nothing. */
 function forTheHost(thrown, origins) {
   if (isFailure(thrown)) return checked(thrown);
@@ -111,14 +117,13 @@ function forTheHost(thrown, origins) {
     const reason = typeof payload.val === "string" ? payload.val : payload.tag;
     return { tag: "retry", val: { reason, after: null } };
   }
-  const [files, lines] = [origins.files.split("\n"), origins.lines.split("\n")];
   const text = show(thrown);
   // A word is not cut, because the host could not redact half of a secret.
   const words = text.slice(0, text.lastIndexOf(" ", MESSAGE) + 1);
   const error = new Error(text.length > MESSAGE ? `${words}...` : text);
   const stack = String(thrown.stack).replace(
     /\/out\/bundle\.js:(\d+):\d+/g,
-    (place, line) => lines[line - 1]?.replace(/^\d+/, (file) => files[file]) || place,
+    (place, line) => originOf(line - 1, origins) || place,
   );
   const frames = stack.split("\n").filter((frame) => frame !== "" && !NOT_OWN.test(frame));
   error.stack = `${frames.slice(0, FRAMES).join("\n")}\n`;

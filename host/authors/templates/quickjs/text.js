@@ -3,6 +3,10 @@
 /** Bytes that are passed to one call as arguments. */
 const CHUNK = 8192;
 
+/** The engine's base64 converts between bytes and strings several times faster than a loop. */
+const HAS_BASE64 = "fromBase64" in Uint8Array && "atob" in globalThis;
+const { atob, btoa } = globalThis;
+
 /** A run of bytes that starts a character; it is either whole or replaced as one. */
 const SEQUENCE = new RegExp(
   [
@@ -23,11 +27,24 @@ export function bytesOf(source) {
 
 /** Returns a string with one character for each byte. */
 export function binaryOf(bytes) {
+  if (HAS_BASE64) return atob(bytes.toBase64());
   const parts = [];
   for (let at = 0; at < bytes.length; at += CHUNK) {
     parts.push(String.fromCharCode.apply(null, bytes.subarray(at, at + CHUNK)));
   }
   return parts.join("");
+}
+
+/**
+ * Returns the bytes of a string that has one character for each byte.
+ * @param {string} binary
+ * @returns {Uint8Array<ArrayBuffer>}
+ */
+export function fromBinary(binary) {
+  if (HAS_BASE64) return Uint8Array.fromBase64(btoa(binary));
+  const bytes = new Uint8Array(binary.length);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
+  return bytes;
 }
 
 const isContinuation = (byte) => (byte & 0xc0) === 0x80;
@@ -48,10 +65,7 @@ export class TextEncoder {
   encoding = "utf-8";
 
   encode(text = "") {
-    const binary = unescape(encodeURIComponent(String(text).toWellFormed()));
-    const bytes = new Uint8Array(binary.length);
-    for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
-    return bytes;
+    return fromBinary(unescape(encodeURIComponent(String(text).toWellFormed())));
   }
 
   encodeInto(text, destination) {

@@ -22,10 +22,3 @@ export function concat(parts: Uint8Array[]): Bytes {
   }
   return bytes;
 }
-
-/** Returns the bytes of a string that has one character for each byte. */
-export function fromBinary(binary: string): Bytes {
-  const bytes = new Uint8Array(binary.length);
-  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
-  return bytes;
-}

@@ -9,9 +9,9 @@ import * as http from "stub:http/types@0.2.11";
 import { type Pollable, poll } from "stub:io/poll@0.2.11";
 import { toBinding } from "../integers.js";
 import { needInstance } from "../snapshot.js";
-import { binaryOf } from "../text.js";
+import { binaryOf, fromBinary } from "../text.js";
 import { duration, scheduler } from "../timers.ts";
-import { type Bytes, concat, fromBinary } from "./bytes.ts";
+import { type Bytes, concat } from "./bytes.ts";
 import type { AbortSignal } from "./events.ts";
 
 /** The number of connections that the host gives an instance. Further requests wait here. */

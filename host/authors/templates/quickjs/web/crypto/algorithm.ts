@@ -3,8 +3,8 @@
 import { sha1 } from "@noble/hashes/legacy.js";
 import { sha256, sha384, sha512 } from "@noble/hashes/sha2.js";
 import type { CHash } from "@noble/hashes/utils.js";
-import { binaryOf } from "../../text.js";
-import { type Bytes, fromBinary } from "../bytes.ts";
+import { binaryOf, fromBinary } from "../../text.js";
+import type { Bytes } from "../bytes.ts";
 
 /** An algorithm's name and parameters, as the caller passed them. */
 export interface Parameters {
