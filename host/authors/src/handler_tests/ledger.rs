@@ -79,6 +79,12 @@ fn is_handler_unit(unit: &Unit) -> bool {
     unit.owner.is_some() && unit.key_taken_is_conflict
 }
 
+/// Returns whether `unit` completes a handler's work whose database transaction has committed. The
+/// manager makes such a unit after an injected redelivery, and checks its own records in it.
+fn is_recovered_unit(unit: &Unit) -> bool {
+    unit.owner.is_some() && !unit.reads.is_empty()
+}
+
 impl Wrapper for LedgerStore {
     fn inner(&self) -> &dyn Store {
         &self.behind
@@ -95,7 +101,7 @@ impl Wrapper for LedgerStore {
             return Commit::refused(&unit, CommitError::Conflict(what));
         }
         let mut noted = Committed {
-            by_handler: is_handler_unit(&unit),
+            by_handler: is_handler_unit(&unit) || is_recovered_unit(&unit),
             puts: unit.puts.clone(),
             settles: unit.settles.clone(),
             writes: unit.writes.clone(),
