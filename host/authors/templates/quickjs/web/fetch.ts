@@ -1,7 +1,7 @@
 // `fetch` as Node has it, with redirects and compressed responses. The host checks each request,
 // including the target of a redirect, against `http` under [process.grants].
 
-import { decompressSync } from "fflate";
+import { decompressSync, gunzipSync } from "fflate";
 import { needInstance } from "../snapshot.js";
 import { URL } from "../url.js";
 import { Content, contentOfBody } from "./body.ts";
@@ -38,7 +38,8 @@ function decompress(body: Bytes, encodings: string): Bytes {
     if (bytes.length === 0 || !/^((x-)?gzip|deflate|br|zstd|compress)$/.test(encoding)) continue;
     try {
       if (!/gzip|deflate/.test(encoding)) throw new Error("only gzip and deflate are supported");
-      bytes = decompressSync(bytes) as Bytes;
+      // Servers send deflate both with and without its zlib header.
+      bytes = (encoding === "deflate" ? decompressSync : gunzipSync)(bytes) as Bytes;
     } catch (cause) {
       throw new TypeError(`the body is packed (${encoding}) and cannot be unpacked`, { cause });
     }
