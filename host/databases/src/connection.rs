@@ -8,6 +8,7 @@ use oncue_postgres::{Canceller, Login};
 use tokio::time::{Instant, Sleep};
 
 use crate::fault::Fault;
+use crate::inbox::Inbox;
 use crate::reply::Reply;
 use crate::wire::{Parameter, Wire};
 
@@ -30,8 +31,8 @@ pub(crate) struct Facts {
     /// The value of `synchronous_commit` for commits. It is never `off`.
     pub(crate) synchronous_commit: String,
     pub(crate) is_serializable: bool,
-    /// The qualified name of the inbox table, once it has been found.
-    pub(crate) inbox: Option<String>,
+    /// The inbox table, once it has been found.
+    pub(crate) inbox: Option<Inbox>,
 }
 
 pub(crate) struct Connection {

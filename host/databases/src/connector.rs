@@ -22,7 +22,7 @@ const FACTS: &str = "SELECT current_setting('server_version'),
 /// would make it visible before it is replicated.
 const TERMINATE: &str = "SELECT state = 'active' AND wait_event_type IS DISTINCT FROM 'Client',
     pg_terminate_backend(pid) FROM pg_stat_activity
-    WHERE pid = $1 AND extract(epoch FROM xact_start) = $2::numeric
+    WHERE pid = $1 AND xact_start = $2
     AND wait_event IS DISTINCT FROM 'SyncRep'";
 
 /// Identifies the server's session that runs one transaction, even behind a pooler.
@@ -30,7 +30,7 @@ const TERMINATE: &str = "SELECT state = 'active' AND wait_event_type IS DISTINCT
 pub(crate) struct Backend {
     pub(crate) server: usize,
     pub(crate) process: i64,
-    /// The start of the transaction, in seconds since 1970.
+    /// The time at which the transaction began.
     pub(crate) started: String,
 }
 

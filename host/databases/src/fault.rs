@@ -42,6 +42,8 @@ pub(crate) enum Fault {
          grant the database with databases-at-least-once, which needs no table: {fix}"
     )]
     Inbox { cause: String, fix: String },
+    #[error("the inbox table was replaced while a transaction began")]
+    InboxReplaced,
     #[error("the server's response has an unexpected form")]
     Unexpected,
     #[error("the thread for databases cannot run: {0}")]

@@ -41,10 +41,16 @@ const LOOKUP_BYTES: usize = 16 << 20;
 /// The number of rows that one statement prunes.
 pub(crate) const PRUNE_ROWS: u64 = 5000;
 
-const COLUMN_TYPES: [&str; 4] = ["text", "text", "bigint", "bytea"];
-
-const SAME_KEY: &str =
-    "inbox.queue = key.queue AND inbox.message = key.message AND inbox.put_time = key.put_time";
+/// The inbox table as a connection found it.
+#[derive(Clone, Debug)]
+pub(crate) struct Inbox {
+    /// The qualified name.
+    pub(crate) table: String,
+    pub(crate) identity: String,
+    /// The number of the table's file. It changes when the table is truncated or created again, and
+    /// is much cheaper to read than the identity.
+    pub(crate) file: Scalar,
+}
 
 /// Returns the user's name, and the table's qualified name with whether the user may use it.
 pub(crate) async fn find(
@@ -58,9 +64,9 @@ pub(crate) async fn find(
     Ok((text(found, 0)?.unwrap_or_default(), table))
 }
 
-/// Creates the table and its identity if they are missing, and returns the qualified name. The
-/// connection must not be in a transaction.
-pub(crate) async fn prepare(connection: &mut Connection) -> Result<String, Fault> {
+/// Creates the table and its identity if they are missing. The connection must not be in a
+/// transaction.
+pub(crate) async fn prepare(connection: &mut Connection) -> Result<Inbox, Fault> {
     let (user, mut table) = find(connection).await?;
     let grant = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON oncue_inbox TO {user};");
     if table.is_none() {
@@ -87,9 +93,16 @@ pub(crate) async fn prepare(connection: &mut Connection) -> Result<String, Fault
          WHERE {} IS NULL ON CONFLICT DO NOTHING",
         identity(&table)
     ))?;
-    connection.run(HOST_TIMEOUT).await?;
-    connection.facts.inbox = Some(table.clone());
-    Ok(table)
+    let statement = format!("SELECT {}, pg_relation_filenode($1)", identity(&table));
+    connection.query(&statement, &[parameter(&table)], 0)?;
+    let results = connection.run(HOST_TIMEOUT).await?;
+    let inbox = Inbox {
+        table,
+        identity: text(results.last(), 0)?.ok_or(Fault::Unexpected)?,
+        file: field(results.last(), 1)?.clone(),
+    };
+    connection.facts.inbox = Some(inbox.clone());
+    Ok(inbox)
 }
 
 /// Returns an SQL expression for the table's identity, which is NULL if it has none.
@@ -100,38 +113,37 @@ pub(crate) fn identity(table: &str) -> String {
     )
 }
 
-/// The rows that a statement works on, as a table expression and its parameters.
-struct Source {
-    sql: String,
-    columns: Vec<Value>,
-}
-
-impl Source {
-    /// Builds the source. A single row avoids `unnest`, so that the server plans no join.
-    fn new(columns: Vec<Vec<Scalar>>, needs_arrays: bool) -> Self {
-        let is_single = !needs_arrays && columns[0].len() == 1;
-        let suffix = if is_single { "" } else { "[]" };
-        let casts = COLUMN_TYPES.iter().zip(1..=columns.len());
-        let casts: Vec<_> = casts
-            .map(|(it, at)| format!("${at}::{it}{suffix}"))
-            .collect();
-        let value = |mut column: Vec<Scalar>| match is_single {
-            true => Value::Single(column.remove(0)),
-            false => Value::Array(column),
-        };
-        Self {
-            sql: match is_single {
-                true => format!("(VALUES ({}))", casts.join(", ")),
-                false => format!("unnest({})", casts.join(", ")),
-            },
-            columns: columns.into_iter().map(value).collect(),
-        }
-    }
-
-    fn queue(&self, connection: &mut Connection, statement: &str) -> Result<(), Fault> {
-        let parameters: Vec<_> = self.columns.iter().map(encode).collect();
-        connection.query(statement, &parameters, 0)
-    }
+/// Queues an `INSERT` of the rows in `columns`, to be kept for `retention`. `on_conflict` is the
+/// rest of the statement after `DO UPDATE SET`.
+///
+/// The server plans every statement anew, which is most of its cost. Planning an `INSERT` of plain
+/// values takes half as long as planning an `UPDATE` or anything with `unnest`.
+fn upsert(
+    connection: &mut Connection,
+    table: &str,
+    columns: Vec<Vec<Scalar>>,
+    retention: Millis,
+    on_conflict: &str,
+) -> Result<(), Fault> {
+    let (rows, mut values): (_, Vec<_>) = if columns[0].len() == 1 {
+        let rows = "VALUES ($1, $2, $3, $4, clock_timestamp() + $5::interval)";
+        (
+            rows,
+            columns.into_iter().flatten().map(Value::Single).collect(),
+        )
+    } else {
+        let rows = "SELECT *, clock_timestamp() + $5::interval
+            FROM unnest($1::text[], $2::text[], $3::bigint[], $4::bytea[])";
+        (rows, columns.into_iter().map(Value::Array).collect())
+    };
+    // PostgreSQL 14 reads each part of an interval as a 32-bit number.
+    let seconds = retention.div_ceil(1000).min(i32::MAX as u64);
+    values.push(Value::Single(Scalar::Text(format!("{seconds} s"))));
+    let statement = format!(
+        "INSERT INTO {table} AS inbox {rows}
+         ON CONFLICT (queue, message, put_time) DO UPDATE SET {on_conflict}"
+    );
+    connection.query(&statement, &Vec::from_iter(values.iter().map(encode)), 0)
 }
 
 fn key_fields(key: &InboxKey) -> [Scalar; 3] {
@@ -161,14 +173,16 @@ pub(crate) fn claim(
     retention: Millis,
 ) -> Result<(), Fault> {
     // A statement cannot update a row twice, and a common order prevents deadlocks.
-    let source = Source::new(key_columns(BTreeSet::from_iter(keys)), false);
-    let (rows, retention) = (&source.sql, retention + RETENTION_SLACK);
-    let statement = format!(
-        "INSERT INTO {table} AS inbox SELECT *, NULL, now() + {retention} * interval '1 ms'
-         FROM {rows} key ON CONFLICT (queue, message, put_time) DO UPDATE SET value = inbox.value
-         RETURNING value IS NOT NULL, queue, message, put_time"
-    );
-    source.queue(connection, &statement)
+    let mut columns = key_columns(BTreeSet::from_iter(keys));
+    columns.push(vec![Scalar::Null; columns[0].len()]);
+    let lock = "value = inbox.value RETURNING value IS NOT NULL, queue, message, put_time";
+    upsert(
+        connection,
+        table,
+        columns,
+        retention + RETENTION_SLACK,
+        lock,
+    )
 }
 
 /// Returns those of `keys` that have a value, given the result of [`claim`].
@@ -184,11 +198,12 @@ pub(crate) fn completed(keys: &[InboxKey], result: Option<&Rows>) -> Result<Vec<
     Ok(completed)
 }
 
-/// The SQLSTATE with which [`complete`] fails if a row is missing or already has a value.
-pub(crate) const INCOMPLETE: &str = "22P02";
+/// The SQLSTATE with which [`complete`] fails if a row already has a value.
+pub(crate) const ALREADY_COMPLETE: &str = "23502";
 
-/// Queues the statement that stores the values in claimed rows. It must raise an error itself if a
-/// row does not match, because the `COMMIT` is sent before its result is read.
+/// Queues the statement that stores the values in claimed rows. The `COMMIT` is sent before the
+/// result is read, so the statement itself must fail if a row has a value. It does so by setting
+/// `keep_until` to NULL.
 pub(crate) fn complete(
     connection: &mut Connection,
     table: &str,
@@ -198,17 +213,9 @@ pub(crate) fn complete(
     let mut columns = key_columns(rows.iter().map(|(key, _)| key));
     let values = rows.iter().map(|(_, value)| Scalar::Bytes(value.clone()));
     columns.push(values.collect());
-    let (source, count) = (Source::new(columns, false), rows.len());
-    let statement = format!(
-        "WITH done AS (UPDATE {table} inbox SET value = key.value,
-             keep_until = greatest(keep_until, clock_timestamp() + {keep_for} * interval '1 ms')
-             FROM {} key (queue, message, put_time, value)
-             WHERE {SAME_KEY} AND inbox.value IS NULL RETURNING 1)
-         SELECT CASE count(*) WHEN {count} THEN '0' ELSE 'an inbox row was changed' END::integer
-         FROM done",
-        source.sql
-    );
-    source.queue(connection, &statement)
+    let store = "value = excluded.value, keep_until = CASE WHEN inbox.value IS NULL
+        THEN greatest(inbox.keep_until, excluded.keep_until) END";
+    upsert(connection, table, columns, keep_for, store)
 }
 
 /// Queues the statement that reads the values of claimed rows in the order of `keys`, up to a limit
@@ -218,16 +225,16 @@ pub(crate) fn read(
     table: &str,
     keys: &[InboxKey],
 ) -> Result<(), Fault> {
-    let source = Source::new(key_columns(keys), true);
     let statement = format!(
         "SELECT value FROM (SELECT number, value, sum(octet_length(value)) OVER
              (ORDER BY number ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier
-             FROM {} WITH ORDINALITY key (queue, message, put_time, number)
-             LEFT JOIN {table} inbox ON {SAME_KEY}) sized
-         WHERE coalesce(earlier, 0) < {LOOKUP_BYTES} ORDER BY number",
-        source.sql
+             FROM unnest($1::text[], $2::text[], $3::bigint[])
+             WITH ORDINALITY key (queue, message, put_time, number)
+             LEFT JOIN {table} USING (queue, message, put_time)) sized
+         WHERE coalesce(earlier, 0) < {LOOKUP_BYTES} ORDER BY number"
     );
-    source.queue(connection, &statement)
+    let columns = Vec::from_iter(key_columns(keys).into_iter().map(Value::Array));
+    connection.query(&statement, &Vec::from_iter(columns.iter().map(encode)), 0)
 }
 
 /// Queues the statement that deletes some of the rows whose retention has ended.

@@ -37,7 +37,7 @@ pub(crate) async fn look_up(pool: Arc<Pool>, keys: Vec<InboxKey>) -> Result<Look
 }
 
 async fn read(connection: &mut Connection, keys: &[InboxKey]) -> Result<Lookup, Fault> {
-    let table = inbox::prepare(connection).await?;
+    let table = inbox::prepare(connection).await?.table;
     begin(connection)?;
     inbox::claim(connection, &table, keys, 0)?;
     inbox::read(connection, &table, keys)?;

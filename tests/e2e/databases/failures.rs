@@ -119,10 +119,20 @@ fn the_inbox_can_be_created_by_an_administrator(scene: &Scene) {
     let done = "SELECT count(*) FROM oncue_inbox WHERE queue <> '' AND value IS NOT NULL";
     assert_eq!(scene.server.psql(done), "1");
 
-    let erase = "DELETE FROM oncue_inbox WHERE value IS NULL";
-    let letter = scene.attempt(json!(["INSERT INTO notes VALUES (2)", erase]));
+    let forge = "UPDATE oncue_inbox SET value = 'done' WHERE value IS NULL";
+    let letter = scene.attempt(json!(["INSERT INTO notes VALUES (2)", forge]));
     assert!(letter.unwrap_err().to_string().contains("oncue_inbox"));
     assert_eq!(scene.notes(), "1");
+    scene.run(json!(["DELETE FROM oncue_inbox WHERE value IS NULL"]));
+    assert_eq!(scene.server.psql(done), "2");
+
+    // An open connection notices that the table has lost its identity.
+    let identity = "SELECT value FROM oncue_inbox WHERE queue = ''";
+    let before = scene.server.psql(identity);
+    scene.server.psql("TRUNCATE oncue_inbox");
+    scene.run(json!(["SELECT 1"]));
+    let after = scene.server.psql(identity);
+    assert!(!after.is_empty() && after != before);
 }
 
 fn a_statement_is_cancelled_over_tls(scene: &Scene) {

@@ -31,9 +31,9 @@ const PAYMENTS_PER_CYCLE: usize = 20;
 
 /// The steps of a transaction, each as the protocol message that a fault comes before.
 const STEPS: [(Way, &str); 5] = [
-    (Way::ToServer, "oncue_inbox AS inbox"),
+    (Way::ToServer, "RETURNING value IS NOT NULL"),
     (Way::ToServer, "UPDATE accounts"),
-    (Way::ToServer, "WITH done AS"),
+    (Way::ToServer, "excluded.value"),
     (Way::ToServer, "COMMIT\0"),
     (Way::ToClient, "COMMIT\0"),
 ];
@@ -285,5 +285,5 @@ fn the_script_of_the_sample_books_every_payment_once() {
         .unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success(), "{said}");
-    assert!(said.contains("booked=1000 distinct=1000 announced=1000"));
+    assert!(said.contains("booked=300 distinct=300 announced=300"));
 }

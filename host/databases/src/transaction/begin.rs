@@ -12,17 +12,15 @@ use crate::fault::Fault;
 use crate::inbox;
 use crate::pool::{Pool, Purpose};
 use crate::values::parameter;
+use crate::wire::Parameter;
 
-/// Identifies the session, and applies settings for this transaction only, as a pooler requires.
-/// The last three make the text forms of values exact and independent of the user's defaults.
-const SETTINGS: &str = "SELECT pg_backend_pid(), extract(epoch FROM now())::text,
+/// Identifies the session and the inbox's file, and applies settings for this transaction only, as
+/// a pooler requires. The last three make the text forms of values independent of the defaults.
+const SETTINGS: &str = "SELECT pg_backend_pid(), now(), pg_relation_filenode($3),
     current_setting('transaction_read_only'), set_config('statement_timeout', $1, true),
     set_config('idle_in_transaction_session_timeout', $2, true),
     set_config('client_encoding', 'UTF8', true), set_config('DateStyle', 'ISO', true),
     set_config('extra_float_digits', '1', true)";
-
-/// The column that follows those of [`SETTINGS`].
-const IDENTITY_COLUMN: usize = 8;
 
 /// The SQLSTATE for a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -35,7 +33,7 @@ pub(crate) async fn begin(pool: &Arc<Pool>, begin: &Begin) -> Result<Begun, Faul
     };
     // A pooled connection may have broken, lost its primary, or remember a table that is gone.
     let is_stale = match &fault {
-        Fault::Lost(_) | Fault::Timeout(_) | Fault::ReadOnly | Fault::Unexpected => true,
+        Fault::Lost(_) | Fault::Timeout(_) | Fault::ReadOnly | Fault::InboxReplaced => true,
         Fault::Server(error) => error.sqlstate == UNDEFINED_TABLE,
         _ => false,
     };
@@ -59,34 +57,45 @@ impl OpenTransaction {
     async fn start(&mut self, begin: &Begin) -> Result<Claimed, Fault> {
         let attributes = self.lease.pool.attributes.clone();
         let connection = self.lease.connection()?;
-        let table = match (&begin.claims, connection.facts.inbox.clone()) {
+        let inbox = match (&begin.claims, connection.facts.inbox.clone()) {
             (None, _) => None,
-            (Some(_), Some(table)) => Some(table),
+            (Some(_), Some(inbox)) => Some(inbox),
             (Some(_), None) => Some(inbox::prepare(connection).await?),
         };
-        let identity = table.as_deref().map_or("''".to_owned(), inbox::identity);
         // The server's settings are 32-bit numbers, and 0 would turn a limit off.
-        let limits = [attributes.statement_timeout, begin.idle_limit];
-        let limits = limits.map(|limit| parameter(limit.clamp(1, i32::MAX as u64)));
+        let limit = |limit: u64| parameter(limit.clamp(1, i32::MAX as u64));
+        let parameters = [
+            limit(attributes.statement_timeout),
+            limit(begin.idle_limit),
+            (inbox.as_ref()).map_or(Parameter::Null, |it| parameter(&it.table)),
+        ];
         connection.command("BEGIN")?;
-        connection.query(&format!("{SETTINGS}, {identity}"), &limits, 0)?;
+        connection.query(SETTINGS, &parameters, 0)?;
         let keys = begin.claims.as_deref().unwrap_or_default();
-        if let (Some(table), [_, ..]) = (&table, keys) {
-            inbox::claim(connection, table, keys, attributes.inbox_retention)?;
+        if let (Some(inbox), [_, ..]) = (&inbox, keys) {
+            inbox::claim(connection, &inbox.table, keys, attributes.inbox_retention)?;
         }
         let results = connection.run(host_timeout(&attributes)).await?;
         let session = results.get(1);
-        let Scalar::Integer(process) = *field(session, 0)? else {
+        let (Scalar::Integer(process), Scalar::Timestamptz(started)) =
+            (field(session, 0)?, field(session, 1)?)
+        else {
             return Err(Fault::Unexpected);
         };
         self.lease.backend = Some(Backend {
             server: connection.server,
-            process,
-            started: text(session, 1)?.unwrap_or_default(),
+            process: *process,
+            started: started.clone(),
         });
-        self.is_read_only = text(session, 2)?.as_deref() == Some("on");
-        self.inbox = table;
-        let identity = text(session, IDENTITY_COLUMN)?.ok_or(Fault::Unexpected)?;
+        self.is_read_only = text(session, 3)?.as_deref() == Some("on");
+        let Some(inbox) = inbox else {
+            return Ok((String::new(), Vec::new()));
+        };
+        if *field(session, 2)? != inbox.file {
+            return Err(Fault::InboxReplaced);
+        }
+        self.inbox = Some(inbox.table);
+        let identity = inbox.identity;
         match keys {
             [] => Ok((identity, Vec::new())),
             keys => Ok((identity, inbox::completed(keys, results.last())?)),

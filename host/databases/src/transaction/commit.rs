@@ -42,9 +42,9 @@ impl OpenTransaction {
         }
         sent?;
         let error = reply.error.ok_or(Fault::Unexpected)?;
-        if reply.results.len() == inbox_step && error.sqlstate == inbox::INCOMPLETE {
+        if reply.results.len() == inbox_step && error.sqlstate == inbox::ALREADY_COMPLETE {
             let text = "the transaction was rolled back, because a message's row in oncue_inbox \
-                was changed or deleted; handlers must not write to that table";
+                was changed; handlers must not write to that table";
             return Err(SqlError::Other(text.to_owned()).into());
         }
         Err(self.abort(error))

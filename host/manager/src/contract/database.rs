@@ -164,6 +164,6 @@ pub trait Transaction: Send {
     fn is_aborted(&self) -> bool;
 
     /// Stores the values in the claimed rows, and commits durably. It fails without committing if
-    /// the transaction is aborted, or if a row is missing or already has a value.
+    /// the transaction is aborted, or if a row already has a value.
     fn commit(self: Box<Self>, completion: Completion) -> DatabaseFuture<'static, ()>;
 }
