@@ -121,6 +121,6 @@ impl Scene {
     #[track_caller]
     pub fn rejects(&self, job: &str, body: &Value) {
         let dead = self.run(job, body).expect_err(&body.to_string());
-        assert_eq!(dead["dead-letter"]["outcome"], "rejected", "{body}: {dead}");
+        assert_eq!(dead["dead-letter"]["reason"], "rejected", "{body}: {dead}");
     }
 }

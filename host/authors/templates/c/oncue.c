@@ -119,7 +119,7 @@ static void report(const oncue_error_t *error, oncue_handler_types_failure_t *fa
     }
 }
 
-static void describe(oncue_message_t *message) {
+__attribute__((always_inline)) static void describe(oncue_message_t *message) {
     message->id = copy(message->metadata.id);
     message->correlation_id = copy_if_some(message->metadata.correlation_id);
     message->reply_to = copy_if_some(message->metadata.reply_to);
@@ -142,6 +142,9 @@ static void release_received(void) {
     }
 }
 
+// Set by the first received message, so that a handler without any links no release_received.
+static void (*clean_up)(void);
+
 bool oncue_run(oncue_error_t *(*handle)(const oncue_message_t *),
                oncue_handler_types_borrow_message_t plain, oncue_handler_types_failure_t *failure) {
     // Lines in a buffer would be lost in a crash.
@@ -154,7 +157,7 @@ bool oncue_run(oncue_error_t *(*handle)(const oncue_message_t *),
     const bool is_done = error == NULL;
     if (!is_done) report(error, failure);
     oncue_handler_types_metadata_free(&message.metadata);
-    release_received();
+    if (clean_up != NULL) clean_up();
     while (blocks != NULL) {
         struct block *next = blocks->next;
         free(blocks);
@@ -282,6 +285,7 @@ static oncue_message_t *keep(oncue_handler_types_metadata_t metadata, bool has_h
     *kept = (struct received){received, {.metadata = metadata}, has_handle};
     describe(&kept->message);
     received = kept;
+    clean_up = release_received;
     return &kept->message;
 }
 
