@@ -42,7 +42,7 @@ def seal(kit_modules: set[str], warm_up: Callable[[], None]) -> None:
                 importlib.import_module(f"{package.__name__}.{name.removesuffix('.py')}")
     # One write for each line, instead of one for each part of a `print`.
     stream: Any
-    for stream in (sys.stdout, sys.stderr):
+    for stream in (sys.__stdout__, sys.__stderr__):
         stream.reconfigure(line_buffering=True, write_through=False)
     warm_up()
     for _ in range(ROUNDS):
