@@ -143,7 +143,7 @@ static void release_received(void) {
 }
 
 // Set by the first received message, so that a handler without any links no release_received.
-static void (*clean_up)(void);
+static void (*volatile clean_up)(void);
 
 bool oncue_run(oncue_error_t *(*handle)(const oncue_message_t *),
                oncue_handler_types_borrow_message_t plain, oncue_handler_types_failure_t *failure) {
