@@ -3,5 +3,6 @@
 mod containment;
 mod failures;
 mod ledger;
+mod operating;
 mod scene;
 mod values;

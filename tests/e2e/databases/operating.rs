@@ -1,0 +1,68 @@
+//! What an operator sees of a database, and the commands that withdraw or delete it.
+
+use serde_json::{Value, json};
+
+use super::scene::{PASSWORD, QUEUE, Scene, succeed};
+use crate::host::{Host, oncue};
+use crate::wait::until;
+use crate::work::DEAD_LETTERS;
+
+fn view(host: &Host) -> Value {
+    host.get("/v1/databases/main").expect(200).json()
+}
+
+/// Returns the finding of `oncue doctor` about the database.
+fn finding(host: &Host) -> Value {
+    let found = host.get("/v1/doctor").expect(200).json();
+    let mut checks = found["checks"].as_array().unwrap().iter();
+    let finding = checks.find(|check| check["name"] == "database main");
+    finding.unwrap().clone()
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn an_operator_checks_withdraws_and_finally_deletes_a_database() {
+    let scene = Scene::start("", &[]);
+    scene.run(json!(["INSERT INTO notes VALUES (1)"]));
+    assert_eq!(view(&scene.host)["commits"], 1);
+    let healthy = finding(&scene.host);
+    assert_eq!(healthy["state"], "ok", "{healthy}");
+    assert!(healthy["fact"].as_str().unwrap().contains("inbox usable"));
+
+    succeed(
+        &scene.host,
+        &["database", "alter", "main", "processes=another"],
+    );
+    scene
+        .host
+        .put(QUEUE, br#"["INSERT INTO notes VALUES (2)"]"#);
+    until("the queue to wait for its database", || {
+        scene.host.reason(QUEUE) == "database-unavailable"
+    });
+    assert_eq!(finding(&scene.host)["state"], "fail");
+    assert_eq!(scene.notes(), "1");
+
+    // The host dies between the two commits, and the database is down when it starts again.
+    let Scene { host, home, server } = scene;
+    host.stop();
+    let secret = ("ONCUE_SECRET_APP", PASSWORD);
+    let mut host = home.start_with(
+        &[],
+        &[secret, ("ONCUE_FAIL_POINT", "sql.after-commit.abort")],
+    );
+    // The response may be lost with the host.
+    oncue(
+        &host,
+        &["database", "alter", "main", "--reset", "processes"],
+    );
+    until("the host to abort", || !host.is_running());
+    server.crash();
+    let host = home.start_with(&[], &[secret]);
+    assert_eq!(view(&host)["in-doubt"], 1);
+    assert_eq!(finding(&host)["state"], "fail");
+    let (code, _, talk) = oncue(&host, &["database", "delete", "main"]);
+    assert!(code == 4 && talk.contains("1 message in doubt"), "{talk}");
+    succeed(&host, &["database", "delete", "main", "--force", "--yes"]);
+    host.wait_for_depth(DEAD_LETTERS, 1);
+    assert_eq!(host.depth(QUEUE), 0);
+}
