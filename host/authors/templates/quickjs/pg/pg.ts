@@ -22,6 +22,8 @@ export interface ClientConfig {
   /** The name of a granted database. It is needed only if the process has several. */
   database?: string;
   types?: TypeParsers;
+  /** Is ignored, because the operator sets the size of the host's pool. */
+  max?: number;
 }
 
 export interface QueryConfig {
@@ -122,19 +124,19 @@ abstract class Queryable {
     const origin = new Error();
     return this.#session.enqueue(() => {
       try {
-        return this.#run(config, parameters);
+        return this.#run(config, parameters, origin);
       } catch (error) {
         throw translate(error, origin);
       }
     });
   }
 
-  #run(config: QueryConfig, parameters: host.Value[]): object {
+  #run(config: QueryConfig, parameters: host.Value[], origin: Error): object {
     if (typeof config.text !== "string") throw new TypeError("the statement must be a string");
     const command = commandOf(config.text);
     const control = controlOf(command, config.text);
     if (control) {
-      this.#session.control(control);
+      this.#session.control(control, origin);
       return { command: control.toUpperCase(), rowCount: 0, rows: [], fields: [] };
     }
     const found = host.query(this.#session.database, config.text, parameters);

@@ -41,10 +41,13 @@ export class Session {
     return open.has(this);
   }
 
-  /** Like PostgreSQL, ignores BEGIN within a transaction, and COMMIT or ROLLBACK outside one. */
-  control(control: Control): void {
+  /**
+   * Like PostgreSQL, ignores BEGIN within a transaction, and COMMIT or ROLLBACK outside one.
+   * @param origin has the stack of the code that sent the statement.
+   */
+  control(control: Control, origin: Error): void {
     if (this.isInTransaction === (control === "begin")) return;
-    if (control === "begin") return this.#begin();
+    if (control === "begin") return this.#begin(origin);
     try {
       host[control](this.database);
     } catch (error) {
@@ -58,12 +61,12 @@ export class Session {
     }
   }
 
-  #begin(): void {
+  #begin({ stack }: Error): void {
     host.begin(this.database);
     open.set(this, []);
     const problem =
       "a database transaction is still open; end it with COMMIT or ROLLBACK, and until then " +
       "query only through its own client, because the others wait for it";
-    unfinished.set(this, new Error(problem));
+    unfinished.set(this, Object.assign(new Error(problem), { stack }));
   }
 }
