@@ -24,8 +24,10 @@ fn alter(scene: &Scene, attribute: &str) {
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn failures_of_the_database_cost_no_attempt() {
     // The sample's queue dead-letters a message at its first failed attempt.
-    let scene = Scene::start("grants.databases-at-least-once = [\"other\"]", &[]);
+    let scene = Scene::start("", &[]);
     define(&scene.host, "other", scene.server.port, "other", &[]);
+    let grant = "grants.databases-at-least-once=other";
+    succeed(&scene.host, &["process", "alter", QUEUE, grant]);
     for (id, failure) in (1..).zip([
         "RAISE serialization_failure",
         "RAISE deadlock_detected",
