@@ -1,4 +1,4 @@
-//! The failures that are not a message's fault, and how to recognise them among the server's errors.
+//! The failures that are not a message's fault, and how to recognise them among SQL errors.
 
 use std::io;
 use std::time::Duration;
