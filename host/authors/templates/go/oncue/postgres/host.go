@@ -37,8 +37,8 @@ type rawScalar struct {
 
 type rawValue struct {
 	isArray bool
-	// The list of an array begins where a single value does.
-	scalar rawScalar
+	// A rawScalar, or the list of an array. It has no padding, which Go would not copy.
+	payload [2]uint64
 }
 
 type rawColumn struct {
@@ -107,16 +107,17 @@ func lowerScalar(value any) rawScalar {
 
 func lowerValue(value any) rawValue {
 	items, isArray := value.([]any)
+	lowered := rawValue{isArray: isArray}
 	if !isArray {
-		return rawValue{scalar: lowerScalar(value)}
+		*as[rawScalar](&lowered.payload) = lowerScalar(value)
+		return lowered
 	}
 	scalars := make([]rawScalar, len(items))
 	for index, item := range items {
 		scalars[index] = lowerScalar(item)
 	}
-	array := rawValue{isArray: true}
-	*as[abi.List](&array.scalar) = abi.Of(scalars)
-	return array
+	*as[abi.List](&lowered.payload) = abi.Of(scalars)
+	return lowered
 }
 
 func (s *rawScalar) lift() any {
@@ -145,9 +146,9 @@ func (s *rawScalar) lift() any {
 
 func (v *rawValue) lift() any {
 	if !v.isArray {
-		return v.scalar.lift()
+		return as[rawScalar](&v.payload).lift()
 	}
-	scalars := abi.Items[rawScalar](*as[abi.List](&v.scalar))
+	scalars := abi.Items[rawScalar](*as[abi.List](&v.payload))
 	items := make([]any, len(scalars))
 	for index := range scalars {
 		items[index] = scalars[index].lift()
