@@ -191,7 +191,15 @@ fn only_the_failed_calls_are_undone(scene: &Scene) {
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn each_call_of_a_batch_has_its_own_savepoint() {
-    only_the_failed_calls_are_undone(&Scene::start("batch = 10", &[]));
+    let scene = Scene::start("batch = 10", &[]);
+    only_the_failed_calls_are_undone(&scene);
+
+    // A call cannot roll back to the savepoints that the first call has left open.
+    let first = r#"["SAVEPOINT a", "@begin", "INSERT INTO notes VALUES (7)"]"#;
+    let second = r#"["@rollback", "ROLLBACK TO a", "INSERT INTO notes VALUES (8)"]"#;
+    scene.host.put_together(QUEUE, &[first, second]);
+    scene.host.wait_for_depth(REPORTS, 5);
+    assert_eq!(scene.notes(), "1 3 6 7 8");
 }
 
 #[test]

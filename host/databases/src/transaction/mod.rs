@@ -131,15 +131,20 @@ impl OpenTransaction {
 
     fn end_call(&mut self, has_succeeded: bool) -> Result<(), Fault> {
         self.owes_savepoint = false;
-        let Some(position) = self.savepoints.find(&Owner::Call) else {
-            return Ok(());
-        };
         if !has_succeeded {
+            let Some(position) = self.savepoints.find(&Owner::Call) else {
+                return Ok(());
+            };
             // Even if the connection is gone, later calls are not to blame for this one's error.
             self.aborted_by = None;
             return self.roll_back(position, true);
         }
-        let release = self.savepoints.release(position);
+        if self.savepoints.depth() == 0 {
+            return Ok(());
+        }
+        // The first call of a batch has no savepoint of the host around its own. They must end too,
+        // or a later call could roll back to one and undo the first call's statements.
+        let release = self.savepoints.release(0);
         match self.aborted_by {
             Some(_) => Ok(()),
             None => self.lease.connection()?.command(&release),

@@ -95,7 +95,7 @@ pub struct Lookup {
 /// handler must be unable to name them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallSavepoint {
-    /// A call begins.
+    /// A call begins. It must be unable to roll back to a savepoint of an earlier call.
     Set,
     /// The call succeeded. Nested transactions that it left open are kept.
     Release,
