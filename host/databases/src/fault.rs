@@ -99,3 +99,11 @@ pub(crate) fn is_transient(error: &ServerError) -> bool {
     let of_server = ["53000", "53100", "53200", "58000", "58030"];
     is_conflict(error) || of_server.contains(&error.sqlstate.as_str())
 }
+
+/// Returns whether an error in response to a commit leaves open whether it took effect. A pooler or
+/// proxy that has lost the server may report that without closing the client's connection.
+pub(crate) fn hides_outcome(error: &ServerError) -> bool {
+    // These are: connection exceptions, shutdowns, and "statement completion unknown".
+    let prefixes = ["08", "57P", "40003"];
+    prefixes.iter().any(|it| error.sqlstate.starts_with(*it))
+}

@@ -39,10 +39,14 @@ pub(crate) async fn look_up(pool: Arc<Pool>, keys: Vec<InboxKey>) -> Result<Look
 async fn read(connection: &mut Connection, keys: &[InboxKey]) -> Result<Lookup, Fault> {
     let table = inbox::prepare(connection).await?.table;
     begin(connection)?;
+    let durability = &connection.facts.synchronous_commit;
+    connection.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
     inbox::claim(connection, &table, keys, 0)?;
     inbox::read(connection, &table, keys)?;
     connection.query(&format!("SELECT {}", inbox::identity(&table)), &[], 0)?;
-    connection.command("ROLLBACK")?;
+    // A commit whose wait for a standby was cut short is visible without being replicated.
+    // Committing the claims, which come later in the log, waits until the standby has it too.
+    connection.command("COMMIT")?;
     let results = connection.run(HOST_TIMEOUT * 3).await?;
     let [.., values, identity, _] = &results[..] else {
         return Err(Fault::Unexpected);

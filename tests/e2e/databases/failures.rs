@@ -43,6 +43,8 @@ fn failures_of_the_database_cost_no_attempt() {
     }
     assert_eq!(scene.notes(), "1 2 3 4");
     a_second_database_commits_only_on_success(&scene);
+    a_commit_with_an_unknown_outcome_is_looked_up(&scene);
+    a_lookup_waits_for_the_synchronous_standby(&scene);
 
     scene.server.crash();
     scene
@@ -55,6 +57,40 @@ fn failures_of_the_database_cost_no_attempt() {
     scene.host.wait_for_depth(REPORTS, 1);
     assert_eq!(scene.notes(), "1 2 3 4 5");
     assert_eq!(scene.host.depth(DEAD_LETTERS), 1);
+}
+
+fn a_commit_with_an_unknown_outcome_is_looked_up(scene: &Scene) {
+    scene.server.psql(
+        "SET ROLE app; CREATE SEQUENCE commits; CREATE TABLE late (id integer);
+         CREATE FUNCTION once() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+             IF nextval('commits') = 1 THEN RAISE transaction_resolution_unknown; END IF;
+             RETURN NULL; END$$;
+         CREATE CONSTRAINT TRIGGER once AFTER INSERT ON late INITIALLY DEFERRED
+             FOR EACH ROW EXECUTE FUNCTION once()",
+    );
+    scene.run(json!(["INSERT INTO late VALUES (1)"]));
+    assert_eq!(scene.server.psql("SELECT id FROM late"), "1");
+}
+
+/// A commit whose session ends while it waits for the standby is visible, but a failover loses it.
+fn a_lookup_waits_for_the_synchronous_standby(scene: &Scene) {
+    let (host, server) = (&scene.host, &scene.server);
+    server.set("synchronous_standby_names", "absent");
+    // Commits wait only once the checkpointer has read the setting.
+    server.psql("CHECKPOINT");
+    let waiting = || server.psql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
+    host.put(QUEUE, br#"["INSERT INTO late VALUES (2)"]"#);
+    until("the commit to wait", || !waiting().is_empty());
+    let committer = waiting();
+    server.psql(&format!("SELECT pg_terminate_backend({committer})"));
+    until("the lookup to wait", || {
+        waiting().lines().any(|pid| pid != committer)
+    });
+    assert_eq!(host.depth(REPORTS), 0);
+    server.set("synchronous_standby_names", "");
+    host.wait_for_depth(REPORTS, 1);
+    assert_eq!(server.psql("SELECT sum(id) FROM late"), "3");
+    succeed(host, &["queue", "clear", REPORTS, "--yes"]);
 }
 
 fn a_second_database_commits_only_on_success(scene: &Scene) {

@@ -8,7 +8,7 @@ use oncue_manager::contract::database::Completion;
 
 use super::{Failure, OpenTransaction, host_timeout};
 use crate::connection::Connection;
-use crate::fault::Fault;
+use crate::fault::{self, Fault};
 use crate::inbox;
 
 impl OpenTransaction {
@@ -46,6 +46,9 @@ impl OpenTransaction {
             let text = "the transaction was rolled back, because a message's row in oncue_inbox \
                 was changed; handlers must not write to that table";
             return Err(SqlError::Other(text.to_owned()).into());
+        }
+        if fault::hides_outcome(&error) {
+            return Err(Fault::from(error).into());
         }
         Err(self.abort(error))
     }
