@@ -33,7 +33,8 @@ const SALT_BYTES: usize = 16;
 pub(crate) struct Effects {
     /// The token of the task that committed the row, as in its intents' names.
     pub(crate) token: String,
-    /// The puts of the whole unit of work. Only one of the unit's rows has them.
+    /// The puts of one handler call, or of a trigger-style unit of work. If that took several
+    /// messages, only one of their rows has the puts.
     pub(crate) puts: Vec<StoredPut>,
 }
 

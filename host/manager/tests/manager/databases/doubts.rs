@@ -233,12 +233,13 @@ fn a_committed_put_that_its_queue_cannot_take_becomes_a_dead_letter() {
 #[test]
 fn a_restored_message_gets_its_puts_from_the_inbox_without_a_call() {
     let mut bank = Bank::serving(&[("batch", "2")], &[]);
-    bank.put(&["a", "b", "c"]);
+    bank.put(&["a", "b", "c", "d"]);
     let saved = bank.rig.browse("in");
     bank.run();
     let handle = bank.rig.handle.clone();
     (bank.rig.ask(handle.messages().clear(&name("out")))).unwrap();
-    let puts = saved.iter().map(|saved| Put {
+    // The backup has only the second message of the first batch.
+    let puts = saved.iter().skip(1).map(|saved| Put {
         queue: name("in"),
         header: saved.message.header.clone(),
         body: "never handled again".into(),
@@ -253,7 +254,9 @@ fn a_restored_message_gets_its_puts_from_the_inbox_without_a_call() {
     };
     bank.store.commit(restore).wait().unwrap();
     bank.pass(2);
-    bank.assert_booked(&["a", "b", "c"]);
+    assert_eq!(bank.database.table(), ["a", "b", "c", "d"]);
+    assert_eq!(bank.rig.bodies("out"), ["b", "c", "d"]);
+    bank.assert_at_rest();
     assert_eq!(bank.rig.depth("in"), 0);
 }
 

@@ -7,13 +7,13 @@ use oncue_core::backout::{self, Decision, Trouble};
 use oncue_core::canary::canary;
 use oncue_core::names::DatabaseName;
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
-use oncue_core::unit_of_work::Disposition;
+use oncue_core::unit_of_work::{Disposition, Put};
 use oncue_store::fail_point::{
     self, SQL_AFTER_COMMIT_ABORT, SQL_BEFORE_COMMIT_ABORT, SQL_CALLED_ABORT, SQL_REPLY_LOST,
 };
 
 use super::claims::inbox_key;
-use super::transactions::Open;
+use super::transactions::{Open, SuccessfulCall};
 use super::{SqlState, SqlWork};
 use crate::contract::database::{Completion, DatabaseError, InboxKey};
 use crate::contract::port::PortError;
@@ -60,6 +60,24 @@ impl Drop for Committing<'_> {
             leave_in_doubt(self.task, unit.owner, &unit.taken, doubts);
         }
     }
+}
+
+/// Returns the puts to store in the row of each of `keys`, which must not be empty.
+///
+/// The puts of a call go into the first row of that call's messages, because a backup or a redrive
+/// may bring back only part of a batch. Those of a trigger-style handler go into the first row.
+fn puts_by_row(puts: &[Put], calls: &[SuccessfulCall], keys: &[InboxKey]) -> Vec<Vec<StoredPut>> {
+    let mut rows: Vec<Vec<StoredPut>> = keys.iter().map(|_| Vec::new()).collect();
+    let mut rest = puts.iter().cloned().map(StoredPut::from);
+    let mut stored = 0;
+    for call in calls {
+        let is_of_call = |key: &InboxKey| call.messages.contains(&key.message);
+        let row = keys.iter().position(is_of_call).unwrap_or(0);
+        rows[row].extend(rest.by_ref().take(call.puts_end.saturating_sub(stored)));
+        stored = call.puts_end;
+    }
+    rows[0].extend(rest);
+    rows
 }
 
 impl LiveSession {
@@ -201,7 +219,7 @@ impl LiveSession {
         Ok((keys, has_messages))
     }
 
-    /// Commits the exactly-once transaction with the unit's puts in its first row.
+    /// Commits the exactly-once transaction with the unit's puts in its rows.
     async fn decide(
         &self,
         sql: &SqlWork,
@@ -213,16 +231,16 @@ impl LiveSession {
         let inbox = state.transactions.exactly_once.take();
         let inbox = inbox.ok_or(PortError::Stopping)?;
         let (database, keep_for) = (inbox.open.database.clone(), inbox.keep_for);
-        let (mut puts, owner) = {
+        let (puts, owner) = {
             let unit = self.unit.lock();
-            let puts = Vec::from_iter(unit.puts.iter().cloned().map(StoredPut::from));
+            let puts = puts_by_row(&unit.puts, &state.transactions.calls, keys);
             (puts, unit.owner)
         };
         let mut rows = Vec::with_capacity(keys.len());
-        for key in keys {
+        for (key, puts) in keys.iter().zip(puts) {
             let effects = Effects {
                 token: state.intents.token.clone(),
-                puts: std::mem::take(&mut puts),
+                puts,
             };
             let value = cipher.seal(key, &effects, self.shared.random.secret());
             rows.push((key.clone(), value));

@@ -23,7 +23,7 @@ use tokio::sync::Mutex;
 
 use self::intents::Intents;
 use self::spans::StatementSpan;
-use self::transactions::Transactions;
+use self::transactions::{SuccessfulCall, Transactions};
 use super::session::LiveSession;
 use crate::contract::database::DatabaseError;
 use crate::contract::port::PortError;
@@ -177,6 +177,7 @@ impl<H: Handler> Handler for SqlHandler<'_, H> {
         if let Err(error) = session.prepare_call(sql, message).await {
             return bare_report(CallEnd::HostFailed(error.to_string()));
         }
+        let taken_before = session.unit.lock().taken.len();
         let began = session.shared.clock.ran();
         let mut report = self.handler.call(message).await;
         let mut state = sql.state.lock().await;
@@ -190,6 +191,15 @@ impl<H: Handler> Handler for SqlHandler<'_, H> {
             report.end = CallEnd::Failed(Failure::Retry { reason, after });
         }
         transactions.call_ended(session, report.end == CallEnd::Ok);
+        if report.end == CallEnd::Ok {
+            let unit = session.unit.lock();
+            let others = unit.taken.iter().skip(taken_before);
+            let all = others.map(|taken| &taken.delivered).chain([message]);
+            transactions.calls.push(SuccessfulCall {
+                messages: all.map(|it| it.message.header.id).collect(),
+                puts_end: unit.puts.len(),
+            });
+        }
         report
     }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use oncue_core::canary::canary;
+use oncue_core::message::MessageId;
 use oncue_core::names::DatabaseName;
 use oncue_core::time::Millis;
 
@@ -37,12 +38,22 @@ pub(super) struct InboxTransaction {
     pub(super) is_used: bool,
 }
 
+/// A message-style handler call that succeeded.
+pub(super) struct SuccessfulCall {
+    /// The call's own message, and the others that it took.
+    pub(super) messages: Vec<MessageId>,
+    /// The number of puts that the unit of work had when the call ended.
+    pub(super) puts_end: usize,
+}
+
 #[derive(Default)]
 pub(super) struct Transactions {
     pub(super) exactly_once: Option<InboxTransaction>,
     pub(super) at_least_once: Vec<Open>,
     /// Whether a handler call has succeeded in these transactions.
     pub(super) has_successes: bool,
+    /// The calls that have succeeded in these transactions, in order.
+    pub(super) calls: Vec<SuccessfulCall>,
     /// The failure that prevents these transactions from committing, if there was one.
     pub(super) broken: Option<String>,
     /// The error of the statement that last aborted a transaction.
