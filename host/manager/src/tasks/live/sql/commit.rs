@@ -297,7 +297,10 @@ impl LiveSession {
     /// this one turns out not to have committed either.
     fn bound_lost_commits(&self, unit: &OpenUnit, doubts: &mut [Doubt], why: &str) {
         let excuse = |message| self.shared.databases.excuse(message);
-        if unit.input.is_none_or(excuse) {
+        // A call that timed out in a statement costs its batch the connection every time.
+        let mut dispositions = unit.taken.iter().filter_map(|it| it.disposition.as_ref());
+        let has_failures = dispositions.any(|it| *it != Disposition::Remove);
+        if !has_failures && unit.input.is_none_or(excuse) {
             return;
         }
         let ([taken], [doubt]) = (&unit.taken[..], doubts) else {
