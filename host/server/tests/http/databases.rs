@@ -33,7 +33,8 @@ async fn only_an_administrator_says_where_a_password_is_sent() {
     let is_noted = |it: &Value| it["action"] == "database-define" && it["object"] == "reports";
     assert!(host.audited(&admin).await.iter().any(is_noted));
     host.page(&made[0], "/databases").await.has("d-reports");
-    let metrics = host.call(&made[0], "GET", "/metrics").await.text;
+    let metrics = host.call(&made[0], "GET", "/metrics").await;
+    let metrics = String::from_utf8_lossy(&metrics.body);
     assert!(metrics.contains("oncue_handler_database_pool_size{database=\"ledger\"} 8"));
 }
 
@@ -42,7 +43,7 @@ async fn a_password_is_refused_and_a_database_in_use_is_deleted_only_by_force() 
     let (host, admin) = Guarded::start().await;
     let url = json!({"url": "postgres://app:hunter2@127.0.0.1:1/ledger"});
     let refused = host.json(&admin, "PUT", LEDGER, url).await;
-    assert!(!refused.text.contains("hunter2"));
+    assert!(!refused.json().to_string().contains("hunter2"));
     refused.problem(422, "invalid-definition");
     let missing = host.json(&admin, "PATCH", LEDGER, attributes()).await;
     missing.problem(404, "unknown-database");
