@@ -166,26 +166,27 @@ fn its_savepoints_nest(scene: &Scene) {
     assert_eq!(scene.notes(), "1 3");
 }
 
-/// Handles a batch in which three of six calls fail, each in another way.
+/// Handles a batch in which three of six calls fail, each in another way. The second call tries to
+/// roll back a nested transaction that the first one left open.
 fn only_the_failed_calls_are_undone(scene: &Scene) {
     let ends = [
         "",
+        "@rollback",
         "@reject",
         "@begin",
         "SELECT 1 / 0",
         "@trap",
-        "@rollback",
     ];
-    let bodies = ends
-        .iter()
-        .zip(1..)
-        .map(|(end, id)| json!([format!("INSERT INTO notes VALUES ({id})"), end]).to_string());
+    let bodies = ends.iter().zip(1..).map(|(end, id)| {
+        let start = if id == 1 { "@begin" } else { "" };
+        json!([start, format!("INSERT INTO notes VALUES ({id})"), end]).to_string()
+    });
     let bodies: Vec<_> = bodies.collect();
     let bodies: Vec<_> = bodies.iter().map(String::as_str).collect();
     scene.host.put_together(QUEUE, &bodies);
     scene.host.wait_for_depth(QUEUE, 0);
     let depths = [REPORTS, DEAD_LETTERS].map(|queue| scene.host.depth(queue));
-    assert_eq!((scene.notes().as_str(), depths), ("1 3 6", [3, 3]));
+    assert_eq!((scene.notes().as_str(), depths), ("1 2 4", [3, 3]));
 }
 
 #[test]
