@@ -5,6 +5,7 @@ import contextlib
 import time
 import weakref
 from collections.abc import Callable
+from types import CoroutineType
 from typing import Any, TypeVar
 
 from . import unfinished
@@ -87,7 +88,9 @@ class _Loop(asyncio.BaseEventLoop):
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
         task = super().create_task(coro, **options)
-        unfinished.scheduled.add(coro)
+        # The awaitable that closes an asynchronous generator cannot be weakly referenced.
+        if isinstance(coro, CoroutineType):
+            unfinished.scheduled.add(coro)
         _open.add(task)
         task.add_done_callback(_open.discard)
         return task
