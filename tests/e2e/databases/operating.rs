@@ -36,8 +36,8 @@ fn an_operator_checks_withdraws_and_finally_deletes_a_database() {
     scene
         .host
         .put(QUEUE, br#"["INSERT INTO notes VALUES (2)"]"#);
-    until("the queue to wait for its database", || {
-        scene.host.reason(QUEUE) == "database-unavailable"
+    until("the start of a task to be refused", || {
+        scene.host.reason(QUEUE) == "start-failed"
     });
     assert_eq!(finding(&scene.host)["state"], "fail");
     assert_eq!(scene.notes(), "1");
