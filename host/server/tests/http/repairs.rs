@@ -362,6 +362,25 @@ async fn the_counts_of_an_import_confirm_no_guess_at_a_body_that_may_not_be_read
 }
 
 #[tokio::test]
+async fn resends_count_against_the_limit_on_guesses_at_a_body() {
+    let reader = grants(&["a", "b"], &[], &["a"]);
+    let (host, admin, made) = Guarded::with(&[("reader", Role::Application, reader)]).await;
+    let puts = json!({"puts": [
+        {"queue": "a", "body": "own"},
+        {"queue": "b", "body": "pin 7", "idempotency-key": "k"},
+    ]});
+    host.json(&admin, "POST", "/v1/units", puts).await.is(201);
+    let page = host.call(&admin, "GET", "/v1/queues/a/messages").await;
+    let id = page.json()["messages"][0]["id"].take();
+    let id = id.as_str().expect("an id");
+    let resend = format!("/v1/queues/a/messages/{id}/resend");
+    for (pin, status) in [(1, 409), (2, 409), (3, 409), (4, 403), (7, 403)] {
+        let edit = json!({"to": "b", "body": format!("pin {pin}"), "idempotency-key": "k"});
+        host.json(&made[0], "POST", &resend, edit).await.is(status);
+    }
+}
+
+#[tokio::test]
 async fn filtering_dead_letters_by_their_error_text_needs_the_right_to_browse() {
     let (host, _, made) = with_a_secret_dead_letter().await;
     for action in ["redrive", "discard"] {

@@ -268,6 +268,9 @@ impl Messages<'_> {
         let copy = self
             .blocking(move |it| it.messages().copy_of(&name, &source, edit))
             .await?;
+        if let Some(key) = &copy.options.idempotency_key {
+            self.check_key_reuse_here(&copy, key)?;
+        }
         let to = copy.queue.clone();
         // A caller that may only browse must not make redrives skip a message by copying it
         // to a queue of its own.
