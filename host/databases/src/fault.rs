@@ -75,6 +75,7 @@ impl From<ServerError> for Fault {
 impl Fault {
     /// Converts the fault to the manager's error for the named database.
     pub(crate) fn report(self, database: &DatabaseName) -> DatabaseError {
+        // Redaction recognises this prefix, and hides the rest from callers without `observe`.
         let text = format!("database \"{database}\": {self}");
         match self {
             Self::Server(error) if is_conflict(&error) => DatabaseError::Conflict(text),

@@ -10,14 +10,39 @@ use oncue_core::redact::{self, HIDDEN};
 use oncue_manager::contract::channel::ChannelView;
 use oncue_manager::contract::error::{Advice, Suggestion};
 use oncue_manager::contract::failures::FailuresView;
-use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView};
+use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView, QueueView};
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
 
-/// Masks the names of queues that the identity may not see in a handler's error message.
-fn handler_text(identity: &Identity, text: &mut String) {
+/// The text that replaces the error message of a database.
+const DATABASE_ERROR: &str = "an error occurred; its details need the right \"observe\"";
+
+/// Masks the names of queues that the identity may not see in a handler's error message or in the
+/// reason for a hold. Also masks the errors of databases.
+pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     if !identity.may(Right::Observe) {
-        *text = redact::queues(text, |queue| identity.sees(queue));
+        let masked = redact::queues(text, |queue| identity.sees(queue));
+        *text = Vec::from_iter(masked.split('\n').map(without_database_error)).join("\n");
+    }
+}
+
+/// Replaces the rest of a line after `database "NAME": `, which begins every failure of a database.
+/// The rest can quote its definition, such as the server's address, the user and the secret's file.
+fn without_database_error(line: &str) -> String {
+    let cause = line.match_indices("database \"").find_map(|(at, label)| {
+        let (_, after_name) = line[at + label.len()..].split_once('"')?;
+        after_name.strip_prefix(": ")
+    });
+    match cause {
+        Some(cause) => format!("{}{DATABASE_ERROR}", &line[..line.len() - cause.len()]),
+        None => line.to_owned(),
+    }
+}
+
+/// Redacts the reason why a queue does not start a task.
+pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
+    if let Some(text) = &mut view.reason_text {
+        handler_text(identity, text);
     }
 }
 
@@ -106,6 +131,9 @@ pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explana
     view.cause = None;
     // The reason for a failed start or a stopped channel can quote another error.
     handler_text(identity, &mut view.sentence);
+    for condition in &mut view.conditions {
+        handler_text(identity, &mut condition.value);
+    }
     view
 }
 
@@ -228,6 +256,23 @@ mod tests {
         let mut text = "retry: queue \"c\" is full".to_owned();
         remote_explanation(&reader(), &name("a"), Some("retry-delay"), &mut text);
         assert_eq!(text, "retry: queue (hidden) is full");
+    }
+
+    #[test]
+    fn the_error_of_a_database_needs_observe() {
+        let shown = |identity: &Identity, text: &str| {
+            let mut text = text.to_owned();
+            handler_text(identity, &mut text);
+            text
+        };
+        let doubt = "database \"d\" has 1 message in doubt";
+        let outage = format!("{doubt}: database \"d\": cannot connect to db.test:5432");
+        assert_eq!(shown(&reader(), doubt), doubt);
+        assert_eq!(
+            shown(&reader(), &outage),
+            format!("{doubt}: database \"d\": {DATABASE_ERROR}")
+        );
+        assert_eq!(shown(&Identity::local(), &outage), outage);
     }
 
     #[test]

@@ -205,6 +205,11 @@ pub(crate) async fn explain(
     if let (Some(Value::Array(conditions)), Some(way)) =
         (theirs.get_mut("conditions"), own.conditions.first_mut())
     {
+        for condition in conditions.iter_mut() {
+            if let Some(Value::String(value)) = condition.get_mut("value") {
+                session.queues().redact_condition(value);
+            }
+        }
         (way.name, way.holds, way.decides) = ("home-answers".to_owned(), true, false);
         conditions.insert(0, json(way)?.0);
     }

@@ -17,6 +17,7 @@ use super::facet::facet;
 use crate::error::{Result, internal};
 use crate::journal::Record;
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
 
 facet!(Definitions, definitions, "definitions");
@@ -29,7 +30,11 @@ impl Definitions<'_> {
     /// Returns a queue for editing, after checking that the caller may change its definition.
     pub async fn prepare(self, queue: &QueueName) -> Result<QueueView> {
         let work = self.handle().queues().get(queue.clone());
-        self.perform(PrepareDefinition, OnQueue(queue), work).await
+        let mut view = self
+            .perform(PrepareDefinition, OnQueue(queue), work)
+            .await?;
+        redaction::queue(self.identity(), &mut view);
+        Ok(view)
     }
 
     /// Creates a queue or patches an existing one. Also returns whether it was created.
@@ -43,7 +48,9 @@ impl Definitions<'_> {
             let _reserved = self.reserve(BTreeSet::from([queue.clone()])).await?;
             self.handle().queues().define(queue.clone(), patch).await
         };
-        self.perform(DefineQueue, OnQueue(queue), work).await
+        let (mut view, is_new) = self.perform(DefineQueue, OnQueue(queue), work).await?;
+        redaction::queue(self.identity(), &mut view);
+        Ok((view, is_new))
     }
 
     /// Patches an existing queue.
@@ -52,7 +59,9 @@ impl Definitions<'_> {
             self.check_patch(queue, &patch)?;
             self.handle().queues().alter(queue.clone(), patch).await
         };
-        self.perform(AlterQueue, OnQueue(queue), work).await
+        let mut view = self.perform(AlterQueue, OnQueue(queue), work).await?;
+        redaction::queue(self.identity(), &mut view);
+        Ok(view)
     }
 
     /// Replaces all operator-set attributes of a queue. Fails unless the resulting changes are

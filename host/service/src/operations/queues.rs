@@ -30,6 +30,7 @@ impl Queues<'_> {
         };
         let mut page = self.perform(ListQueues, OnHost, work).await?;
         for queue in &mut page.queues {
+            redaction::queue(self.identity(), queue);
             redaction::reveal_cause(self.identity(), queue.failures.as_mut());
         }
         Ok(page)
@@ -49,6 +50,7 @@ impl Queues<'_> {
             self.handle().queues().get(queue.clone()).await
         };
         let mut view = self.perform(ShowQueue, OnQueue(queue), work).await?;
+        redaction::queue(self.identity(), &mut view);
         redaction::reveal_cause(self.identity(), view.failures.as_mut());
         Ok(view)
     }
@@ -91,6 +93,12 @@ impl Queues<'_> {
         redaction::remote_explanation(self.identity(), queue, reason, sentence);
     }
 
+    /// Removes what the caller may not see from the value of a condition in another queue manager's
+    /// explanation.
+    pub fn redact_condition(self, value: &mut String) {
+        redaction::handler_text(self.identity(), value);
+    }
+
     /// Removes a queue's messages, and returns how many there were.
     pub async fn clear(self, queue: &QueueName) -> Result<u64> {
         let work = self.handle().messages().clear(queue);
@@ -102,7 +110,9 @@ impl Queues<'_> {
     /// Turns a queue's trigger on or off.
     pub async fn trigger(self, queue: &QueueName, on: bool) -> Result<QueueView> {
         let work = self.handle().queues().set_trigger(queue.clone(), on);
-        self.perform(TriggerQueue, OnQueue(queue), work).await
+        let mut view = self.perform(TriggerQueue, OnQueue(queue), work).await?;
+        redaction::queue(self.identity(), &mut view);
+        Ok(view)
     }
 
     /// Pauses or resumes a queue.
@@ -112,7 +122,9 @@ impl Queues<'_> {
             self.handle().queues().pause(queue.clone(), paused).await?;
             self.handle().queues().get(queue.clone()).await
         };
-        self.perform(operation, OnQueue(queue), work).await
+        let mut view = self.perform(operation, OnQueue(queue), work).await?;
+        redaction::queue(self.identity(), &mut view);
+        Ok(view)
     }
 
     /// Puts the message of a queue's schedule now.
