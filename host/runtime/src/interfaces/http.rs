@@ -11,7 +11,7 @@
 use std::future::{Future, ready};
 use std::io::ErrorKind;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready as done};
 use std::time::Duration;
 
@@ -21,7 +21,6 @@ use http::uri::{PathAndQuery, Scheme, Uri};
 use http::{Method, Request, Response};
 use hyper::body::{Body, Frame, SizeHint};
 use oncue_manager::tasks::TaskSession;
-use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::rustls::{self, AlertDescription};
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
@@ -32,6 +31,7 @@ use wasmtime_wasi_http::{
     WasiHttpView,
 };
 
+use self::permits::Permits;
 use self::send::Client;
 use super::Guest;
 use crate::network::Network;
@@ -39,6 +39,7 @@ use crate::sink::cut;
 
 mod errors;
 mod intercept;
+mod permits;
 mod record;
 mod replay;
 mod send;
@@ -58,18 +59,8 @@ const MAX_RESPONSE_HEADERS: usize = 64 << 10;
 /// is terminated.
 pub(super) const MAX_OWN_HEADERS: usize = 128 << 10;
 
-/// The maximum number of concurrent connections of one instance. Further requests wait.
-const MAX_CONNECTIONS: usize = 8;
-/// The maximum number of concurrent connections of all guests together, so that guests cannot
-/// exhaust the host's file descriptors.
-const MAX_ALL_CONNECTIONS: usize = 256;
-
 /// The maximum length of the origin that is recorded for a denied request, in bytes.
 const MAX_ORIGIN: usize = 300;
-
-/// The permits for the HTTP connections of all guests.
-static ALL_CONNECTIONS: LazyLock<Arc<Semaphore>> =
-    LazyLock::new(|| Arc::new(Semaphore::new(MAX_ALL_CONNECTIONS)));
 
 /// The HTTP state of one instance. It costs nothing until the guest makes a request.
 pub(crate) struct Http {
@@ -157,7 +148,7 @@ struct RequestFilter {
     /// The host's network, if the process is granted HTTP or sockets.
     network: Option<Arc<Network>>,
     /// The permits for this instance's connections, created by the first request.
-    permits: Option<Arc<Semaphore>>,
+    permits: Option<Permits>,
 }
 
 /// A future that drives a connection while the response body is being received.
@@ -210,11 +201,12 @@ impl RequestFilter {
 
     /// Returns the client for a request that has been admitted.
     fn client(&mut self) -> Option<Client> {
-        let make = || Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let process = self.session.as_ref()?.spec().process.clone();
+        let permits = self.permits.get_or_insert_with(|| Permits::new(&process));
         Some(Client {
             network: self.network.as_deref()?.clone(),
-            process: self.session.as_ref()?.spec().process.clone(),
-            permits: Arc::clone(self.permits.get_or_insert_with(make)),
+            permits: permits.clone(),
+            process,
         })
     }
 }
@@ -318,15 +310,6 @@ fn times(options: Option<RequestOptions>) -> RequestOptions {
     }
 }
 
-/// Acquires a connection permit from the instance's semaphore and from the global one.
-async fn acquire_permits(
-    own: Arc<Semaphore>,
-    all: Arc<Semaphore>,
-) -> std::result::Result<[OwnedSemaphorePermit; 2], AcquireError> {
-    // The instance's permit comes first, so that a waiting request holds no global permit.
-    Ok([own.acquire_owned().await?, all.acquire_owned().await?])
-}
-
 fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
@@ -417,30 +400,6 @@ mod tests {
         assert_eq!(times(Some(asked(Some(Duration::MAX)))), most);
         let short = asked(Some(Duration::from_millis(5)));
         assert_eq!(times(Some(short)), short);
-    }
-
-    #[test]
-    fn a_place_is_one_of_the_task_and_one_of_the_host() {
-        let (own, all) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(2)));
-        let mut context = Context::from_waker(std::task::Waker::noop());
-        let mut take = |own: &Arc<Semaphore>| {
-            let taking = std::pin::pin!(acquire_permits(Arc::clone(own), Arc::clone(&all)));
-            match taking.poll(&mut context) {
-                Poll::Ready(permits) => Some(permits.expect("open")),
-                Poll::Pending => None,
-            }
-        };
-        let first = take(&own).expect("both are free");
-        assert!(take(&own).is_none(), "the task has no other");
-        let other = Arc::new(Semaphore::new(1));
-        let second = take(&other).expect("the host has another");
-        assert!(
-            take(&Arc::new(Semaphore::new(1))).is_none(),
-            "the host has no third"
-        );
-        drop(first);
-        assert!(take(&own).is_some(), "given back to both");
-        drop(second);
     }
 
     fn body(bytes: &'static [u8]) -> WasiBody {

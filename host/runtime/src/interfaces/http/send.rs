@@ -15,13 +15,13 @@ use http::{Method, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use oncue_core::names::ProcessName;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use wasmtime_wasi_http::{Error, RequestOptions, Result, WasiBody};
 
+use super::permits::Permits;
 use super::{
-    ALL_CONNECTIONS, BETWEEN_BYTES_TIME, Bounded, CONNECT_TIME, Driver, FIRST_BYTE_TIME, MAX_BODY,
-    acquire_permits, check_size,
+    BETWEEN_BYTES_TIME, Bounded, CONNECT_TIME, Driver, FIRST_BYTE_TIME, MAX_BODY, check_size,
 };
 use crate::network::Network;
 use crate::network::connection::{Connection, Route};
@@ -35,7 +35,7 @@ pub(super) struct Client {
     pub(super) network: Network,
     pub(super) process: ProcessName,
     /// The permits for the instance's concurrent requests.
-    pub(super) permits: Arc<Semaphore>,
+    pub(super) permits: Permits,
 }
 
 impl Client {
@@ -44,7 +44,7 @@ impl Client {
         mut request: Request<WasiBody>,
         times: RequestOptions,
     ) -> Result<(Response<WasiBody>, Driver)> {
-        let permits = acquire_permits(Arc::clone(&self.permits), Arc::clone(&ALL_CONNECTIONS));
+        let permits = self.permits.acquire();
         let permits = timeout(times.connect_timeout.unwrap_or(CONNECT_TIME), permits).await;
         let Ok(Ok(permits)) = permits else {
             return Err(Error::ConnectionLimitReached);
@@ -144,7 +144,7 @@ struct Busy {
     connection: Connection,
     key: Key,
     idle_time: Duration,
-    _permits: [OwnedSemaphorePermit; 2],
+    _permits: [OwnedSemaphorePermit; 3],
 }
 
 impl Busy {

@@ -1,0 +1,104 @@
+//! Limits concurrent HTTP requests for each instance, for each process and for the host.
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock, Weak};
+
+use oncue_core::names::ProcessName;
+use parking_lot::Mutex;
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+
+const PER_INSTANCE: usize = 8;
+/// Leaves permits for other processes while one process waits for a slow server.
+const PER_PROCESS: usize = 224;
+/// Keeps guests from exhausting the host's file descriptors.
+const PER_HOST: usize = 256;
+
+static HOST: LazyLock<Shared> = LazyLock::new(Shared::default);
+
+/// The permits that instances share.
+struct Shared {
+    host: Arc<Semaphore>,
+    processes: Mutex<HashMap<ProcessName, Weak<Semaphore>>>,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        Self {
+            host: Arc::new(Semaphore::new(PER_HOST)),
+            processes: Mutex::default(),
+        }
+    }
+}
+
+impl Shared {
+    fn for_instance(&self, process: &ProcessName) -> Permits {
+        let mut processes = self.processes.lock();
+        let existing = processes.get(process).and_then(Weak::upgrade);
+        let of_process = existing.unwrap_or_else(|| {
+            let created = Arc::new(Semaphore::new(PER_PROCESS));
+            processes.retain(|_, permits| permits.strong_count() > 0);
+            processes.insert(process.clone(), Arc::downgrade(&created));
+            created
+        });
+        Permits {
+            instance: Arc::new(Semaphore::new(PER_INSTANCE)),
+            process: of_process,
+            host: Arc::clone(&self.host),
+        }
+    }
+}
+
+/// The three limits that apply to the requests of one instance.
+#[derive(Clone)]
+pub(super) struct Permits {
+    instance: Arc<Semaphore>,
+    process: Arc<Semaphore>,
+    host: Arc<Semaphore>,
+}
+
+impl Permits {
+    pub(super) fn new(process: &ProcessName) -> Self {
+        HOST.for_instance(process)
+    }
+
+    /// Waits until one more request is allowed. The narrowest limit comes first, so that a waiting
+    /// request holds no permit that others could use.
+    pub(super) async fn acquire(&self) -> Result<[OwnedSemaphorePermit; 3], AcquireError> {
+        Ok([
+            Arc::clone(&self.instance).acquire_owned().await?,
+            Arc::clone(&self.process).acquire_owned().await?,
+            Arc::clone(&self.host).acquire_owned().await?,
+        ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    /// Takes every permit that is available to `instances` new instances of a process.
+    fn take_all(shared: &Shared, process: &str, instances: usize) -> Vec<impl Sized + use<>> {
+        let mut context = Context::from_waker(Waker::noop());
+        let mut taken = Vec::new();
+        for _ in 0..instances {
+            let permits = shared.for_instance(&ProcessName::new(process).expect("a name"));
+            while let Poll::Ready(it) = std::pin::pin!(permits.acquire()).poll(&mut context) {
+                taken.push(it.expect("open"));
+            }
+        }
+        taken
+    }
+
+    #[test]
+    fn an_instance_and_a_process_get_only_their_share_of_the_host() {
+        let shared = Shared::default();
+        assert_eq!(take_all(&shared, "a", 1).len(), PER_INSTANCE);
+        let first = take_all(&shared, "a", 100);
+        assert_eq!(first.len(), PER_PROCESS);
+        assert_eq!(take_all(&shared, "b", 100).len(), PER_HOST - PER_PROCESS);
+        drop(first);
+        assert_eq!(take_all(&shared, "b", 100).len(), PER_PROCESS);
+    }
+}
