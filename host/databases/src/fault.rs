@@ -38,8 +38,7 @@ pub(crate) enum Fault {
     #[error("{0}")]
     Server(Box<ServerError>),
     #[error(
-        "the inbox table cannot be used: {cause}; let an administrator run the following, or \
-         grant the database with databases-at-least-once, which needs no table: {fix}"
+        "the inbox table cannot be used: {cause}; let an administrator run: {fix}"
     )]
     Inbox { cause: String, fix: String },
     #[error("the inbox table was replaced while a transaction began")]

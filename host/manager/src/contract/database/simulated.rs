@@ -68,6 +68,7 @@ struct Server {
     open: BTreeMap<u64, Open>,
     begun: u64,
     is_down: bool,
+    is_inbox_denied: bool,
     faults: VecDeque<CommitFault>,
     prunes: u64,
 }
@@ -87,6 +88,14 @@ fn rejected(sqlstate: &str, message: &str) -> DatabaseError {
 impl Server {
     fn check(&self) -> Result<(), DatabaseError> {
         (!self.is_down).then_some(()).ok_or_else(unavailable)
+    }
+
+    fn check_for(&self, needs_inbox: bool) -> Result<(), DatabaseError> {
+        if needs_inbox && self.is_inbox_denied {
+            let why = "database \"simulated\": the inbox table cannot be used".to_owned();
+            return Err(DatabaseError::Unavailable(why));
+        }
+        self.check()
     }
 
     fn is_locked(&self, keys: &[InboxKey], except: u64) -> bool {
@@ -201,6 +210,11 @@ impl SimulatedDatabase {
         });
     }
 
+    /// Makes every later transaction and check fail if it needs the inbox table.
+    pub fn deny_inbox(&self) {
+        self.server.lock().is_inbox_denied = true;
+    }
+
     /// Makes one upcoming commit go wrong.
     pub fn fail_commit(&self, fault: CommitFault) {
         self.server.lock().faults.push_back(fault);
@@ -264,8 +278,9 @@ impl Databases for SimulatedDatabase {
     fn begin(&self, begin: Begin) -> DatabaseFuture<'static, Begun> {
         let client = self.clone();
         Box::pin(async move {
+            let needs_inbox = begin.claims.is_some();
             let (id, generation) = client.change(|server| {
-                server.check()?;
+                server.check_for(needs_inbox)?;
                 server.begun += 1;
                 server.open.insert(server.begun, Open::default());
                 Ok::<_, DatabaseError>((server.begun, server.generation))
@@ -293,8 +308,8 @@ impl Databases for SimulatedDatabase {
         })
     }
 
-    fn check(&self, _: &DatabaseName, _: bool) -> DatabaseFuture<'static, String> {
-        let result = self.server.lock().check();
+    fn check(&self, _: &DatabaseName, inbox: bool) -> DatabaseFuture<'static, String> {
+        let result = self.server.lock().check_for(inbox);
         Box::pin(std::future::ready(result.map(|()| "simulated".to_owned())))
     }
 

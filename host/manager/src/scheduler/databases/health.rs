@@ -69,6 +69,8 @@ pub(super) struct Health {
     hindrance: Option<Problem>,
     /// Whether a task could not begin a transaction since the last check.
     pub(super) needs_check: bool,
+    /// Whether a check also requires the inbox table.
+    pub(super) needs_inbox: bool,
     pause: Millis,
     retry_at: Timestamp,
     stuck_retry_at: Timestamp,
@@ -84,6 +86,7 @@ impl Health {
 
     /// Records that the database's inbox table is in use.
     pub(super) fn uses_inbox(&mut self, now: Timestamp) {
+        self.needs_inbox = true;
         self.prune_at.get_or_insert(now.after(PRUNE_PERIOD));
     }
 
@@ -195,7 +198,7 @@ impl Health {
             return None;
         };
         let job: Job = if is_checked {
-            let check = pools.check(name, self.prune_at.is_some());
+            let check = pools.check(name, self.needs_inbox);
             Box::pin(async move { Finished::Checked(check.await) })
         } else {
             self.prune_at = Some(now.after(PRUNE_PERIOD));

@@ -256,6 +256,12 @@ impl DatabaseTable {
         });
         let (mut down, mut in_doubt) = (Vec::new(), Vec::new());
         for (name, database) in &mut self.by_name {
+            if database.health.is_down() {
+                // An unusable inbox table stops being an outage when no process needs it any more.
+                let mut processes = cx.catalog.processes.iter();
+                database.health.needs_inbox =
+                    processes.any(|(_, it)| it.attributes.grants.database.as_ref() == Some(name));
+            }
             let (outage, doubts) = database.health.alarms(&cx.shared, name, now);
             down.extend(outage);
             in_doubt.extend(doubts);

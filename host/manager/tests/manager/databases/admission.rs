@@ -59,6 +59,25 @@ fn an_outage_holds_the_queue_without_counting_and_raises_an_alarm() {
 }
 
 #[test]
+fn an_unusable_inbox_holds_the_queue_only_while_a_process_needs_it() {
+    let mut bank = Bank::serving(&[], &[]);
+    bank.database.deny_inbox();
+    bank.put(&["a"]);
+    bank.pass(12);
+    assert!(bank.rig.alarm("handler-database-down").is_some());
+    let grants = [
+        ("grants.database", ""),
+        ("grants.databases-at-least-once", "ledger"),
+    ];
+    bank.rig.process("teller", &grants);
+    for _ in 0..6 {
+        bank.rig.advance(1_000);
+    }
+    assert!(bank.rig.alarm("handler-database-down").is_none());
+    assert_eq!(bank.rig.waiting(), 1, "started tasks");
+}
+
+#[test]
 fn a_database_that_is_undefined_or_does_not_admit_the_process_starts_no_task() {
     let mut bank = Bank::new();
     bank.define(&[("processes", "somebody-else")]);
