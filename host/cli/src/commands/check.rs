@@ -255,6 +255,10 @@ fn judge_alarms(AlarmsView { active, mut alarms }: AlarmsView) -> Verdict {
 /// Adds a queue's dead letters and alarms to its Nagios check result, and raises the severity to
 /// match.
 fn add_troubles(verdict: &mut Verdict, view: &QueueView) {
+    // The alarms about a database belong to the host, so the queue does not list them.
+    if view.depth > 0 && view.reason.as_deref() == Some("database-unavailable") {
+        verdict.state = verdict.state.max(CheckState::Warning);
+    }
     if let Some(count @ 1..) = view.failures.as_ref().map(|it| it.dead_letters) {
         let letters = number_of(count, "dead letter");
         verdict.text.push_str(&format!(", {letters}"));
@@ -395,6 +399,13 @@ mod tests {
         }
         let none = judge_alarms(sample(json!({ "active": 0, "alarms": [] })));
         assert_eq!(none.state, CheckState::Ok);
+    }
+
+    #[test]
+    fn messages_that_wait_for_an_unavailable_database_are_a_warning() {
+        let view = json!({ "name": "q", "depth": 5, "reason": "database-unavailable" });
+        let verdict = judge(&sample(view), &args([None; 4]));
+        assert_eq!(verdict.state, CheckState::Warning);
     }
 
     #[test]

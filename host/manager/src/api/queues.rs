@@ -110,8 +110,8 @@ impl Queues<'_> {
         let in_flight = counts.in_unit + counts.leased;
         if in_flight > 0 {
             let text = format!(
-                "queue \"{name}\" has {} in use by consumers; wait until they are settled or \
-                 their leases expire",
+                "queue \"{name}\" has {} in use by consumers or in doubt; wait until they are \
+                 settled or their leases expire (see \"oncue explain {name}\")",
                 number_of(in_flight.unsigned_abs(), "message")
             );
             return Err(ApiError::new(Code::QueueInUse, text));

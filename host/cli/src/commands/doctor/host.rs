@@ -191,6 +191,7 @@ fn judge_queues(queues: &[QueueView]) -> Line {
         "component-quarantined",
         "start-failed",
         "no-worker",
+        "database-unavailable",
     ];
     let held = |queue: &QueueView| {
         let reason = queue.reason.as_deref().filter(|it| BAD.contains(it))?;
