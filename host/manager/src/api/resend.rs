@@ -2,8 +2,9 @@
 //! same unit of work, so that a redrive does not deliver it a second time.
 
 use bytes::Bytes;
+use oncue_core::code::Code;
 use oncue_core::lineage::{Event, EventKind};
-use oncue_core::message::{Header, Message, MessageId};
+use oncue_core::message::{DeadLetterReason, Header, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 
@@ -72,22 +73,45 @@ fn edited(original: Header, options: PutOptions, unset: &[String]) -> PutOptions
     }
 }
 
+/// Refuses to send a copy to the original's handler if that handler's database transaction may have
+/// committed. The inbox table recognizes only the original's id.
+fn check_not_in_doubt(original: &Message, to: &QueueName) -> Result<(), ApiError> {
+    // A channel's in-doubt dead letters name no task.
+    let is_in_doubt = original.dead_letter.as_deref().is_some_and(|record| {
+        matches!(record.reason, DeadLetterReason::InDoubt)
+            && record.task.is_some()
+            && record.queue == *to
+    });
+    if !is_in_doubt {
+        return Ok(());
+    }
+    let text = format!(
+        "the database transaction of message {} may have committed, and a copy would repeat it; \
+         redrive the message instead, so that the inbox table can recognize it",
+        original.header.id
+    );
+    Err(ApiError::new(Code::MessageInUse, text))
+}
+
 impl Messages<'_> {
     /// Builds the put for an edited copy of the message `original`, which is on `queue`. Blocks
     /// while reading the body.
     ///
     /// # Errors
-    /// Same as [`Messages::body`].
+    /// Same as [`Messages::body`], or `message-in-use` if the copy could repeat a database
+    /// transaction.
     pub fn copy_of(
         self,
         queue: &QueueName,
         original: &Message,
         edit: Edit,
     ) -> Result<PutRequest, ApiError> {
+        let to = edit
+            .to
+            .unwrap_or_else(|| resend_target(queue, original).clone());
+        check_not_in_doubt(original, &to)?;
         Ok(PutRequest {
-            queue: edit
-                .to
-                .unwrap_or_else(|| resend_target(queue, original).clone()),
+            queue: to,
             body: edit.body.map_or_else(|| self.body(&original.body), Ok)?,
             options: edited(original.header.clone(), edit.options, &edit.unset),
         })

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use oncue_core::outcome::CallEnd;
 use oncue_core::unit_of_work::{Put, Unit};
-use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::api::{DeadLetterFilter, Edit};
 use oncue_manager::contract::database::simulated::CommitFault;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::task::TaskCost;
@@ -306,6 +306,10 @@ fn deleting_the_database_by_force_makes_dead_letters_that_a_redrive_settles_once
     (bank.rig.ask(handle.databases().delete(ledger(), true))).unwrap();
     bank.pass(3);
     assert_eq!(bank.dead_letter().0, "in-doubt");
+
+    let letter = bank.rig.browse(DEAD).remove(0).message;
+    let copy = (handle.messages()).copy_of(&name(DEAD), &letter, Edit::default());
+    assert!(copy.is_err_and(|error| error.message.contains("redrive")));
 
     bank.database.set_down(false);
     bank.define(&[("url", "postgres://simulated.invalid/ledger")]);
