@@ -39,6 +39,16 @@ struct ScarceDisk {
     room: u64,
     /// The average disk space that a message takes besides its body, in bytes.
     overhead: u64,
+    /// The number of messages from which `overhead` was computed.
+    messages: u64,
+}
+
+impl ScarceDisk {
+    /// Returns the disk space that `depth` messages take besides their bodies. The average includes
+    /// the store's fixed size, so it must not be applied to messages that have arrived since.
+    fn overhead_of(self, depth: u64) -> u64 {
+        depth.min(self.messages).saturating_mul(self.overhead)
+    }
 }
 
 /// Returns the most that one queue may use, if the other queues leave `available`.
@@ -65,11 +75,12 @@ impl Usage {
         used: u64,
         stored: &StoredTotals,
     ) {
-        let overhead =
-            used.saturating_sub(unsigned(stored.bytes)) / unsigned(stored.messages).max(1);
+        let messages = unsigned(stored.messages);
+        let overhead = used.saturating_sub(unsigned(stored.bytes)) / messages.max(1);
         self.disk = (room < reserve.saturating_mul(SHARED_RESERVES)).then_some(ScarceDisk {
             room,
             overhead: overhead.min(MAX_OVERHEAD),
+            messages,
         });
     }
 
@@ -132,7 +143,7 @@ impl Batch {
             let (resource, used, room) = match (is_persistent, usage.disk) {
                 (true, None) => continue,
                 (true, Some(disk)) => {
-                    let overhead = unsigned(queue.durable.depth()).saturating_mul(disk.overhead);
+                    let overhead = disk.overhead_of(unsigned(queue.durable.depth()));
                     let used = unsigned(queue.durable.bytes).saturating_add(overhead);
                     ("disk space", used, disk.room)
                 }
@@ -156,5 +167,19 @@ impl Batch {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_is_not_charged_with_the_fixed_size_of_an_almost_empty_store() {
+        let (mut usage, mut stored) = (Usage::default(), StoredTotals::default());
+        stored.messages += 2;
+        usage.measure_disk(100 << 20, 256 << 20, 8 << 20, &stored);
+        let disk = usage.disk.expect("the disk is scarce");
+        assert_eq!(disk.overhead_of(10_000), 2 * MAX_OVERHEAD);
     }
 }
