@@ -37,9 +37,7 @@ pub(crate) enum Fault {
     PoolEmpty(u32),
     #[error("{0}")]
     Server(Box<ServerError>),
-    #[error(
-        "the inbox table cannot be used: {cause}; let an administrator run: {fix}"
-    )]
+    #[error("the inbox table cannot be used: {cause}; let an administrator run: {fix}")]
     Inbox { cause: String, fix: String },
     #[error("the inbox table was replaced while a transaction began")]
     InboxReplaced,
