@@ -283,7 +283,10 @@ async fn every_kind_of_change_has_its_entry() {
         let action = last["action"].as_str().expect("an action");
         assert!(!action.contains('/'), "{route} has no name: {action}");
         let is_on_object = template.contains('{');
-        assert_eq!(last["object"] == "nowhere", is_on_object, "{route}");
+        // The entry of a state key names the plugin and the key.
+        let is_named = last["object"] == "nowhere"
+            || (template.ends_with("{key}") && last["object"] == "nowhere/nowhere");
+        assert_eq!(is_named, is_on_object, "{route}");
     }
     assert!(asked > 15, "{asked} changes");
 }
