@@ -9,8 +9,9 @@ use crate::config::Config;
 /// store, plugins and the listener's own use.
 const OTHER_FILES: u64 = 768;
 
-/// The file descriptors for handlers' granted sockets and idle HTTP connections. Few hosts use them
-/// all, so they are requested from the system but never taken from client connections.
+/// The number of file descriptors for handlers' sockets and idle HTTP connections. They are
+/// included when the open file limit is raised. Few hosts use them all, so they are never deducted
+/// from the descriptors for client connections.
 const HANDLER_FILES: u64 = 384;
 
 /// Returns the server's connection limits, lowering `max-connections` if the open file limit is too

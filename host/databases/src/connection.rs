@@ -21,39 +21,44 @@ const CANCEL_GRACE: Duration = Duration::from_secs(2);
 /// How long the rest of an oversized result is read before the statement is cancelled.
 const DISCARD_TIME: Duration = Duration::from_millis(200);
 
-/// The maximum size of the results of the host's own statements. The largest is an inbox value.
+/// The maximum size of the results of the host's own statements, in bytes. The largest result is a
+/// value from the inbox table, which records the messages that were handled.
 const HOST_RESULT_BYTES: usize = 1 << 30;
 
-/// What a server reported about itself and the user's defaults after the login.
+/// The information that a server reported after the login, about itself and the user's default
+/// settings.
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) version: String,
     /// The value of `synchronous_commit` for commits. It is never `off`.
     pub(crate) synchronous_commit: String,
     pub(crate) is_serializable: bool,
-    /// The inbox table, once it has been found.
+    /// The inbox table, which records the messages that were handled, or `None` until this
+    /// connection has looked it up.
     pub(crate) inbox: Option<Inbox>,
 }
 
 pub(crate) struct Connection {
     wire: Wire,
     canceller: Canceller,
-    /// One timer is reused, because it belongs to the reactor and so works on any thread.
+    /// The timer for all timeouts on this connection. It is reused because it is registered with
+    /// the database I/O thread, and therefore works on whichever thread polls it.
     timer: Pin<Box<Sleep>>,
-    /// The number of statements in the group that has not been sent yet.
+    /// The number of statements that are queued to be sent together in the next round trip.
     queued: usize,
-    /// The number of groups whose response has not been read to its end.
+    /// The number of groups of pipelined statements whose responses have not been read completely.
     unanswered: usize,
     /// The transaction status that the server reported last: idle, in a transaction, or failed.
     status: u8,
-    /// The index of the server in the URL.
+    /// The index of the connected server among those that the URL lists.
     pub(crate) server: usize,
     pub(crate) opened: Instant,
     pub(crate) facts: Facts,
 }
 
 impl Connection {
-    /// Wraps a login. This must be called on the reactor.
+    /// Creates a connection from a completed login. This must be called on the database I/O thread
+    /// (the reactor).
     pub(crate) fn new(login: Login, server: usize) -> Self {
         Self {
             wire: Wire::new(login.stream),
@@ -89,7 +94,8 @@ impl Connection {
         self.queued
     }
 
-    /// Returns whether a response is outstanding, because its reader failed or gave up.
+    /// Returns whether a response is still unread, because the code that was reading it failed or
+    /// gave up.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.unanswered > 0
     }
@@ -104,7 +110,8 @@ impl Connection {
         !self.is_interrupted() && !self.is_in_transaction() && self.wire.is_quiet()
     }
 
-    /// Ends the current group. The next group runs even if this one fails.
+    /// Ends the current group of pipelined statements. An error makes the server skip the rest of
+    /// its group, but the next group still runs.
     pub(crate) fn end_group(&mut self) {
         self.wire.sync();
         (self.queued, self.unanswered) = (0, self.unanswered + 1);
@@ -121,7 +128,7 @@ impl Connection {
         }
     }
 
-    /// Creates a reply for the host's own statements.
+    /// Creates the value that collects the server's response to the host's own statements.
     pub(crate) fn host_reply() -> Reply {
         let mut reply = Reply::new(usize::MAX, HOST_RESULT_BYTES);
         reply.is_handlers = false;
@@ -137,8 +144,9 @@ impl Connection {
         is_complete.then_some(()).ok_or(Fault::Timeout(limit))
     }
 
-    /// Like [`Self::send`], but cancels a statement that takes too long or returns too much. Fails
-    /// with [`Fault::Timeout`] if it does not end even then.
+    /// Sends the queued statements like [`Self::send`], but cancels a statement that takes too long
+    /// or returns too much data. Fails with [`Fault::Timeout`] if the statement does not end after
+    /// it is cancelled.
     pub(crate) async fn send_cancellable(
         &mut self,
         reply: &mut Reply,
@@ -162,7 +170,8 @@ impl Connection {
         is_complete.then_some(()).ok_or(Fault::Timeout(limit))
     }
 
-    /// Reads until every group is answered. Returns `false` if the timer fires first.
+    /// Reads until the server has responded to all statements that were sent. Returns `false` if
+    /// the timeout expires first.
     async fn read(&mut self, reply: &mut Reply) -> Result<bool, Fault> {
         tokio::select! {
             biased;
@@ -195,7 +204,8 @@ impl Connection {
     }
 
     /// Rolls back any transaction, and removes everything that its statements left in the session.
-    /// Both are in one group, so that a pooler sends them to the same server connection.
+    /// Both commands are pipelined together, so that a connection pooler sends them to the same
+    /// server connection.
     pub(crate) async fn reset(&mut self) -> Result<(), Fault> {
         self.wire.clear();
         if self.is_in_transaction() {

@@ -17,15 +17,17 @@ const FACTS: &str = "SELECT current_setting('server_version'),
     current_setting('default_transaction_isolation') = 'serializable',
     current_setting('transaction_read_only')::boolean";
 
-/// Ends a session if it is still in the same transaction, and returns whether it was computing or
-/// waiting for a lock. A commit that waits for a standby is left alone, because ending that wait
-/// would make it visible before it is replicated.
+/// The statement that terminates a server session if the session is still in the same transaction.
+/// It returns whether the session was computing or waiting for a lock. A commit that waits for a
+/// standby is not interrupted, because the commit would then become visible before it is
+/// replicated.
 const TERMINATE: &str = "SELECT state = 'active' AND wait_event_type IS DISTINCT FROM 'Client',
     pg_terminate_backend(pid) FROM pg_stat_activity
     WHERE pid = $1 AND xact_start = $2
     AND wait_event IS DISTINCT FROM 'SyncRep'";
 
-/// Identifies the server's session that runs one transaction, even behind a pooler.
+/// Identifies the PostgreSQL server session that runs one transaction, even behind a connection
+/// pooler.
 #[derive(Clone, Debug)]
 pub(crate) struct Backend {
     pub(crate) server: usize,
@@ -98,8 +100,9 @@ impl Connector {
         Ok((connection, *field(facts, 4)? == Scalar::Boolean(true)))
     }
 
-    /// Ends a session whose connection the host has closed or lost. The server would otherwise keep
-    /// its locks until it notices. Returns whether a statement was still running.
+    /// Terminates a server session whose connection the host has closed or lost. The session would
+    /// otherwise keep its locks until the server notices the disconnect. Returns whether a
+    /// statement was still running.
     pub(crate) async fn terminate(self, backend: Backend) -> Result<bool, Fault> {
         let (mut connection, _) = self.open(backend.server).await?;
         let parameters = [parameter(backend.process), parameter(&backend.started)];

@@ -98,8 +98,9 @@ pub(crate) fn is_transient(error: &ServerError) -> bool {
     is_conflict(error) || of_server.contains(&error.sqlstate.as_str())
 }
 
-/// Returns whether an error in response to a commit leaves open whether it took effect. A pooler or
-/// proxy that has lost the server may report that without closing the client's connection.
+/// Returns whether it is unknown, after this error in response to a commit, if the commit took
+/// effect. For example, a connection pooler or proxy may report that it has lost the server without
+/// closing the client's connection.
 pub(crate) fn hides_outcome(error: &ServerError) -> bool {
     // These are: connection exceptions, shutdowns, and "statement completion unknown".
     let prefixes = ["08", "57P", "40003"];

@@ -11,17 +11,17 @@ use self::tokens::{Token, Tokens};
 /// The longest identifier that PostgreSQL does not truncate, in bytes.
 const NAME_BYTES_MAX: usize = 63;
 
-/// What the host does with a statement that it accepts.
+/// The kind of a handler's SQL statement, which determines how the host executes it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Statement {
-    /// The statement is sent as it is.
+    /// The statement is sent to the server unchanged.
     Plain,
     Savepoint(String),
     Release(String),
     RollbackTo(String),
 }
 
-/// The reason why a statement is not sent.
+/// The reason why the host refuses to send a handler's SQL statement to the database.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(

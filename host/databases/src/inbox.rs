@@ -20,39 +20,44 @@ const CREATE_TABLE: &str = "CREATE TABLE oncue_inbox (queue text, message text, 
 
 const CREATE_INDEX: &str = "CREATE INDEX ON oncue_inbox (keep_until)";
 
-/// The SQLSTATEs for a table that another connection has created in the meantime.
+/// The SQLSTATE codes with which creating the inbox table fails if another connection has just
+/// created it.
 const ALREADY_CREATED: [&str; 3] = ["23505", "42710", "42P07"];
 
-/// Finds the table on the user's search path. The host then uses the qualified name, because a
-/// handler can change the path.
+/// The query that finds the inbox table on the user's search path. The host then uses the table's
+/// schema-qualified name, because a handler can change the search path.
 const FIND: &str = "SELECT quote_ident(current_user), found.* FROM (VALUES (1)) one LEFT JOIN (
     SELECT relnamespace::regnamespace::text || '.oncue_inbox',
         has_table_privilege(oid, 'SELECT') AND has_table_privilege(oid, 'INSERT')
         AND has_table_privilege(oid, 'UPDATE') AND has_table_privilege(oid, 'DELETE')
     FROM pg_class WHERE oid = to_regclass('oncue_inbox')) found ON true";
 
-/// The time by which a claim's retention exceeds the configured one. The commit then normally
-/// leaves the indexed column unchanged, which saves PostgreSQL two index updates.
+/// The extra retention time that an inbox row gets when it is first locked for a message, in
+/// milliseconds. Completing the row then normally leaves the indexed `keep_until` column unchanged,
+/// which saves PostgreSQL two index updates.
 const RETENTION_SLACK: Millis = 60_000;
 
-/// The size from which a lookup returns no further values.
+/// The total size of values, in bytes, after which a lookup in the inbox table returns no further
+/// values.
 const LOOKUP_BYTES: usize = 16 << 20;
 
-/// The number of rows that one statement prunes.
+/// The maximum number of expired inbox rows that one statement deletes.
 pub(crate) const PRUNE_ROWS: u64 = 5000;
 
-/// The inbox table as a connection found it.
+/// The name and identity of the inbox table, as looked up by one connection. A handler's
+/// transaction records in this table which messages it has handled.
 #[derive(Clone, Debug)]
 pub(crate) struct Inbox {
-    /// The qualified name.
+    /// The table's schema-qualified name.
     pub(crate) table: String,
     pub(crate) identity: String,
-    /// The number of the table's file. It changes when the table is truncated or created again, and
-    /// is much cheaper to read than the identity.
+    /// The table's file node number in PostgreSQL. It changes when the table is truncated or
+    /// recreated, and is much cheaper to read than `identity`.
     pub(crate) file: Scalar,
 }
 
-/// Returns the user's name, and the table's qualified name with whether the user may use it.
+/// Looks up the inbox table. Returns the database user's name and, if the table exists, its
+/// schema-qualified name and whether the user has the privileges to use it.
 pub(crate) async fn find(
     connection: &mut Connection,
 ) -> Result<(String, Option<(String, bool)>), Fault> {
@@ -64,8 +69,8 @@ pub(crate) async fn find(
     Ok((text(found, 0)?.unwrap_or_default(), table))
 }
 
-/// Creates the table and its identity if they are missing. The connection must not be in a
-/// transaction.
+/// Creates the inbox table, and the row that holds its random id, if they are missing. The
+/// connection must not be in a transaction.
 pub(crate) async fn prepare(connection: &mut Connection) -> Result<Inbox, Fault> {
     let (user, mut table) = find(connection).await?;
     let grant = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON oncue_inbox TO {user};");
@@ -105,7 +110,8 @@ pub(crate) async fn prepare(connection: &mut Connection) -> Result<Inbox, Fault>
     Ok(inbox)
 }
 
-/// Returns an SQL expression for the table's identity, which is NULL if it has none.
+/// Returns an SQL expression for the inbox table's random id. The expression is NULL if the table
+/// has no id.
 pub(crate) fn identity(table: &str) -> String {
     format!(
         "(SELECT encode(value, 'hex') FROM {table} WHERE queue = '' AND message = ''
@@ -164,8 +170,9 @@ fn key_columns<'a>(keys: impl IntoIterator<Item = &'a InboxKey>) -> Vec<Vec<Scal
     columns
 }
 
-/// Queues the statement that locks the rows of `keys`, and creates those that are missing. Unlike
-/// a `SELECT`, it waits for a transaction that has inserted one of them.
+/// Queues the statement that locks the inbox rows of `keys`, and creates those that are missing.
+/// Unlike a `SELECT`, this statement waits for any open transaction that has inserted one of the
+/// rows.
 pub(crate) fn claim(
     connection: &mut Connection,
     table: &str,
@@ -185,7 +192,8 @@ pub(crate) fn claim(
     )
 }
 
-/// Returns those of `keys` that have a value, given the result of [`claim`].
+/// Returns the keys whose inbox rows already have a value, which means that their messages were
+/// already handled. `result` is the result of [`claim`].
 pub(crate) fn completed(keys: &[InboxKey], result: Option<&Rows>) -> Result<Vec<InboxKey>, Fault> {
     let mut completed = Vec::new();
     for row in &result.ok_or(Fault::Unexpected)?.rows {
@@ -201,9 +209,9 @@ pub(crate) fn completed(keys: &[InboxKey], result: Option<&Rows>) -> Result<Vec<
 /// The SQLSTATE with which [`complete`] fails if a row already has a value.
 pub(crate) const ALREADY_COMPLETE: &str = "23502";
 
-/// Queues the statement that stores the values in claimed rows. The `COMMIT` is sent before the
-/// result is read, so the statement itself must fail if a row has a value. It does so by setting
-/// `keep_until` to NULL.
+/// Queues the statement that marks messages as handled, by storing values in the inbox rows that
+/// [`claim`] has locked. The `COMMIT` is sent before the result is read, so the statement itself
+/// must fail if a row has a value. It does so by setting `keep_until` to NULL.
 pub(crate) fn complete(
     connection: &mut Connection,
     table: &str,
@@ -218,8 +226,8 @@ pub(crate) fn complete(
     upsert(connection, table, columns, keep_for, store)
 }
 
-/// Queues the statement that reads the values of claimed rows in the order of `keys`, up to a limit
-/// on their total size.
+/// Queues the statement that reads the values of locked inbox rows in the order of `keys`, up to a
+/// limit on their total size.
 pub(crate) fn read(
     connection: &mut Connection,
     table: &str,
@@ -237,7 +245,7 @@ pub(crate) fn read(
     connection.query(&statement, &Vec::from_iter(columns.iter().map(encode)), 0)
 }
 
-/// Queues the statement that deletes some of the rows whose retention has ended.
+/// Queues the statement that deletes some of the inbox rows whose retention time has ended.
 pub(crate) fn prune(connection: &mut Connection, table: &str) -> Result<(), Fault> {
     let statement = format!(
         "DELETE FROM {table} WHERE keep_until < now() AND ctid = ANY (ARRAY(

@@ -11,15 +11,18 @@ use crate::fault::Fault;
 use crate::inbox;
 use crate::pool::{Pool, Purpose};
 
-/// Queues the start of a transaction in which each statement sees the latest commits. Its limits
-/// are shorter than the host's own, so that a wait for a lock ends on the server too.
+/// Queues the start of a transaction in which each statement sees the latest commits. The
+/// transaction's timeouts on the server are shorter than the host's own timeout, so that the server
+/// does not keep waiting for a lock after the host has given up.
 fn begin(connection: &mut Connection) -> Result<(), Fault> {
     connection.command("BEGIN ISOLATION LEVEL READ COMMITTED")?;
     connection.command("SET LOCAL statement_timeout = '8s'")?;
     connection.command("SET LOCAL idle_in_transaction_session_timeout = '8s'")
 }
 
-/// Passes on a result. After a failure, the next call connects afresh, perhaps to a new primary.
+/// Returns `result` unchanged. If it reports a lost connection, a timeout or a read-only server,
+/// the pool's idle connections are closed. The next call then opens a new connection, perhaps to a
+/// new primary.
 fn noted<T>(pool: &Pool, result: Result<T, Fault>) -> Result<T, Fault> {
     if let Err(Fault::Lost(_) | Fault::Timeout(_) | Fault::ReadOnly) = &result {
         pool.close_idle();

@@ -25,7 +25,8 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 /// How long a connection is reused, so that a changed address or certificate takes effect.
 const AGE_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// What a connection is used for. Each purpose has its own permits, so neither waits for the other.
+/// The kind of work that a connection is used for. Each kind has its own connection limit, so that
+/// handlers and maintenance never wait for each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Handler,
@@ -118,7 +119,8 @@ impl Pool {
     }
 }
 
-/// The right to use one connection, which counts as in use until this is dropped.
+/// A permit to use one of the pool's connections. The connection counts as in use until the permit
+/// is dropped.
 struct Slot {
     pool: Arc<Pool>,
     _permit: OwnedSemaphorePermit,
@@ -138,14 +140,15 @@ impl Drop for Slot {
     }
 }
 
-/// A connection in use. Dropping the lease cleans the connection up in the background, and only
-/// then lets the next caller have it.
+/// A connection that is borrowed from the pool. When this value is dropped, the connection is
+/// cleaned up in the background, and only then becomes available to the next caller.
 pub(crate) struct Lease {
     pub(crate) pool: Arc<Pool>,
     held: Option<(Slot, Connection)>,
     /// Whether the connection was idle in the pool, and so may have broken unnoticed.
     pub(crate) is_reused: bool,
-    /// The session of the open transaction. While this is set, the connection needs a reset.
+    /// The server session that runs the open transaction. While this is set, the connection must be
+    /// reset before it is reused.
     pub(crate) backend: Option<Backend>,
 }
 
@@ -169,7 +172,8 @@ impl Lease {
         }
     }
 
-    /// Returns the connection, unless it was closed or an exchange on it was interrupted.
+    /// Returns the connection, unless it was closed or a request on it was interrupted before the
+    /// response was read.
     pub(crate) fn connection(&mut self) -> Result<&mut Connection, Fault> {
         match &mut self.held {
             Some((_, connection)) if !connection.is_interrupted() => Ok(connection),
@@ -177,12 +181,13 @@ impl Lease {
         }
     }
 
-    /// Closes the connection without a reset.
+    /// Closes the connection instead of resetting it for reuse.
     pub(crate) fn close(&mut self) {
         self.held = None;
     }
 
-    /// Closes the connection and ends its session. Returns whether a statement was still running.
+    /// Closes the connection and terminates its session on the server. Returns whether a statement
+    /// was still running.
     pub(crate) async fn terminate(&mut self) -> bool {
         let (Some((slot, connection)), Some(backend)) = (self.held.take(), self.backend.take())
         else {

@@ -16,7 +16,8 @@ static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
-/// Runs `work` on the thread and waits for its result. The work continues if the caller gives up.
+/// Runs `work` on the database I/O thread and waits for its result. The work continues if the
+/// caller gives up.
 pub(crate) async fn run<T: Send + 'static>(
     work: impl Future<Output = Result<T, Fault>> + Send + 'static,
 ) -> Result<T, Fault> {
@@ -26,7 +27,7 @@ pub(crate) async fn run<T: Send + 'static>(
     ended.map_err(|error| Fault::Thread(error.to_string()))?
 }
 
-/// Runs `work` on the thread without waiting for it.
+/// Runs `work` on the database I/O thread, without waiting for the result.
 pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = &*RUNTIME {
         runtime.spawn(work);

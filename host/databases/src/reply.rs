@@ -8,24 +8,27 @@ use oncue_core::sql::{Column, Rows, ServerError};
 use crate::values::{Decoder, Undecodable};
 use crate::wire::{Message, malformed};
 
-/// A rule that a statement's result broke. The rest of the result is discarded.
+/// The reason why the host rejects a statement's result. The rest of the result is discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Violation {
     Rows,
     Bytes,
-    /// The statement changed how values are written, or a value could not be read.
+    /// The statement changed a setting that controls the text format of values, or a value could
+    /// not be decoded.
     Format,
 }
 
 pub(crate) struct Reply {
     /// The result of each statement that completed, in order.
     pub(crate) results: Vec<Rows>,
-    /// Whether a `COMMIT` committed. In a failed transaction it completes as a `ROLLBACK`.
+    /// Whether a `COMMIT` statement really committed. In a failed transaction, PostgreSQL treats
+    /// `COMMIT` as `ROLLBACK`.
     pub(crate) has_committed: bool,
     /// The error of the statement that failed.
     pub(crate) error: Option<ServerError>,
     pub(crate) violation: Option<Violation>,
-    /// Whether the statement is a handler's, which must not change how values are written.
+    /// Whether the statement comes from a handler. Such a statement must not change the settings
+    /// that control the text format of values.
     pub(crate) is_handlers: bool,
     current: Rows,
     decoder: Decoder,

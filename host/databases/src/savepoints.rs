@@ -9,15 +9,17 @@ pub(crate) const DEPTH_MAX: usize = 256;
 /// The creator of a savepoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// The host, for one call of the handler. This is always the outermost savepoint.
+    /// The host set the savepoint for one call of the handler. This is always the outermost
+    /// savepoint.
     Call,
-    /// The handler, with the function `begin`.
+    /// The handler set the savepoint by calling the function `begin`.
     Nested,
-    /// The handler, with the statement `SAVEPOINT`.
+    /// The handler set the savepoint with a `SAVEPOINT` statement that has this name.
     Named(String),
 }
 
-/// Each method that changes the stack returns the statement that does the same on the server.
+/// The stack of savepoints in one transaction. Each method that changes the stack returns the SQL
+/// statement that makes the same change on the server.
 #[derive(Debug, Default)]
 pub(crate) struct Savepoints(Vec<Owner>);
 
@@ -36,13 +38,15 @@ impl Savepoints {
         format!("SAVEPOINT oncue_{}", self.0.len() - 1)
     }
 
-    /// Removes the savepoint at `position` and all inside it.
+    /// Removes the savepoint at `position` and all later ones, and returns the `RELEASE` statement
+    /// to send.
     pub(crate) fn release(&mut self, position: usize) -> String {
         self.0.truncate(position);
         format!("RELEASE oncue_{position}")
     }
 
-    /// Removes all savepoints inside the one at `position`.
+    /// Removes all savepoints after the one at `position`, and returns the `ROLLBACK TO` statement
+    /// to send.
     pub(crate) fn roll_back_to(&mut self, position: usize) -> String {
         self.0.truncate(position + 1);
         format!("ROLLBACK TO oncue_{position}")

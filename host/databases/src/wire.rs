@@ -20,11 +20,12 @@ const HEADER_BYTES: usize = 5;
 /// The size of a read, and the capacity that an idle connection's buffers keep.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// The part of an error, notice or notification that is kept. A statement chooses their size.
+/// The maximum number of bytes that are kept of an error, notice or notification from the server.
+/// The limit is needed because a handler's statement can make these messages arbitrarily large.
 const REPORT_BYTES_MAX: usize = 16 << 10;
 
-/// The maximum size of any other message except a row. A description of 1,664 columns, which is
-/// PostgreSQL's limit, fits.
+/// The maximum size in bytes of a server message other than a row, error, notice or notification.
+/// It is large enough for a description of 1,664 columns, which is PostgreSQL's limit.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 const BYTEA: u32 = 17;
@@ -100,7 +101,7 @@ impl Wire {
         frontend::execute("", rows.unwrap_or(0), &mut self.output)
     }
 
-    /// Forgets the statements that are queued. No part of them may have been sent.
+    /// Discards the queued statements. Call this only if no part of them has been sent yet.
     pub(crate) fn clear(&mut self) {
         self.output.clear();
     }
@@ -164,8 +165,8 @@ impl Wire {
         Ok(Some(Message { kind, body, length }))
     }
 
-    /// Returns whether an idle connection still looks usable. A server that has closed it, or is
-    /// about to, has sent something.
+    /// Returns whether an idle connection still looks usable, which is the case if there is nothing
+    /// to read. A server sends something when it closes a connection or is about to.
     pub(crate) fn is_quiet(&mut self) -> bool {
         let mut context = Context::from_waker(Waker::noop());
         pin!(self.next(0)).poll(&mut context).is_pending()
@@ -179,7 +180,8 @@ impl Wire {
         }
     }
 
-    /// Tells the server that the connection is closed on purpose, if that needs no waiting.
+    /// Notifies the server that the connection is being closed deliberately, if the message can be
+    /// sent without blocking.
     pub(crate) fn terminate(&mut self) {
         self.clear();
         frontend::terminate(&mut self.output);

@@ -87,7 +87,8 @@ pub(crate) struct Address {
     pub(crate) shown: String,
 }
 
-/// A problem with a connection string, as a phrase that follows the name of the string.
+/// A problem with a connection string. The text is a phrase without a subject, which the caller
+/// prefixes with the connection string's name.
 #[derive(Debug, thiserror::Error)]
 #[error("the store's URL {0}")]
 pub(crate) struct InvalidUrl(pub(crate) String);
@@ -101,8 +102,8 @@ impl Address {
         Self::parse_in(text, |name| std::env::var(name).ok())
     }
 
-    /// Parses the connection string of a handlers' database. The environment and the home directory
-    /// are not read, because the credentials there are meant for the store's database.
+    /// Parses the connection string of a database that handlers use. The environment and the home
+    /// directory are not read, because the credentials there are meant for the store's database.
     pub(crate) fn parse_isolated(text: &str) -> io::Result<Self> {
         let text = text.trim();
         let mut parameters = Parameters::parse(text)?;

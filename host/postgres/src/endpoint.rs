@@ -76,7 +76,8 @@ impl From<tokio_postgres::Error> for ConnectError {
     }
 }
 
-/// The servers of a handlers' database. It is displayed as its URL without the password.
+/// The servers of a database that handlers use. The value is displayed as the database's URL
+/// without the password.
 #[derive(Clone)]
 pub struct Endpoint(Arc<Address>);
 
@@ -156,8 +157,8 @@ pub struct Canceller {
 }
 
 impl Canceller {
-    /// Sends a cancel request, and waits until the server has processed it, so that it cannot hit a
-    /// later statement. The caller must apply a timeout.
+    /// Sends a cancel request, and waits until the server has processed the request, so that it
+    /// cannot cancel a later statement by mistake. The caller must apply a timeout.
     pub async fn cancel(&self) -> Result<(), ConnectError> {
         let config = &self.endpoint.0.servers[self.server].config;
         let socket = self.peer.connect(config).await?;
@@ -170,7 +171,8 @@ impl Canceller {
     }
 }
 
-/// A TLS connector that passes on a stream whose TLS has been negotiated already.
+/// A TLS connector that returns its stream unchanged, because TLS has already been negotiated on
+/// it.
 struct AlreadySecured;
 
 impl TlsConnect<Lent> for AlreadySecured {

@@ -46,8 +46,8 @@ pub(crate) struct GuestSnapshot {
     pub(crate) host_call_bytes: u64,
     /// The panic or exception message found at the end of the guest's standard error.
     pub(crate) trap_cause: String,
-    /// An uncaught JavaScript exception with its stack. It replaces the WebAssembly backtrace,
-    /// which has only the interpreter's functions.
+    /// An uncaught JavaScript exception with its stack trace. It is reported instead of the
+    /// WebAssembly backtrace, which shows only the interpreter's functions.
     pub(crate) script_error: Option<String>,
 }
 

@@ -95,14 +95,15 @@ impl WasmTaskHost {
         })
     }
 
-    /// Sets where the secrets of plugins are looked up.
+    /// Sets the source from which the secrets of plugins are read.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = secrets;
         self
     }
 
-    /// Sets how handlers connect to the servers that they are granted.
+    /// Sets the network through which handlers connect to the servers that they are allowed to
+    /// reach.
     #[must_use]
     pub fn with_network(mut self, network: Network) -> Self {
         self.network = Arc::new(network);

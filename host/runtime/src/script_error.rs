@@ -16,13 +16,14 @@ const HEADER_LINES: usize = 3;
 /// The start of the line that follows a Rust panic message.
 const BACKTRACE_HINT: &str = "note: run with `RUST_BACKTRACE";
 
-/// An exception that ended a call.
+/// An uncaught JavaScript exception that ended a handler call.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ScriptError {
     pub(crate) message: String,
     /// The stack with the innermost call first, each as `at name (file:line)`.
     pub(crate) frames: Vec<String>,
-    /// The position of the binding's panic in the text that was searched.
+    /// The byte range of the panic message, in which the QuickJS binding printed the exception,
+    /// within the text that was searched.
     pub(crate) span: Range<usize>,
 }
 

@@ -32,7 +32,7 @@ const MIN_END: usize = 4;
 #[derive(Clone, Debug, Default)]
 pub struct Secrets {
     directories: Vec<PathBuf>,
-    /// Whether a secret that is not set has its placeholder as its value.
+    /// Whether looking up a secret that is not set returns a placeholder value instead of an error.
     uses_placeholders: bool,
 }
 
@@ -49,8 +49,8 @@ impl Secrets {
         }
     }
 
-    /// Gives a placeholder for each secret that is not set. Handler tests with recorded responses
-    /// use this, because they contact no server.
+    /// Makes the lookup return a placeholder value for each secret that is not set. Handler tests
+    /// with recorded responses use this, because they contact no server.
     #[must_use]
     pub fn or_placeholders(self) -> Self {
         Self {

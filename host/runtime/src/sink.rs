@@ -170,8 +170,8 @@ impl Log {
         crate::trap_cause::of(&self.error_tail())
     }
 
-    /// If the call ended with a JavaScript exception, returns the exception with its stack in
-    /// lines, and puts that form in the place of the binding's panic in the log.
+    /// Returns the JavaScript exception that ended the call, if any, formatted with one line per
+    /// stack frame. That text also replaces the QuickJS binding's panic message in the log.
     pub(crate) fn rewrite_script_error(&self) -> Option<String> {
         let exception = ScriptError::find(&self.error_tail())?.to_string();
         let mut kept = self.0.lock();

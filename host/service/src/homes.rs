@@ -34,8 +34,8 @@ pub struct Home {
     /// The attributes of the channel to the queue manager that stores the queue, or an error
     /// message that explains why no channel is available.
     pub channel: Result<ChannelAttributes, String>,
-    /// Whether puts are disabled on this manager. A put is then forwarded only to find out whether
-    /// it repeats one that the home has stored.
+    /// Whether puts to the queue are disabled on this manager. A put is then forwarded only to find
+    /// out whether it is a retry of a put that the remote queue manager has already stored.
     pub is_repeat_only: bool,
 }
 

@@ -19,17 +19,21 @@ use parking_lot::Mutex;
 use crate::error::Result;
 use crate::session::Session;
 
-/// The number of mismatches that one caller is told about for one key.
+/// The number of times that one caller is told that an idempotency key was already used for a
+/// different message. The limit keeps the caller from guessing that message's body.
 const MAX_MISMATCHES: u8 = 3;
 
-/// The number of keys for which one caller's mismatches are counted.
+/// The maximum number of idempotency keys for which one caller's mismatches are counted. A mismatch
+/// is a put that reuses a key with a different message.
 const MAX_KEYS: usize = 10_000;
 
-/// The shortest time for which mismatches are remembered, in milliseconds. The queue's home may
-/// remember keys for longer than the local definition says.
+/// The minimum time for which a put that reused an idempotency key with a different message is
+/// remembered, in milliseconds. The queue manager that stores the queue may remember keys for
+/// longer than the local definition says.
 const MIN_MEMORY: Millis = 600_000;
 
-/// The recent mismatches of all callers, by the caller's name.
+/// For each caller's name, counts the recent puts that reused an idempotency key with a different
+/// message.
 #[derive(Default)]
 pub(crate) struct KeyReuse {
     callers: Mutex<HashMap<String, Mismatches>>,
@@ -38,15 +42,18 @@ pub(crate) struct KeyReuse {
 
 #[derive(Default)]
 struct Mismatches {
-    /// The number of mismatches and the time at which they are forgotten, by hash of queue and key.
+    /// For each hash of a queue and an idempotency key, the number of puts that reused the key with
+    /// a different message, and the time at which that count expires.
     by_key: HashMap<u64, (u8, Timestamp)>,
-    /// The time until which all comparisons are refused, because a mismatch could not be counted.
-    /// Evicting another key instead would let the caller reset that key's count.
+    /// The time until which all of this caller's puts that reuse an idempotency key are refused,
+    /// because there was no room to count a mismatch. Evicting another key instead would let the
+    /// caller reset that key's count.
     overflow_until: Timestamp,
 }
 
 impl Mismatches {
-    /// Counts a comparison, and returns whether the caller may learn its result.
+    /// Records a put that reuses an idempotency key. Returns whether the caller may learn if its
+    /// message equals the original one, which `is_same` says.
     fn admit(&mut self, key: u64, is_same: bool, now: Timestamp, until: Timestamp) -> bool {
         let known = self.by_key.get(&key).filter(|(_, until)| now < *until);
         let count = known.map_or(0, |(count, _)| *count);
@@ -69,7 +76,8 @@ impl Mismatches {
 }
 
 impl Session {
-    /// Returns whether the caller may read the bodies on a queue, and so has no need to guess.
+    /// Returns whether the caller may read the message bodies on a queue. Such a caller gains
+    /// nothing by guessing a body through a reused idempotency key.
     fn may_read(&self, queue: &QueueName) -> bool {
         let identity = self.identity();
         identity.may_on(Right::Browse, queue) || identity.may_on(Right::Get, queue)

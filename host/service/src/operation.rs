@@ -239,7 +239,7 @@ operations! {
     RunSchedule => change(OnQueue(Operate), "schedule-run"),
     /// Reads a queue in order to edit its definition.
     PrepareDefinition => read(OnQueue(Define)),
-    /// Computes what a set of definitions would change.
+    /// Previews the changes that applying a set of definitions would make.
     LookAtDefinitions => traffic(Somewhere(Define), Effect::Change),
     /// Applies a set of definitions. The caller's rights are checked for each definition.
     ApplyDefinitions => change(Somewhere(Define), "definitions-apply"),

@@ -18,7 +18,7 @@ use oncue_manager::observe::failed_units::FailedUnit;
 const DATABASE_ERROR: &str = "an error occurred; its details need the right \"observe\"";
 
 /// Masks the names of queues that the identity may not see in a handler's error message or in the
-/// reason for a hold. Also masks the errors of databases.
+/// reason why a queue's processing is suspended. Also masks error messages from databases.
 pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     if !identity.may(Right::Observe) {
         let masked = redact::queues(text, |queue| identity.sees(queue));
@@ -26,8 +26,9 @@ pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     }
 }
 
-/// Replaces the rest of a line after `database "NAME": `, which begins every failure of a database.
-/// The rest can quote its definition, such as the server's address, the user and the secret's file.
+/// Redacts the text that follows `database "NAME": ` in a line. Every database error starts with
+/// that prefix. The text after it can quote the database's definition, such as the server's
+/// address, the user and the secret's file.
 fn without_database_error(line: &str) -> String {
     let cause = line.match_indices("database \"").find_map(|(at, label)| {
         let (_, after_name) = line[at + label.len()..].split_once('"')?;

@@ -115,7 +115,7 @@ pub enum CommitError {
          [store-full]"
     )]
     Full,
-    /// A put would take a queue beyond its share of the disk or of memory. Nothing was written.
+    /// A put would make a queue exceed its share of the disk or of memory. Nothing was written.
     #[error(
         "queue \"{queue}\" has used up its share of the {resource}, and the rest is kept for other \
          queues; drain it [store-full]"

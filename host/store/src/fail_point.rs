@@ -36,9 +36,11 @@ pub(crate) const SYNC_FAIL: &str = "commit.sync.fail";
 pub(crate) const TAKE_ABORT: &str = "take.after-hold.abort";
 /// A fail point that makes the disk guard's thread panic.
 pub(crate) const GUARD_PANIC: &str = "guard.step.panic";
-/// A fail point that aborts the process after a handler's inbox rows are claimed.
+/// A fail point that aborts the process after a handler's transaction has claimed its messages'
+/// rows in the inbox table, which detects duplicate deliveries.
 pub const SQL_CLAIMED_ABORT: &str = "sql.after-claim.abort";
-/// A fail point that aborts the process after a handler's call, before its intents are durable.
+/// A fail point that aborts the process after a handler's call, but before the store has durably
+/// recorded that the handler's database transaction is about to commit.
 pub const SQL_CALLED_ABORT: &str = "sql.after-call.abort";
 /// A fail point that aborts the process just before a handler's transaction is committed.
 pub const SQL_BEFORE_COMMIT_ABORT: &str = "sql.before-commit.abort";
@@ -46,7 +48,8 @@ pub const SQL_BEFORE_COMMIT_ABORT: &str = "sql.before-commit.abort";
 pub const SQL_REPLY_LOST: &str = "sql.commit.reply-lost";
 /// A fail point that aborts the process between the database's commit and the store's.
 pub const SQL_AFTER_COMMIT_ABORT: &str = "sql.after-commit.abort";
-/// A fail point that aborts the process after it has read the inbox rows of messages in doubt.
+/// A fail point that aborts the process after it has read the inbox table to find out whether
+/// transactions with an unknown outcome were committed.
 pub const SQL_RESOLVE_ABORT: &str = "sql.resolve.abort";
 
 /// Records that execution has reached the named fail point (a place where tests inject faults).

@@ -112,8 +112,8 @@ pub trait Store: Send + Sync + 'static {
     /// took the message.
     fn has_uncommitted(&self, owner: OwnerId) -> bool;
 
-    /// Returns whether a suspect is being processed. A suspect is a message that was in flight
-    /// during a crash. While one is being processed, [`Store::take`] stops at the next suspect.
+    /// Returns whether a message that was in flight during a crash (a suspect) is being processed
+    /// again. While that is so, [`Store::take`] stops when it reaches another such message.
     fn has_suspect_in_flight(&self) -> bool;
 
     /// Allows the next suspect to be taken without waiting for those that are still being
@@ -430,8 +430,8 @@ pub enum StopReason {
     /// The store's directory was deleted, moved or replaced, so new commits would not survive a
     /// restart.
     Missing,
-    /// The owner of a shared store has not renewed its lease in time. Commits wait and no new work
-    /// should start, until the lease is renewed or lost.
+    /// The host that owns a shared store has not renewed its ownership lease in time. Until the
+    /// lease is renewed or lost, commits wait and no new work should start.
     Unconfirmed,
     /// This host no longer owns the shared store.
     Moved,

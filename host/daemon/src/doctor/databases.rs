@@ -13,11 +13,12 @@ use super::line::{FindingState, Line};
 /// The time limit for checking one database. All databases are checked concurrently.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The maximum number of unusable grants that `oncue doctor` reports.
+/// The maximum number of unusable database grants (permissions for a process to use a database)
+/// that `oncue doctor` reports.
 const MAX_GRANTS: usize = 20;
 
-/// Returns a finding for each database, and for each grant that names an unusable one. Call it on a
-/// blocking thread of the async runtime.
+/// Returns a finding for each database, and for each process that is granted a database that it
+/// cannot use. Call this function on a blocking thread of the async runtime.
 pub(super) fn check(handle: &Handle) -> Vec<Line> {
     tokio::runtime::Handle::current().block_on(async {
         let Ok(all) = handle.databases().list().await else {
@@ -59,7 +60,8 @@ async fn judge(handle: Handle, view: DatabaseView) -> Line {
     line(name, FindingState::Warn, fact, cure)
 }
 
-/// Returns a finding for each grant of a database that is undefined or does not admit the process.
+/// Returns a finding for each process that is granted a database which is not defined, or whose
+/// definition does not allow that process.
 async fn unusable_grants(handle: &Handle, databases: &[DatabaseView]) -> Vec<Line> {
     let processes = handle.processes().list(None, usize::MAX).await;
     let mut lines = Vec::new();

@@ -14,8 +14,10 @@ use crate::pool::{Pool, Purpose};
 use crate::values::parameter;
 use crate::wire::Parameter;
 
-/// Identifies the session and the inbox's file, and applies settings for this transaction only, as
-/// a pooler requires. The last three make the text forms of values independent of the defaults.
+/// The query that runs at the start of a transaction. It reads the identity of the server session
+/// and the inbox table's file node number. It also applies settings for this transaction only, as a
+/// connection pooler requires. The last three settings make the text format of values independent
+/// of the server's defaults.
 const SETTINGS: &str = "SELECT pg_backend_pid(), now(), pg_relation_filenode($3),
     current_setting('transaction_read_only'), set_config('statement_timeout', $1, true),
     set_config('idle_in_transaction_session_timeout', $2, true),
@@ -53,7 +55,8 @@ pub(crate) async fn begin(pool: &Arc<Pool>, begin: &Begin) -> Result<Begun, Faul
 type Claimed = (String, Vec<InboxKey>);
 
 impl OpenTransaction {
-    /// Returns the inbox's identity, and the claimed keys that already have a value.
+    /// Starts the transaction. Returns the inbox table's id, and the keys of the requested messages
+    /// that the table already records as handled.
     async fn start(&mut self, begin: &Begin) -> Result<Claimed, Fault> {
         let attributes = self.lease.pool.attributes.clone();
         let connection = self.lease.connection()?;

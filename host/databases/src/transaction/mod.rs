@@ -22,13 +22,13 @@ use crate::inbox;
 use crate::pool::Lease;
 use crate::savepoints::{Owner, Savepoints};
 
-/// Returns the time limit for statements of the host that may wait for locks or run triggers. The
-/// server's own limit normally ends them first.
+/// Returns the timeout for the host's own statements that may wait for locks or run triggers. It is
+/// longer than the server's `statement_timeout`, which normally ends such statements first.
 fn host_timeout(attributes: &DatabaseAttributes) -> Duration {
     Duration::from_millis(attributes.statement_timeout) + HOST_TIMEOUT
 }
 
-/// The failure of an operation, by whose fault it is.
+/// The failure of an operation, classified by whether the handler caused it.
 enum Failure {
     Handler(SqlError),
     Other(Fault),
@@ -62,7 +62,8 @@ struct OpenTransaction {
     /// Whether the server made the transaction read-only, as a standby does.
     is_read_only: bool,
     savepoints: Savepoints,
-    /// Whether a call has begun whose savepoint is not set yet. A call without SQL needs none.
+    /// Whether a handler call has begun and its savepoint has not been set yet. The savepoint is
+    /// set lazily, because a call that runs no SQL needs none.
     owes_savepoint: bool,
     /// The error that aborted the transaction.
     aborted_by: Option<String>,
@@ -87,7 +88,8 @@ impl OpenTransaction {
         }
     }
 
-    /// Records that the server has aborted the transaction, and decides whose fault that is.
+    /// Records that the server has aborted the transaction, and determines whether the handler
+    /// caused the error.
     fn abort(&mut self, error: ServerError) -> Failure {
         self.aborted_by = Some(error.to_string());
         let is_standby = self.is_read_only && error.sqlstate == READ_ONLY;
@@ -108,7 +110,8 @@ impl OpenTransaction {
         Err(server_error("25P02", message))
     }
 
-    /// Returns the connection for work of the current call, after setting the call's savepoint.
+    /// Returns the connection on which to run a statement of the current handler call. The call's
+    /// savepoint is queued first if it has not been set yet.
     fn for_call(&mut self) -> Result<&mut Connection, Failure> {
         self.refuse_if_aborted()?;
         let connection = self.lease.connection()?;

@@ -16,11 +16,12 @@ use crate::values::encode;
 /// The maximum number of parameters, which every version of the protocol and pooler accepts.
 const PARAMETERS_MAX: usize = i16::MAX as usize;
 
-/// The number of queued statements about savepoints at which they are sent on their own.
+/// The number of queued savepoint statements at which they are sent without waiting for the
+/// handler's next statement.
 const QUEUED_MAX: usize = 32;
 
-/// How long after its time limit the host cancels a statement. The server ends it first, unless the
-/// handler has changed `statement_timeout`.
+/// How long the host waits after a statement's time limit before it cancels the statement. The
+/// server normally ends the statement first, unless the handler has changed `statement_timeout`.
 const CANCEL_DELAY: Duration = Duration::from_millis(500);
 
 /// A statement that always fails.
@@ -81,7 +82,8 @@ impl OpenTransaction {
         Ok(connection.command(&self.savepoints.release(position))?)
     }
 
-    /// Rolls back to a savepoint at once, so that the locks taken since are released.
+    /// Rolls back to a savepoint immediately instead of queueing the rollback, so that the locks
+    /// taken since the savepoint are released.
     async fn undo(&mut self, owner: &Owner) -> Result<(), Failure> {
         let position = self.position(owner)?;
         if self.lease.connection().is_err() {
@@ -172,8 +174,9 @@ impl OpenTransaction {
         }
     }
 
-    /// Ends the session of a statement that a cancel request did not stop. That is the handler's
-    /// fault only if the statement was really running, and not lost on the network.
+    /// Terminates the server session of a statement that a cancel request did not stop. The failure
+    /// is attributed to the handler only if the statement was really running, and was not lost on
+    /// the network.
     async fn give_up(&mut self, limit: Duration) -> Failure {
         if !self.lease.terminate().await {
             return Fault::Timeout(limit).into();

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-/// Writes an array. Every element is quoted, so none can be taken for `NULL` or a delimiter.
+/// Formats an array in PostgreSQL's text format. Every element is quoted, so that none can be
+/// mistaken for `NULL` or a delimiter.
 pub(super) fn write<'a>(items: impl Iterator<Item = Option<Cow<'a, str>>>) -> String {
     let mut array = String::from("{");
     for (index, item) in items.enumerate() {

@@ -4,11 +4,12 @@ use oncue_core::sql::{Column, Scalar, Value};
 
 use super::{arrays, times};
 
-/// The bytes that each field or array element counts in addition to its text. Without them, a
-/// result of many small values would need many times the limit in memory.
+/// The overhead in bytes that each field or array element counts against the result's size limit,
+/// in addition to its text. Without it, a result with many small values would use many times more
+/// memory than the limit.
 const VALUE_BYTES: usize = 40;
 
-/// The reason why a row is not returned.
+/// The reason why a result row cannot be decoded for the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Undecodable {
     TooLarge,
@@ -65,7 +66,7 @@ const TYPES: [(u32, u32, Kind); 24] = [
 pub(crate) struct Decoder {
     /// The kind of each column, and whether the column is an array.
     columns: Vec<(Kind, bool)>,
-    /// The number of bytes that the rest of the result may have.
+    /// The number of bytes that remain of the result's size limit.
     left: usize,
 }
 
@@ -88,7 +89,7 @@ impl Decoder {
         self.columns = columns.iter().map(kind).collect();
     }
 
-    /// Returns the number of bytes that the rest of the result may have.
+    /// Returns the number of bytes that remain of the result's size limit.
     pub(crate) fn left(&self) -> usize {
         self.left
     }

@@ -23,14 +23,16 @@ pub(super) type Socket = Either<TcpStream, UnixStream>;
 /// The time allowed for each address of a host name, unless the URL sets `connect_timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The address to which a connection was made. A cancel request must go to the same one.
+/// The address to which a connection was made. A request to cancel a statement must go to the same
+/// address.
 #[derive(Clone)]
 pub(super) enum Peer {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
 
-/// Connects to the first address of the configured server that accepts.
+/// Tries the addresses of the configured server in turn, and returns the first connection that
+/// succeeds.
 pub(super) async fn open(config: &Config) -> io::Result<(Socket, Peer)> {
     let port = config.get_ports().first().copied().unwrap_or(5432);
     let peers: Vec<_> = match (config.get_hostaddrs(), config.get_hosts()) {
@@ -80,8 +82,8 @@ impl Peer {
     }
 }
 
-/// A stream that goes back to its owner when it is dropped. The client library takes ownership of
-/// a stream, and has no way to return it.
+/// A stream that is sent back through a channel when it is dropped. This is needed because the
+/// PostgreSQL client library takes ownership of a stream, and has no way to return it.
 pub(super) struct Lent(Option<(Secured, oneshot::Sender<Secured>)>);
 
 impl Lent {
@@ -134,8 +136,8 @@ impl AsyncWrite for Lent {
         self.stream().poll_flush(context)
     }
 
-    /// Leaves the stream open, because a pooler may discard a cancel request from a client that has
-    /// closed its side.
+    /// Leaves the stream open, because a connection pooler may discard a cancel request from a
+    /// client that has closed its side of the connection.
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll_flush(context)
     }

@@ -80,14 +80,16 @@ impl Http {
         Self { context, filter }
     }
 
-    /// Returns the host's network, if the process is granted HTTP or sockets.
+    /// Returns the host's network, or `None` if the handler is allowed neither HTTP requests nor
+    /// sockets.
     pub(super) fn network(&self) -> Option<&Network> {
         self.filter.network.as_deref()
     }
 }
 
 impl Guest {
-    /// Lets the instance use its grants for HTTP and sockets.
+    /// Gives the instance access to the host's network, so that it can make the HTTP requests and
+    /// socket connections that it is allowed to make.
     pub(crate) fn attach(&mut self, network: &Arc<Network>) {
         self.http.filter.network = Some(Arc::clone(network));
     }
@@ -145,9 +147,10 @@ fn code(error: &wasmtime::Error, filter: &mut RequestFilter) -> Option<ErrorCode
 struct RequestFilter {
     /// The task's session. It is `None` during a smoke test, when all requests are denied.
     session: Option<Arc<TaskSession>>,
-    /// The host's network, if the process is granted HTTP or sockets.
+    /// The host's network, or `None` if the handler is allowed neither HTTP requests nor sockets.
     network: Option<Arc<Network>>,
-    /// The permits for this instance's connections, created by the first request.
+    /// The semaphores that limit this instance's concurrent requests. They are created by the first
+    /// request.
     permits: Option<Permits>,
 }
 
@@ -199,7 +202,7 @@ impl RequestFilter {
             .map_err(|_invalid| Error::HttpRequestUriInvalid)
     }
 
-    /// Returns the client for a request that has been admitted.
+    /// Returns the HTTP client with which to send a request that has passed the permission checks.
     fn client(&mut self) -> Option<Client> {
         let process = self.session.as_ref()?.spec().process.clone();
         let permits = self.permits.get_or_insert_with(|| Permits::new(&process));

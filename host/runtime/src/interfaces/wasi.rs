@@ -23,7 +23,8 @@ impl WasiView for Guest {
     }
 }
 
-/// Returns the WASI configuration that every instance gets. A style may add to it.
+/// Returns the WASI configuration that every instance gets. A handler style (the interface through
+/// which the handler is called) may add to it.
 pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxBuilder {
     let mut wasi = WasiCtxBuilder::new();
     wasi.stdout(log.output()).stderr(log.error());

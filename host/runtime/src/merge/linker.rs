@@ -10,14 +10,15 @@ use super::module::Module;
 /// The module name of every import of the merged module.
 pub(super) const IMPORT_MODULE: &str = "host";
 
-/// A core definition. Each number counts the definitions of that kind in the whole component.
+/// A function, table, memory or global of a core module. Each number is an index among all
+/// definitions of that kind in the whole component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Item {
     /// A function that the component defines with `canon`, such as a lowered import.
     Canonical(u32),
     Function(u32),
     Table(u32),
-    /// The only memory.
+    /// The component's only linear memory.
     Memory,
     Global(u32),
 }
@@ -47,7 +48,8 @@ pub(super) struct Part<'a> {
     pub(super) functions: Vec<Item>,
     pub(super) tables: Vec<u32>,
     pub(super) globals: Vec<u32>,
-    /// The positions of the module's first type, element segment and data segment.
+    /// The index of this module's first type in the merged module. The next two fields hold the
+    /// same for its first element segment and data segment.
     pub(super) first_type: u32,
     pub(super) first_element: u32,
     pub(super) first_data: u32,
@@ -70,7 +72,7 @@ impl Part<'_> {
 #[derive(Default)]
 pub(super) struct Linker<'a> {
     pub(super) parts: Vec<Part<'a>>,
-    /// The canonical functions that the merged module imports, each with its type index.
+    /// The functions defined with `canon` that the merged module imports, each with its type index.
     pub(super) imports: BTreeMap<u32, u32>,
     /// The initial value of each global, if it is an `i32`.
     pub(super) initial_values: Vec<Option<i32>>,

@@ -107,7 +107,7 @@ impl Output<'_> {
         Some(())
     }
 
-    /// Instantiates the merged module and defines an alias for each of its exports.
+    /// Emits the definitions that instantiate the merged module and alias each of its exports.
     fn merged_instance(&mut self) -> Option<()> {
         let plan = self.plan;
         let module = writer::write(&plan.linker, &plan.exports)?;

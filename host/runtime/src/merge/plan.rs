@@ -18,27 +18,29 @@ use super::module::Module;
 /// The imports of a module, by module name and field name.
 pub(super) type Imports<'a> = BTreeMap<&'a str, BTreeMap<String, Item>>;
 
-/// A module that stores lowered imports in a table.
+/// A core module that only stores host functions (lowered imports) in a function table.
 pub(super) struct Fixup<'a> {
     pub(super) module: &'a [u8],
     pub(super) imports: Imports<'a>,
 }
 
-/// A definition that the merged component keeps.
+/// A definition of the original component that is also written to the merged component.
 pub(super) enum Step<'a> {
-    /// A section without core indices, as its id and content.
+    /// A section that contains no indices of core items, and so can be copied unchanged. The fields
+    /// are its id and its content.
     Section(u8, &'a [u8]),
     Alias(ComponentAlias<'a>),
     Canonical(CanonicalFunction),
     Fixup(Fixup<'a>),
 }
 
-/// The place at which the merged module is instantiated.
+/// The position among the component's definitions at which the merged module is instantiated.
 #[derive(Clone, Copy)]
 pub(super) struct Cut {
-    /// The first step that needs one of its exports.
+    /// The index of the first definition that needs an export of the merged module.
     pub(super) step: usize,
-    /// The number of canonical functions defined by then. It can import only these.
+    /// The number of `canon` functions that are defined before this position. The merged module can
+    /// import only those.
     canonicals: u32,
 }
 
@@ -47,9 +49,11 @@ pub(super) struct Plan<'a> {
     pub(super) steps: Vec<Step<'a>>,
     pub(super) cut: Option<Cut>,
     pub(super) linker: Linker<'a>,
-    /// The items that the steps need from the merged module.
+    /// The items that the merged module must export, because the component's remaining definitions
+    /// use them.
     pub(super) exports: BTreeSet<Item>,
-    /// The core index spaces of the original component. A module is `None` once it is instantiated.
+    /// The core functions of the original component, by index. The next fields hold its other core
+    /// index spaces. An entry of `modules` becomes `None` once that module is instantiated.
     pub(super) functions: Vec<Item>,
     tables: Vec<Item>,
     globals: Vec<Item>,
@@ -165,7 +169,7 @@ impl<'a> Plan<'a> {
         Some(())
     }
 
-    /// Records that the next step uses `item`.
+    /// Records that the component's next definition uses `item`.
     fn need(&mut self, item: Item) {
         if !matches!(item, Item::Canonical(_)) {
             self.exports.insert(item);

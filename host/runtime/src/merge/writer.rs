@@ -12,7 +12,7 @@ use wasmparser::{BlockType, FunctionBody, Operator};
 
 use super::linker::{IMPORT_MODULE, Item, Linker, Part};
 
-/// A constant expression reads a global whose value is not known here.
+/// The error for a constant expression that reads a global whose value is not known during merging.
 #[derive(Debug)]
 struct NotConstant;
 
@@ -29,7 +29,8 @@ struct Sections {
     code: CodeSection,
     data: DataSection,
     names: BTreeMap<u32, String>,
-    /// The operands of `ref.func`. They must be declared, and most exports no longer do that.
+    /// The functions that `ref.func` instructions refer to. WebAssembly requires such functions to
+    /// be declared. An export counts as a declaration, but merging removes most exports.
     referenced: BTreeSet<u32>,
 }
 
@@ -102,7 +103,7 @@ pub(super) fn write(linker: &Linker<'_>, exports: &BTreeSet<Item>) -> Option<Vec
     Some(module.finish())
 }
 
-/// Translates the indices of one part.
+/// Translates the indices of one original module into those of the merged module.
 struct Renumbering<'a> {
     linker: &'a Linker<'a>,
     functions: &'a Functions,

@@ -50,7 +50,8 @@ pub(super) struct ClientCertificate {
 struct Scope {
     processes: Vec<ProcessName>,
     origins: Vec<WebOrigin>,
-    /// Only the hosts are compared, because a `wasi:tls` handshake names no port.
+    /// The hosts for whose socket connections the certificate is used. Ports are ignored, because a
+    /// `wasi:tls` handshake names no port.
     socket_hosts: Vec<SocketGrant>,
 }
 

@@ -50,7 +50,8 @@ impl Connection {
     }
 }
 
-/// The way in which one process reaches one origin.
+/// The settings, such as the proxy and the TLS configuration, with which a handler connects to one
+/// HTTP origin.
 pub(crate) struct Route {
     pub(crate) key: Key,
     proxy: Option<Intercept>,
@@ -84,7 +85,8 @@ impl Route {
         self.proxy.as_ref().filter(|_| self.tls.is_none())
     }
 
-    /// Opens a new connection. `limit` applies to reaching the server, and again to TLS.
+    /// Opens a new connection. The timeout `limit` applies once to reaching the server, and once
+    /// more to the TLS handshake.
     pub(crate) async fn connect(&self, network: &Network, limit: Duration) -> Result<Connection> {
         let late = |_elapsed| Error::ConnectionTimeout;
         let mut stream = timeout(limit, self.reach(network)).await.map_err(late)??;

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-/// A complete request that the process's grants allow. It has no headers, because they often hold
-/// credentials.
+/// A complete HTTP request that the handler is allowed to send. Its headers are left out, because
+/// they often hold credentials.
 #[derive(Clone, Debug)]
 pub struct WholeRequest {
     pub method: String,
@@ -28,7 +28,8 @@ pub enum HttpOutcome {
     Failure(String),
 }
 
-/// Sees each HTTP request before it is sent.
+/// A hook that sees each HTTP request of a handler before it is sent, and may supply the response
+/// itself.
 pub trait Interceptor: Send + Sync + 'static {
     /// Returns the outcome of a request, or `None` to have it sent to its server.
     fn answer(&self, request: &WholeRequest) -> Option<HttpOutcome>;

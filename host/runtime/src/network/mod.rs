@@ -60,7 +60,7 @@ pub enum NetworkError {
          USER:PASSWORD@ (percent-encoded) before the host if the proxy needs credentials"
     )]
     ProxyUrl(&'static str),
-    /// The proxy is to be read from the environment, which names none.
+    /// The settings say to read the proxy from the environment, but no proxy variable is set.
     #[error(
         "handler-proxy is \"env\", but none of HTTPS_PROXY, HTTP_PROXY and ALL_PROXY is set; set \
          one, or remove handler-proxy"
@@ -80,7 +80,7 @@ pub struct Network {
     pub(crate) proxies: Arc<Proxies>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) sockets: Arc<SocketQuota>,
-    /// Whether sockets are refused even if they are granted.
+    /// Whether sockets are refused even to handlers that have permission to use them.
     pub(crate) forbids_sockets: bool,
     pub(crate) interceptor: Arc<Mutex<Option<Arc<dyn Interceptor>>>>,
 }
@@ -106,8 +106,8 @@ impl Network {
         *self.interceptor.lock() = interceptor;
     }
 
-    /// Refuses all sockets and name lookups, even granted ones. Handler tests use this, because
-    /// they run a handler many times and cannot undo what it sends.
+    /// Refuses all sockets and DNS lookups, even those that a handler has permission for. Handler
+    /// tests use this, because they run a handler many times and cannot undo what it sends.
     #[must_use]
     pub fn without_sockets(self) -> Self {
         Self {

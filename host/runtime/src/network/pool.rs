@@ -14,9 +14,10 @@ use tokio::time::{Instant, sleep};
 
 use super::connection::Connection;
 
-/// How long a connection may be idle. Gunicorn closes it after 2 s, Node.js and Apache after 5 s.
+/// How long a connection may stay idle in the pool. It is shorter than the timeouts of common
+/// servers: 2 s in Gunicorn, and 5 s in Node.js and Apache.
 const IDLE_TIME: Duration = Duration::from_millis(1500);
-/// The longest idle time, for a server that announces its own timeout.
+/// The upper limit on a connection's idle time if the server announces its own keep-alive timeout.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 /// The age after which a connection is not reused, so that changes in DNS take effect.
 const MAX_AGE: Duration = Duration::from_secs(300);
@@ -73,8 +74,8 @@ impl Pool {
         Some(state.idle.remove(found).connection)
     }
 
-    /// Keeps a connection for at most `idle_time`. At a limit, the least recently used connection
-    /// is closed.
+    /// Adds an idle connection to the pool for at most `idle_time`. If that exceeds a limit on idle
+    /// connections, the least recently used connection is closed.
     pub(crate) fn put(self: &Arc<Self>, key: Key, connection: Connection, idle_time: Duration) {
         let mut state = self.0.lock();
         let is_own = |it: &Idle| it.key.process == key.process;

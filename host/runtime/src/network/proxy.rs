@@ -54,8 +54,9 @@ impl Proxies {
         Ok(Self(Some(builder.no(direct.replace("*.", ".")).build())))
     }
 
-    /// Returns the proxy for a request. Loopback destinations never use one, because the proxy
-    /// would connect to its own machine, which the grant does not mean.
+    /// Returns the proxy for a request. A request to a loopback address never uses a proxy. The
+    /// proxy would connect to its own machine, which is not the machine that the handler is allowed
+    /// to reach.
     pub(crate) fn for_request(&self, uri: &Uri) -> Option<Intercept> {
         let matcher = self.0.as_ref()?;
         let host = uri.host()?.trim_matches(['[', ']']);
@@ -65,7 +66,8 @@ impl Proxies {
     }
 }
 
-/// Validates a proxy's URL, because the matcher would ignore an invalid one and connect directly.
+/// Validates a proxy's URL. This is needed because the library that selects the proxy would ignore
+/// an invalid URL, and requests would then bypass the proxy.
 fn checked(source: &'static str, url: String) -> Result<String, NetworkError> {
     let any = Uri::from_static("http://example.invalid/");
     let proxy = Matcher::builder().all(&url).build().intercept(&any);

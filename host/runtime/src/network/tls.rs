@@ -30,7 +30,8 @@ const MAX_PEM: u64 = 4 << 20;
 /// The minimum interval between two reads of the operator's files.
 const REREAD_TIME: Duration = Duration::from_secs(1);
 
-/// Mozilla's public authorities and the system's, which `SSL_CERT_FILE` and `SSL_CERT_DIR` replace.
+/// The root certificates that are trusted by default: Mozilla's and the system's. The variables
+/// `SSL_CERT_FILE` and `SSL_CERT_DIR` override where the system's certificates are read from.
 static DEFAULT_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
     roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
@@ -55,7 +56,8 @@ pub(crate) enum Server<'a> {
 #[derive(Default)]
 pub(crate) struct Tls {
     paths: Paths,
-    /// Without any file to check at startup, this is `None` until the first TLS connection.
+    /// The loaded TLS configurations. If the operator configured no files that must be checked at
+    /// startup, this is `None` until the first TLS connection.
     loaded: Mutex<Option<Loaded>>,
 }
 
@@ -127,7 +129,8 @@ impl Paths {
         self.ca_file.is_some() || self.client_certs.is_some()
     }
 
-    /// Reads the files. Returns `previous` if they have not changed.
+    /// Reads the operator's certificate files and builds the TLS configurations. Returns `previous`
+    /// if the files have not changed.
     fn load(&self, previous: Option<Arc<TlsConfigs>>) -> Result<Arc<TlsConfigs>, NetworkError> {
         let (mut authorities, mut certificates) = (Vec::new(), Vec::new());
         if let Some(path) = &self.ca_file {
@@ -181,7 +184,8 @@ impl Paths {
 
 /// The TLS client configurations for one version of the operator's files.
 pub(crate) struct TlsConfigs {
-    /// Increases when the files change, so that older connections are not reused.
+    /// A counter that increases when the certificate files change, so that connections made with
+    /// older certificates are not reused.
     pub(crate) generation: u64,
     authorities: Vec<CertificateDer<'static>>,
     /// The configuration without a client certificate.
@@ -190,8 +194,8 @@ pub(crate) struct TlsConfigs {
 }
 
 impl TlsConfigs {
-    /// Returns the configuration with the first client certificate that is assigned to the process
-    /// and the server, or else the one without a certificate.
+    /// Returns the TLS configuration for a connection from `process` to `server`. It uses the first
+    /// client certificate that is assigned to both, or no client certificate if there is none.
     pub(crate) fn choose(&self, process: &ProcessName, server: Server<'_>) -> Arc<ClientConfig> {
         let assigned = self.clients.iter().find(|it| it.0.is_for(process, server));
         Arc::clone(assigned.map_or(&self.anonymous, |it| &it.1))

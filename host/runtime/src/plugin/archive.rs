@@ -43,10 +43,10 @@ pub(crate) struct ArchivedVersion {
 /// progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pin {
-    /// The digest of the pinned version, which runs the plugin's tasks.
+    /// The digest of the older plugin version that is kept running.
     pub(crate) component: Digest,
-    /// The digest of the component file in the plugins directory that this pin overrides. Replacing
-    /// that file removes the pin.
+    /// The digest of the component file in the plugins directory that the older version runs in
+    /// place of. Replacing that file ends the rollback or rollout.
     pub(crate) instead_of: Digest,
     /// The progress of the rollout that set this pin, or `None` if a rollback set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -54,7 +54,8 @@ pub(crate) struct Pin {
 }
 
 impl Pin {
-    /// Returns whether this pin belongs to a rollout that has been neither promoted nor aborted.
+    /// Returns whether the older version is kept running by a gradual rollout that has been neither
+    /// completed nor aborted.
     pub(crate) fn is_open_rollout(&self) -> bool {
         let rollout = self.rollout.as_ref();
         rollout.is_some_and(|rollout| rollout.taken_back.is_none())

@@ -40,7 +40,7 @@ pub(crate) struct Interfaces {
     pub(crate) imports: Vec<Import>,
     pub(crate) exports: Vec<Export>,
     /// A warning if the host cannot guard against known defects of the component's toolchain. The
-    /// text follows the file name.
+    /// caller prefixes the warning with the file name.
     pub(crate) unguarded: Option<String>,
 }
 
@@ -107,8 +107,8 @@ fn parse(bytes: &[u8]) -> Result<Interfaces, String> {
     Ok(interfaces)
 }
 
-/// Returns an error if the file does not start with a WebAssembly header. The text follows the file
-/// name.
+/// Returns an error if the file does not start with a WebAssembly header. The caller prefixes the
+/// error with the file name.
 pub(crate) fn header_error(bytes: &[u8]) -> Option<String> {
     if bytes.is_empty() {
         return Some("is empty; copy it again".to_owned());

@@ -21,7 +21,8 @@ pub(crate) struct StyleDef {
     pub(crate) link: fn(&mut Linker<Guest>) -> wasmtime::Result<()>,
     /// Looks up this style's handler exports in a component. Fails if the component lacks them.
     pub(crate) bind: fn(&InstancePre<Guest>) -> wasmtime::Result<Bound>,
-    /// Whether every message needs a new instance, regardless of the `reuse` attribute.
+    /// Whether every message needs a new instance, even if the process definition's `reuse`
+    /// attribute allows instances to be reused.
     pub(crate) fresh: bool,
 }
 

@@ -75,7 +75,7 @@ pub(crate) struct Run {
     limits: Limits,
     log: Log,
     deadline: Arc<Deadline>,
-    /// The host's network, if the process is granted HTTP or sockets.
+    /// The host's network, or `None` if the handler is allowed neither HTTP requests nor sockets.
     network: Option<Arc<Network>>,
     fuel: u64,
     peak_memory: u64,

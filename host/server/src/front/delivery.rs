@@ -30,7 +30,8 @@ pub(super) enum Outcome {
     Answered(Response),
     /// The request was definitely not carried out, for the given reason.
     NotDone(String),
-    /// A get request was still waiting for a message when its host stopped being the store's owner.
+    /// A get request was still waiting for a message when the host that handled it stopped being
+    /// the store's owner.
     Interrupted,
     /// The request was sent but no response arrived, so it may have been carried out.
     InDoubt(String),
@@ -177,7 +178,7 @@ impl Front {
     }
 }
 
-/// Returns whether it is still unknown, after this response to a retry, if an earlier attempt
+/// Returns `true` if this response to a retried put does not reveal whether an earlier attempt
 /// committed the put. For example, an overloaded host rejects a retry without checking its
 /// idempotency key.
 fn leaves_doubt(response: &Response, attempts: &Attempts) -> bool {

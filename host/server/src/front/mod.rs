@@ -65,11 +65,13 @@ const MIN_OWNER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to check whether the store's new owner has started serving requests.
 const RETRY: Duration = Duration::from_millis(25);
 
-/// The current destination of requests: this host's own routes, or another host.
+/// The current destination of requests: either this host's own HTTP routes, or the other host that
+/// owns the store.
 #[derive(Default)]
 struct Route {
     term: Option<Arc<Term>>,
-    /// The last known owner. It may still be serving while this host cannot reach the database.
+    /// The host that was last known to own the store. It may still be serving while this host
+    /// cannot reach the database.
     owner: Option<Arc<Process>>,
     is_stopping: bool,
 }
@@ -84,9 +86,10 @@ pub struct Front {
     secret: Secret,
     links: Links,
     route: watch::Sender<Route>,
-    /// The last time at which an owner, on this host or another, was known to be serving.
+    /// The last time at which the store's owner (this host or another) was known to be serving
+    /// requests.
     last_served: Mutex<Option<Instant>>,
-    /// The reason why no owner was serving at the last failed check.
+    /// The reason why no host was serving requests as the store's owner at the last failed check.
     trouble: Mutex<String>,
     is_leaving: AtomicBool,
     permits: Arc<Pool>,
@@ -265,7 +268,8 @@ impl Front {
         }
     }
 
-    /// Checks the owner once per heartbeat, and whenever the owner changes.
+    /// Checks whether the store's owner is serving requests, once per heartbeat interval and
+    /// whenever the owner changes.
     async fn watch_owner(&self) {
         let mut route = self.route.subscribe();
         loop {

@@ -23,7 +23,8 @@ pub(super) const FORWARDED: &str = "oncue-forwarded";
 #[derive(Clone)]
 pub(super) struct Secret(Hmac<Sha256>);
 
-/// The status that a host reports in a hello handshake.
+/// The status that a host reports in the handshake with which two hosts of a shared store
+/// authenticate each other.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Greeting {
     pub(super) serves: bool,
@@ -31,7 +32,8 @@ pub(super) struct Greeting {
     pub(super) is_leaving: bool,
 }
 
-/// The metadata that a follower attaches to a forwarded request.
+/// The metadata that a host attaches to a request when it forwards the request to the store's
+/// owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Forwarded {
     pub(super) client: SocketAddr,

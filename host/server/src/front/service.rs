@@ -31,7 +31,8 @@ use crate::reply::protect;
 use crate::security::Peer;
 use crate::wire::header::REQUEST_ID;
 
-/// The [`Front`] as a tower service for one connection.
+/// A tower service that passes the requests of one connection to the [`Front`], which routes them
+/// to the host that owns the shared store.
 #[derive(Clone)]
 pub(super) struct FrontService {
     pub(super) front: Arc<Front>,

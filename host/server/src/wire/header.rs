@@ -2,8 +2,9 @@
 
 /// The prefix of the headers for message fields that have no standard HTTP header.
 pub(crate) const PREFIX: &str = "oncue-";
-/// Marks a forwarded put that may only repeat an earlier put. An older host refuses the header as
-/// unknown, and so stores nothing.
+/// The header that marks a forwarded put which may match an earlier put with the same idempotency
+/// key, but must not create a message. An older host rejects the header as unknown, and so stores
+/// nothing either.
 pub(crate) const REPEAT_ONLY: &str = "oncue-repeat-only";
 /// The prefix of a header that carries one message property.
 pub(crate) const PROPERTY_PREFIX: &str = "oncue-property-";
@@ -20,7 +21,7 @@ pub(crate) const ID: &str = "oncue-id";
 pub(crate) const BACKOUT_COUNT: &str = "oncue-backout-count";
 /// The header with the message's put time, in milliseconds since the Unix epoch.
 pub(crate) const PUT_TIME: &str = "oncue-put-time";
-/// The header with the token that settles the message's lease.
+/// The header with the token with which the consumer acknowledges or returns the leased message.
 pub(crate) const LEASE: &str = "oncue-lease";
 /// The header with the lease's expiry time, in milliseconds since the Unix epoch.
 pub(crate) const LEASE_UNTIL: &str = "oncue-lease-until";

@@ -191,8 +191,8 @@ impl Definitions<'_> {
         Ok(())
     }
 
-    /// Checks any right besides `define` that is needed to set this queue attribute. A null `value`
-    /// resets the attribute.
+    /// Checks that the caller has any right besides `define` that is needed to set this queue
+    /// attribute. A null `value` resets the attribute.
     fn check_attribute(self, queue: &QueueName, attribute: &str, value: &Raw) -> Result<()> {
         match (attribute, value) {
             ("process", _) => self.require(Right::Bind, queue),

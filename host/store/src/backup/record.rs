@@ -65,8 +65,8 @@ pub struct Key {
     pub until: Timestamp,
 }
 
-/// The state of a message in a backup. An in-flight message has the state that it had before a task
-/// took it.
+/// The state of a message in a backup. A message that a task was processing is saved with the state
+/// that it had before the task took it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Status {

@@ -38,9 +38,9 @@ pub trait Connection: Send {
     /// if the claim failed.
     fn claim(&mut self, claim: &Claim<'_>) -> io::Result<Option<Vec<u8>>>;
 
-    /// Renews the owner's lease by incrementing its heartbeat counter. Returns `false` if the lease
-    /// has a newer epoch than `beat`, or if the database has lost the log entry that `beat`
-    /// acknowledges.
+    /// Renews the owner's lease by incrementing its heartbeat counter. Returns `false` if the
+    /// lease's epoch (its fencing token) is newer than the one in `beat`. It also returns `false`
+    /// if the database has lost the log entry that `beat` reports as durable.
     fn beat(&mut self, beat: &Beat) -> io::Result<bool>;
 
     /// Waits until any running append to the log has finished. It does so by updating the lease's
@@ -66,7 +66,8 @@ pub trait Connection: Send {
     /// Reads about `bytes` of consecutive log entries, with numbers above `after` and up to `last`.
     fn read(&mut self, after: u64, last: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>>;
 
-    /// Starts a new base snapshot with this id, abandoning any other unfinished one.
+    /// Starts writing a new base snapshot (a full copy of the store in the database) with this id.
+    /// Any other unfinished snapshot is abandoned.
     fn begin_base(&mut self, id: u64) -> io::Result<()>;
 
     fn write_part(&mut self, id: u64, part: u32, rows: &[u8]) -> io::Result<()>;
@@ -135,7 +136,8 @@ pub struct State {
     /// The byte offset of the end of the log, or 0 if the log is empty.
     pub end_offset: u64,
     pub base: Option<BaseSnapshot>,
-    /// Whether a base snapshot was started and has not been published.
+    /// Whether a host has started to write a base snapshot (a full copy of the store) and has not
+    /// published it yet.
     pub is_base_begun: bool,
     /// A host's report that acknowledged commits are lost, if no operator has accepted the loss
     /// yet.
@@ -181,7 +183,8 @@ pub struct Claim<'a> {
 pub struct Beat {
     pub epoch: u64,
     pub acknowledged: u64,
-    /// Data to leave for the next owner. `None` keeps the previous data.
+    /// The data that this heartbeat saves in the database for the store's next owner. `None` keeps
+    /// the data that was saved before.
     pub carried: Option<Vec<u8>>,
 }
 

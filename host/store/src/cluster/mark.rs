@@ -17,8 +17,8 @@ const SLOTS: [u64; 2] = [0, 4096];
 /// and checksum of the last durable log entry, and its own checksum.
 const SLOT_BYTES: usize = 20;
 
-/// The size of the timestamp and checksum that follow each stored high-water mark. Older versions
-/// neither read nor write them.
+/// The size of the timestamp and checksum that follow each stored high-water mark, which is the
+/// record of the last durable log entry. Older versions neither read nor write them.
 const TRAILER_BYTES: usize = 12;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

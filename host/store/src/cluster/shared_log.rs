@@ -48,7 +48,8 @@ pub(crate) struct SharedLog {
     term: Mutex<Option<Term>>,
     disk: Arc<dyn Disk>,
     mark: Mutex<Option<Mark>>,
-    /// The high-water mark that was last written to disk.
+    /// The high-water mark (the record of the last durable log entry) that was last written to
+    /// disk.
     written: Mutex<Option<Mark>>,
     /// The number of the last entry that is known to be durable, and may therefore be applied.
     readable: AtomicU64,
@@ -324,7 +325,7 @@ impl Log for SharedLog {
     }
 
     /// Does nothing. The shared log is not truncated here, because other hosts need its entries
-    /// until a base snapshot replaces them.
+    /// until a full snapshot of the store replaces them.
     fn cut(&self, _position: Position) -> io::Result<()> {
         Ok(())
     }

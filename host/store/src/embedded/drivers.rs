@@ -15,7 +15,8 @@ use super::replica::copy::BackgroundCompaction;
 use super::state::StoreState;
 
 pub(super) enum Drivers {
-    /// The work runs on dedicated threads: the committer's, and those for maintenance.
+    /// The store's background work runs on dedicated threads: one for commits, and the others for
+    /// maintenance.
     Threads(JoinHandle<Progress>, Vec<JoinHandle<()>>),
     Caller(Arc<Stepped>),
 }

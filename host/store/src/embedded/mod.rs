@@ -181,8 +181,8 @@ impl EmbeddedStore {
             .is_some_and(|engine| self.shared.step_maintenance(engine))
     }
 
-    /// Writes a base snapshot if one is due and prunes the log, in a shared store that runs
-    /// [without threads](EmbeddedOptions::stepped).
+    /// Writes a full snapshot of the store to the database if one is due, and deletes obsolete log
+    /// entries. This is for a shared store that runs [without threads](EmbeddedOptions::stepped).
     pub fn step_base(&self) {
         if let Some(stepped) = self.stepped()
             && let Some(base) = &stepped.base

@@ -190,7 +190,7 @@ impl StoreState {
         CommitError::Stopped(self.failure.get().cloned().unwrap_or_default())
     }
 
-    /// Stops all writes after a disk error that leaves the contents of the files in doubt.
+    /// Stops all writes after a disk error that makes the contents of the files unknown.
     pub(super) fn stop_permanently(&self, error: &dyn std::fmt::Display) {
         if let Some(log) = &self.shared_log {
             self.resign(log, error);

@@ -96,8 +96,9 @@ impl FileLog {
 
     /// Reopens the newest log file for appending, and rewrites its last frame.
     ///
-    /// The frame's sync may have failed before the restart. The kernel then treats its pages as
-    /// clean although they are not on disk, so only a new write makes them durable.
+    /// The sync of that frame (one batch with its header) may have failed before the restart. The
+    /// kernel then treats its pages as clean although they are not on disk, so only a new write
+    /// makes them durable.
     fn resume(&self, first: u64, mut last: Range<usize>) -> io::Result<Segment> {
         let mut segment = Segment::new(self.disk.open(&segment::name(first))?, last.end as u64);
         segment.truncate()?;

@@ -54,8 +54,8 @@ impl Frame {
         &self.0[HEADER_BYTES..]
     }
 
-    /// Fills in the header of this log frame, which follows the batch at `previous`. Then calls
-    /// `write` with the frame's log position and its complete bytes.
+    /// Fills in the frame's header, given the log position of the `previous` batch. Then calls
+    /// `write` with the frame's own log position and all of its bytes.
     pub(super) fn sealed<R>(
         &mut self,
         salt: u32,

@@ -16,8 +16,8 @@ pub(super) const NUMBER_MAX: u64 = 10_u64.pow(DIGITS as u32) - 1;
 /// no file metadata, so syncing them needs no commit of the file system's journal.
 static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 
-/// The minimum number of frames that must fit into preallocated space in a log file. If the current
-/// frame is so large that fewer would fit, no space is preallocated.
+/// The minimum number of frames (batches with their headers) that must fit into preallocated space
+/// in a log file. If the current frame is so large that fewer would fit, no space is preallocated.
 const FRAMES_AHEAD_MIN: usize = 8;
 
 pub(crate) fn name(first: u64) -> String {

@@ -8,14 +8,17 @@ use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 const PER_INSTANCE: usize = 8;
-/// Leaves permits for other processes while one process waits for a slow server.
+/// The maximum number of concurrent HTTP requests of one process definition. It is below the host's
+/// limit, so that other processes can still send requests while one waits for a slow server.
 const PER_PROCESS: usize = 224;
-/// Keeps guests from exhausting the host's file descriptors.
+/// The maximum number of concurrent HTTP requests of all guests together. It keeps guests from
+/// exhausting the host's file descriptors.
 const PER_HOST: usize = 256;
 
 static HOST: LazyLock<Shared> = LazyLock::new(Shared::default);
 
-/// The permits that instances share.
+/// The semaphores that limit concurrent HTTP requests across instances: one for the host, and one
+/// for each process definition.
 struct Shared {
     host: Arc<Semaphore>,
     processes: Mutex<HashMap<ProcessName, Weak<Semaphore>>>,
@@ -48,7 +51,8 @@ impl Shared {
     }
 }
 
-/// The three limits that apply to the requests of one instance.
+/// The semaphores that limit one instance's concurrent HTTP requests: its own, that of its process
+/// definition, and that of the host.
 #[derive(Clone)]
 pub(super) struct Permits {
     instance: Arc<Semaphore>,
@@ -61,8 +65,9 @@ impl Permits {
         HOST.for_instance(process)
     }
 
-    /// Waits until one more request is allowed. The narrowest limit comes first, so that a waiting
-    /// request holds no permit that others could use.
+    /// Waits until one more request is allowed. The instance's permit is acquired first and the
+    /// host's last, so that a waiting request does not hold a more widely shared permit that other
+    /// requests could use.
     pub(super) async fn acquire(&self) -> Result<[OwnedSemaphorePermit; 3], AcquireError> {
         Ok([
             Arc::clone(&self.instance).acquire_owned().await?,

@@ -18,7 +18,7 @@ use wasmtime_wasi_http::{Error, Result, WasiBody};
 
 use super::{Driver, errors};
 
-/// Returns the method and URL that identify a request in a recording.
+/// Returns the method and URL that identify a request in a task's replay recording.
 pub(super) fn call_of<B>(request: &Request<B>) -> Call {
     Call::Http {
         method: request.method().to_string(),

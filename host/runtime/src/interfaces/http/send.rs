@@ -112,8 +112,8 @@ impl Client {
     }
 }
 
-/// Gives the request the form that its next hop expects: a whole URL and credentials for a proxy,
-/// and only the path for an origin server.
+/// Rewrites the request for the server that receives it next. A proxy gets the absolute URL and the
+/// proxy credentials, and an origin server gets only the path.
 fn address(request: &mut Request<WasiBody>, route: &Route) -> Result<()> {
     let Some(proxy) = route.forwarding_proxy() else {
         let path = request.uri().path_and_query().cloned();
@@ -139,7 +139,7 @@ fn address(request: &mut Request<WasiBody>, route: &Route) -> Result<()> {
     Ok(())
 }
 
-/// A connection whose response has begun.
+/// An HTTP connection on which a response is being received.
 struct Busy {
     connection: Connection,
     key: Key,

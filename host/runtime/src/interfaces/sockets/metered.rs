@@ -22,12 +22,14 @@ pub(super) fn limit_output(slot: &mut DynOutputStream, token: Arc<()>) {
     *slot = Box::new(Metered::new(stream, MAX_BYTES, token));
 }
 
-/// A stream that fails once it exceeds its limit.
+/// A socket stream that fails once more bytes than its limit have passed through it.
 struct Metered<S> {
     stream: S,
-    /// The bytes that may still pass, or `None` once the limit has been exceeded.
+    /// The number of bytes that may still be transferred, or `None` once the limit has been
+    /// exceeded.
     left: Option<usize>,
-    /// Lets the instance see that the connection is still open.
+    /// A reference that is held for as long as this stream exists. The instance uses it to detect
+    /// that the connection is still open.
     _token: Arc<()>,
 }
 

@@ -40,7 +40,8 @@ mod ungranted;
 /// The maximum number of open sockets of one instance.
 const MAX_OPEN: usize = 16;
 
-/// The maximum number of looked-up addresses that an instance remembers. The oldest are forgotten.
+/// The maximum number of addresses from DNS lookups that an instance remembers. Beyond that number,
+/// the oldest addresses are forgotten.
 const MAX_RESOLVED: usize = 256;
 
 /// The maximum length of the host name that is recorded for a denied operation, in bytes.
@@ -50,20 +51,23 @@ const MAX_NAME: usize = 128;
 #[derive(Default)]
 pub(super) struct Sockets {
     ungranted: Ungranted,
-    /// The most sockets that the instance has had open at once, as reserved from the host's quota.
+    /// This instance's reservation from the host's socket quota. It covers the highest number of
+    /// sockets that the instance has had open at once.
     reserved: Option<Reservation>,
-    /// The name that each lookup resolves, by the lookup's index in the resource table.
+    /// The host name of each DNS lookup, keyed by the lookup's index in the resource table.
     lookups: HashMap<u32, Arc<str>>,
-    /// The addresses that lookups have returned, each with the name that was looked up.
+    /// The addresses that DNS lookups have returned, each with the host name that was looked up.
     resolved: VecDeque<(IpAddr, Arc<str>)>,
-    /// Each connection's socket, by its index in the resource table until that index is reused, and
-    /// a token that lives as long as the connection's streams.
+    /// One entry for each connection. The first value is the socket's index in the resource table,
+    /// or `None` once that index has been reused. The second is a weak reference that stays alive
+    /// for as long as the connection's streams exist.
     connections: Vec<(Option<u32>, Weak<()>)>,
     tls: Option<WasiTlsCtx>,
 }
 
 impl Sockets {
-    /// Counts the open sockets. A TLS session keeps its socket open even without the handle.
+    /// Counts the instance's open sockets. This includes a socket whose handle was dropped but
+    /// which a TLS session keeps open.
     fn count_open(&mut self, table: &mut ResourceTable) -> usize {
         self.connections.retain(|it| it.1.strong_count() > 0);
         let has_handle = |index: u32| table.get(&Socket::new_borrow(index)).is_ok();
@@ -112,7 +116,8 @@ type Socket = Resource<TcpSocket>;
 type Lookup = Resource<ResolveAddressStream>;
 type Streams = (Resource<DynInputStream>, Resource<DynOutputStream>);
 
-/// Replaces the library's entry points to the network with versions that check the grants.
+/// Replaces the WASI library's functions that access the network with versions that first check the
+/// handler's permissions.
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     tls::add_to_linker(linker)?;
     linker.allow_shadowing(true);
@@ -171,14 +176,16 @@ fn denied<T>(guest: &Guest, what: &str) -> Returned<T> {
     Ok((Err(ErrorCode::AccessDenied),))
 }
 
-/// Returns the task's session and the host's network, if the process has any socket grant.
+/// Returns the task's session and the host's network, or `None` if the handler has no permission to
+/// use sockets.
 fn with_grant(guest: &Guest) -> Option<(&Arc<TaskSession>, &Network)> {
     let (session, network) = (guest.session.as_ref()?, guest.http.network()?);
     let has_grant = !session.spec().attributes.grants.sockets.is_empty();
     has_grant.then_some((session, network))
 }
 
-/// Returns whether the task runs where granted sockets may be used. If not, reports the reason.
+/// Returns whether the task runs in an environment that allows sockets at all. If it does not, the
+/// reason is reported.
 fn is_online(guest: &Guest) -> bool {
     let Some((session, network)) = with_grant(guest) else {
         return false;

@@ -79,11 +79,13 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     Ok(())
 }
 
-/// Performs the handshakes of one instance.
+/// Performs the TLS handshakes of one instance.
 struct Provider {
-    /// `None` if the process has no grant for the network.
+    /// The task's session and the host's network, or `None` if the handler has no permission to use
+    /// the network.
     task: Option<(Arc<TaskSession>, Network)>,
-    /// Limits the TLS sessions, which hold buffers and keep their sockets open.
+    /// Limits the number of the instance's TLS sessions, because each holds buffers and keeps its
+    /// socket open.
     permits: Arc<Semaphore>,
 }
 
@@ -120,7 +122,7 @@ impl TlsProvider for Provider {
     }
 }
 
-/// A TLS session that holds one of its instance's permits.
+/// A TLS session, with the permit that counts it against the instance's limit on such sessions.
 struct Secured {
     stream: tokio_rustls::client::TlsStream<Box<dyn TlsTransport>>,
     _permit: OwnedSemaphorePermit,

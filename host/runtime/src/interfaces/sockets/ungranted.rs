@@ -3,10 +3,12 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The maximum number of sockets that one instance may create.
+/// The maximum number of sockets that one instance may create if it has no permission to use
+/// sockets.
 const MAX_SOCKETS: usize = 4;
 
-/// The maximum number of such sockets of all guests together. Each uses a file descriptor.
+/// The maximum total number of sockets of all guests that have no permission to use sockets. Each
+/// socket uses a file descriptor.
 const MAX_ALL_SOCKETS: usize = 128;
 
 static ALL_SOCKETS: AtomicUsize = AtomicUsize::new(0);

@@ -65,8 +65,8 @@ pub(super) struct RefusedUpdate {
 pub(super) struct PendingRollback {
     pub(super) id: RollbackId,
     pub(super) component: Digest,
-    /// The version pin that was in effect before the rollback. It is restored if the rollback
-    /// fails.
+    /// The record of any earlier rollback or rollout that kept an older version running. That
+    /// record is restored if the rollback fails.
     pub(super) before: Option<Pin>,
 }
 

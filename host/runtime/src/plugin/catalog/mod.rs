@@ -95,7 +95,8 @@ pub(crate) struct Update {
     /// Whether this update only reports that a new version is being loaded and tested. The active
     /// version is unchanged.
     pub(crate) is_interim: bool,
-    /// The rollback or rollout pin to save in the store. [`Catalog::with_record`] sets this field.
+    /// The record of the rollback or rollout that keeps an older version running, to be saved in
+    /// the store. [`Catalog::with_record`] sets this field.
     pub(crate) pin: Option<Pin>,
 }
 

@@ -11,8 +11,9 @@ use super::entry::{PendingRollback, PluginEntry, VersionCheck};
 use super::{Action, Catalog, RollbackId, ServingState, Version};
 
 impl Catalog {
-    /// Starts a rollback by pinning the previous version. An [`Action::Answer`] reports the result
-    /// later, once that version is active or has failed to load.
+    /// Starts a rollback, which runs the plugin's previous version in place of its current file. An
+    /// [`Action::Answer`] reports the result later, once that version is active or has failed to
+    /// load.
     pub(crate) fn rollback(&mut self, plugin: &PluginName, id: RollbackId) -> Vec<Action> {
         let refuse = |code: Code, text: String| vec![Action::Answer(id, Err((code, text)))];
         let Some(wanted) = self

@@ -115,8 +115,8 @@ impl Catalog {
         Ok(record)
     }
 
-    /// Returns the plugin's version history with the rollout cancelled and the current version
-    /// pinned. Returns `None` if there is no rollout.
+    /// Returns the plugin's version history with the rollout cancelled, so that the old version
+    /// keeps running. Returns `None` if there is no rollout.
     pub(crate) fn withdrawn(&self, plugin: &PluginName) -> Option<Record> {
         let entry = self.entries.get(plugin)?;
         entry.rollout()?;

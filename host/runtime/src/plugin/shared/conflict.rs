@@ -34,8 +34,8 @@ pub(super) enum Found {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Newer,
-    /// The local file matches an earlier version of the shared file. On its own it is treated as
-    /// stale. It replaces the shared file only when another file of the same plugin has a local
+    /// The local file matches an earlier version of the shared file. It is normally treated as
+    /// stale, and replaces the shared file only if another file of the same plugin has a local
     /// change to upload.
     Earlier,
     /// Another host changed the file first.

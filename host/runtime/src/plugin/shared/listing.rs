@@ -24,8 +24,8 @@ pub trait FileStore: Send {
     /// equals `known`. A new database has an empty list.
     fn read(&mut self, known: &str) -> io::Result<Option<(String, Vec<u8>)>>;
 
-    /// Replaces the listing and returns its new revision, or `None` if a precondition in `new`
-    /// fails.
+    /// Replaces the list of shared plugin files and returns its new revision, or `None` if a
+    /// precondition in `new` fails.
     fn write(&mut self, new: &NewListing<'_>) -> io::Result<Option<String>>;
 
     fn upload(&mut self, digest: &str, bytes: &[u8]) -> io::Result<()>;
@@ -46,7 +46,7 @@ pub trait FileStore: Send {
 #[derive(Debug)]
 pub struct NewListing<'a> {
     pub bytes: &'a [u8],
-    /// The digests of all files that the listing refers to.
+    /// The digests of all files that the list of shared plugin files refers to.
     pub needs: Vec<&'a str>,
     /// The revision that must still be current for the write to succeed.
     pub replaces: &'a str,
@@ -80,7 +80,8 @@ impl Entry {
 }
 
 impl Listing {
-    /// Parses a listing. Invalid file names are dropped, because names are used as local paths.
+    /// Parses the list of shared plugin files. Invalid file names are dropped, because names are
+    /// used as local paths.
     pub(super) fn parse(bytes: &[u8]) -> io::Result<Self> {
         if bytes.is_empty() {
             return Ok(Self::default());
@@ -115,7 +116,8 @@ impl Listing {
             .collect()
     }
 
-    /// Sets a file's digest, or marks it as removed. Returns false if the listing is full.
+    /// Sets a file's digest, or marks it as removed. Returns false if the list of shared plugin
+    /// files is full.
     pub(super) fn set(&mut self, name: &str, content: Option<Digest>) -> bool {
         if self.files.len() >= MAX_FILES && !self.files.contains_key(name) {
             let removed = self.files.iter().find(|(_, entry)| entry.content.is_none());

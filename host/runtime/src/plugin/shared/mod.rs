@@ -143,13 +143,15 @@ impl SharedPlugins {
         }
     }
 
-    /// Waits for a complete synchronisation round. Returns false if none succeeds within `time`.
+    /// Waits until the plugin files have been synchronised with the database once. Returns false if
+    /// no synchronisation succeeds within `time`.
     pub(super) fn catch_up(&self, time: Duration) -> bool {
         let ticket = self.ask();
         self.wait_for(ticket, time)
     }
 
-    /// Waits for a complete synchronisation round, or until `is_given_up` returns true.
+    /// Waits until the plugin files have been synchronised with the database once, or until
+    /// `is_given_up` returns true.
     pub(super) fn catch_up_unless(&self, is_given_up: impl Fn() -> bool) {
         let ticket = self.ask();
         while !self.wait_for(ticket, POLL) && !is_given_up() {}

@@ -229,7 +229,8 @@ impl Synchronizer {
         known.chain(here).filter(is_free).cloned().collect()
     }
 
-    /// Returns the listing with this host's changes applied, and the names of the changed files.
+    /// Returns the list of shared plugin files with this host's changes applied, and the names of
+    /// the changed files.
     fn changes(&mut self) -> (Listing, Vec<String>) {
         let (mut listing, mut changed) = (self.listing.clone(), Vec::new());
         let mut verdicts = Vec::new();

@@ -19,7 +19,8 @@ use crate::interfaces::Guest;
 pub(super) struct Message {
     /// The original message, or `None` if the guest created this one.
     received: Option<Arc<Delivered>>,
-    /// The content type that the guest set. Like the next two fields, it overrides the original's.
+    /// The content type that the guest set. It overrides that of the received message, and the next
+    /// two fields do the same for their values.
     content_type: Option<String>,
     data: Option<Vec<u8>>,
     metadata: Option<Metadata>,

@@ -96,7 +96,7 @@ pub(crate) enum Effect {
     DeleteQueue(QueueName),
 }
 
-/// A put whose message a task has already taken, although the put is not durable yet. The put's
+/// A put that is not durable yet, but whose message has already been delivered to a task. The put's
 /// rows are added to the batch last. If the task removes the message in the same batch, they are
 /// never written.
 #[derive(Debug)]

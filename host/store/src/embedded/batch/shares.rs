@@ -15,15 +15,17 @@ use crate::CommitError;
 use crate::embedded::format::layout::QueueNo;
 use crate::embedded::index::{Index, StoredTotals};
 
-/// The room above the disk's reserve below which shares apply, as a multiple of that reserve. A
-/// single large backlog can therefore still use almost all of a large disk.
+/// The amount of free disk space above the reserve at which each queue becomes limited to a share
+/// of the remaining space, as a multiple of the reserve. With more free space there is no such
+/// limit, so one backlog can still use almost all of a large disk.
 const SHARED_RESERVES: u64 = 4;
 
 /// The most disk space that is attributed to a message besides its body, in bytes. It is the size
 /// limit of a message's properties.
 const MAX_OVERHEAD: u64 = 64 << 10;
 
-/// The measurements that the shares need in addition to the queues' counts.
+/// The disk and memory measurements that are needed, besides the queues' counts, to limit each
+/// queue to its share of those resources.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     /// The state of the disk, or `None` while it has plenty of room.
@@ -51,7 +53,8 @@ impl ScarceDisk {
     }
 }
 
-/// Returns the most that one queue may use, if the other queues leave `available`.
+/// Returns the maximum number of bytes that one queue may use, given the bytes that the other
+/// queues leave `available`.
 fn share_of(available: u64) -> u64 {
     available - available.div_ceil(4)
 }
@@ -67,7 +70,8 @@ fn property_bytes(header: &Header) -> u64 {
 }
 
 impl Usage {
-    /// Records the `room` on the disk above its `reserve`, and the bytes that the store has `used`.
+    /// Records the state of the disk. `room` is the free space beyond the `reserve`, and `used` is
+    /// the space that the store occupies, all in bytes.
     pub(crate) fn measure_disk(
         &mut self,
         room: u64,
@@ -84,7 +88,8 @@ impl Usage {
         });
     }
 
-    /// Counts the properties of a non-persistent message that enters a queue.
+    /// Adds the size of a non-persistent message's properties to the memory usage of the queue that
+    /// the message enters.
     #[inline]
     pub(crate) fn add(&mut self, queue: QueueNo, header: &Header) {
         if !header.properties.is_empty() {
@@ -94,7 +99,8 @@ impl Usage {
         }
     }
 
-    /// Reverses [`Self::add`].
+    /// Subtracts the size of a non-persistent message's properties from its queue's memory usage.
+    /// This reverses [`Self::add`].
     #[inline]
     pub(crate) fn remove(&mut self, queue: QueueNo, header: &Header) {
         if !header.properties.is_empty() {
@@ -107,8 +113,9 @@ impl Usage {
         }
     }
 
-    /// Returns whether any queue can have reached a share. `bodies` is the size of all
-    /// non-persistent bodies, and `memory` is their limit.
+    /// Returns whether disk space or memory is so scarce that a queue may have reached its share of
+    /// it. `bodies` is the total size of all non-persistent message bodies, and `memory` is the
+    /// limit on that size.
     #[inline]
     pub(crate) fn is_scarce(&self, bodies: u64, memory: u64) -> bool {
         self.disk.is_some() || bodies.saturating_add(self.all_properties) > share_of(memory)
@@ -116,8 +123,9 @@ impl Usage {
 }
 
 impl Batch {
-    /// Refuses a unit of work that takes a queue beyond its share. `memory` is the limit for
-    /// non-persistent messages. An empty queue accepts whatever fits at all.
+    /// Refuses a unit of work that would make a queue exceed its share of the disk or of memory.
+    /// `memory` is the size limit for all non-persistent messages. An empty queue is exempt, and
+    /// accepts any put for which the store has room.
     #[cold]
     pub(super) fn check_shares(
         &self,

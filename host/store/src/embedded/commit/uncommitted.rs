@@ -114,9 +114,9 @@ impl Uncommitted {
 
     /// Starts tracking a queue's uncommitted puts, so that tasks can take their messages early.
     ///
-    /// Set `others` if earlier, untracked puts are still pending. The function then returns a
-    /// placeholder for those puts. No message can be taken early until the caller reports the
-    /// placeholder as applied or refused.
+    /// Set `others` if puts that were submitted before tracking began are still pending. The
+    /// function then returns a placeholder for those puts. No message can be taken early until the
+    /// caller reports the placeholder as applied or refused.
     fn start_tracking(&mut self, queue: &QueueName, others: bool) -> Option<TrackedPut> {
         let tracked_queue = self.queues.entry(queue.clone()).or_default();
         others.then(|| {

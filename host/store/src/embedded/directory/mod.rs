@@ -208,8 +208,9 @@ impl DataDir {
         self.is_real && self.path.join(DIVERGED_FILE).exists()
     }
 
-    /// Sets or removes the mark that [`Self::has_diverged`] reads. A failure is only logged,
-    /// because the `high-water` file keeps the host from using the copy.
+    /// Sets or removes the marker which records that this copy has commits that the database has
+    /// lost; see [`Self::has_diverged`]. A failure is only logged, because the `high-water` file
+    /// also keeps the host from using the copy.
     pub(crate) fn set_diverged(&self, has_diverged: bool) {
         if !self.is_real || has_diverged == self.has_diverged() {
             return;

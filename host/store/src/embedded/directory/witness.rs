@@ -33,7 +33,8 @@ impl Witness {
         }
     }
 
-    /// Describes the loss if the file names a later batch than the log of `engine` ends with.
+    /// Returns a description of the lost commits if the witness file at `path` records a later
+    /// batch than the last one in the log of `engine`.
     pub(crate) fn find_loss(path: &Path, engine: &Engine) -> io::Result<Option<String>> {
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|it| it.take(RECORD_BYTES).read_to_end(&mut bytes));
@@ -50,8 +51,9 @@ impl Witness {
         }))
     }
 
-    /// Records the end of the log. An unsynced record is harmless, because it can only be too low.
-    /// A failure does not stop the store, and the next call tries again.
+    /// Writes the number of the log's last batch to the witness file. It is harmless if the write
+    /// is not synced, because the stored number can then only be too low. A failure does not stop
+    /// the store, and the next call tries again.
     pub(crate) fn record(&self, engine: &Engine, is_synced: bool) {
         let Some(path) = &self.path else { return };
         let (mut written, number) = (self.written.lock(), engine.end().number);

@@ -244,7 +244,7 @@ pub(crate) struct GroupCountsRow {
 impl GroupCountsRow {
     /// Returns the sequence number and priority of the group's next deliverable message, or `None`
     /// if the group is empty or blocked. Messages that tasks have taken are treated as still
-    /// available. The result is the message that the `Requeued` index lists for this group.
+    /// available. This is the only message of the group that the `Requeued` index lists.
     pub(crate) fn open(&self) -> Option<(u64, u8)> {
         let barrier = self.barrier.unwrap_or(u64::MAX);
         self.first
@@ -275,9 +275,9 @@ impl GroupCountsRow {
     }
 }
 
-/// The sequence numbers at which scans of a queue's indexes start, for one priority. No index has a
-/// live row below its start, so a scan can skip the tombstones of consumed messages. `None` means
-/// that the index is empty.
+/// The sequence numbers at which scans of a queue's indexes start, for one priority. An index has
+/// no live rows below its starting number, so a scan can skip the tombstones that consumed messages
+/// have left there. `None` means that the index is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursors {
     pub(crate) priority: u8,

@@ -22,7 +22,8 @@ const CACHED_ROW_BYTES_MAX: usize = 64 * 1024;
 /// The estimated memory for a cached message's header and bookkeeping, in bytes.
 const ENTRY_BYTES: u64 = 512;
 
-/// The number of stale entries that the eviction queue may hold before it is worth cleaning.
+/// The number of entries for messages that are no longer cached that the eviction queue may hold
+/// before it is cleaned.
 const SLACK: usize = 1024;
 
 /// A cached message: its header, and its stored row, which ends with the body.

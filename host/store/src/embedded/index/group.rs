@@ -249,7 +249,7 @@ impl Index {
         Some((key, group))
     }
 
-    /// Records that `owner` has taken a message of a group.
+    /// Records that the consumer `owner` has taken a message that belongs to a message group.
     pub(crate) fn add_group_holder(
         &mut self,
         owner: OwnerId,
@@ -268,7 +268,7 @@ impl Index {
         self.groups_by_owner.entry(owner).or_default().insert(key);
     }
 
-    /// Records that `owner` no longer holds a message of a group.
+    /// Records that the consumer `owner` no longer has a grouped message in flight.
     pub(crate) fn remove_group_holder(
         &mut self,
         owner: OwnerId,

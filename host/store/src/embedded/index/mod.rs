@@ -163,9 +163,9 @@ pub(crate) struct Index {
     pub(crate) stored: StoredTotals,
     pub(crate) usage: Usage,
     pub(crate) suspects_in_flight: usize,
-    /// The number of overdue suspects. A suspect is a message that was in flight during a crash,
-    /// and suspects are redelivered one at a time. An overdue suspect has been processed for so
-    /// long that the next one no longer waits for it.
+    /// The number of suspects (messages that were in flight during a crash) that are overdue.
+    /// Suspects are redelivered one at a time. One is overdue when its processing has taken so long
+    /// that the next suspect no longer waits for it.
     pub(crate) suspects_overdue: usize,
     /// The highest sequence number that was put since the store was opened.
     pub(crate) highest_put: u64,

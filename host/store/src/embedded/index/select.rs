@@ -44,8 +44,8 @@ struct TakeFilter {
     now: Timestamp,
     skip_suspects: bool,
     suspects: usize,
-    /// Whether message selection must stop here, so that later messages do not overtake one that
-    /// cannot be delivered yet.
+    /// Whether selection has reached a message that cannot be delivered yet. Selection must then
+    /// stop, so that later messages do not overtake that message.
     blocked: bool,
 }
 
@@ -195,8 +195,9 @@ impl Index {
         Ok(chosen)
     }
 
-    /// Drops an expired message from the cached index so that later takes skip it, and returns
-    /// whether it did. The expiry sweep still finds the message through the expiry index.
+    /// Drops an expired message from the cached index so that later searches for a message to
+    /// deliver skip it, and returns whether it did. The expiry sweep still finds the message
+    /// through the expiry index.
     #[cold]
     fn hide_expired(
         &mut self,

@@ -19,9 +19,9 @@ pub(crate) const GAIN_MIN: u64 = 1024 * 1024;
 /// It is used to estimate how long a rewrite will take.
 const REWRITTEN_PER_PERIOD: u64 = 256 * 1024 * 1024;
 
-/// The most data that may be expected to arrive during a rewrite of the tables, as a multiple of
-/// the `layer_bytes` option. A busier store postpones the rewrite. Normal compaction is suspended
-/// during a rewrite, so four times this amount would stall commits.
+/// The limit on the data that is expected to arrive during a rewrite of the tables, as a multiple
+/// of the `layer_bytes` option. If more is expected, the rewrite is postponed. Normal compaction is
+/// suspended during a rewrite, so four times this amount would stall commits.
 const LAYERS_MEANWHILE_MAX: u64 = 16;
 
 /// A rewrite of the tables is repeated only if the previous rewrite freed at least 1/N of their

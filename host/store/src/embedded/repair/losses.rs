@@ -56,7 +56,8 @@ impl SuspectKeyspaces {
 /// The lost messages and idempotency keys whose rows a repair has to remove.
 #[derive(Default)]
 pub(crate) struct Losses {
-    /// The sequence number of each lost message, with its queue if an index still names that.
+    /// The sequence number of each lost message, with its queue if an index still records the
+    /// queue.
     pub(crate) messages: BTreeMap<u64, Option<QueueNo>>,
     /// The row keys of the idempotency keys that belong to lost messages.
     pub(crate) keys: Vec<Key>,

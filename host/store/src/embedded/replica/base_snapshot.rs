@@ -21,7 +21,8 @@ use crate::{StopReason, StoreError};
 
 const PART_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The approximate size of a message in a base snapshot, excluding its body, in bytes.
+/// The approximate size of a message in a base snapshot (a full copy of the store in the database),
+/// excluding its body, in bytes.
 const MESSAGE_BYTES: u64 = 96;
 
 /// The amount of recent log that is kept in the database when old entries are deleted, as a

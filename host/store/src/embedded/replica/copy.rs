@@ -33,7 +33,8 @@ pub(crate) enum CopyState {
     Complete(Box<Engine>),
 }
 
-/// A local copy that is being loaded from a base snapshot, part by part.
+/// A local copy that is being loaded part by part from the full snapshot of the store in the
+/// database.
 pub(crate) struct Filling {
     tables: Arc<dyn Tables>,
     pub(crate) base: BaseSnapshot,
@@ -49,8 +50,8 @@ pub(crate) struct LocalCopy {
     pub(crate) log: Arc<SharedLog>,
     /// Tables that the caller supplied, which are used instead of those in the directory.
     external_tables: Option<Arc<dyn Tables>>,
-    /// The id of the last base snapshot whose size was compared with this copy's disk usage. The
-    /// comparison detects that the store has shrunk.
+    /// The id of the last snapshot in the database whose size was compared with the disk usage of
+    /// this local copy. The comparison detects that the store has shrunk.
     compared: u64,
     pub(crate) options: EmbeddedOptions,
     /// The locked data directory. It is the last field, so that the lock is released last.

@@ -292,7 +292,8 @@ impl Follower {
         Ok(state)
     }
 
-    /// Loads the next parts of the base snapshot into an incomplete copy.
+    /// Loads the next parts of the database's snapshot of the store into a local copy that is still
+    /// incomplete.
     fn fill(&mut self, state: &State) -> Result<(), Fault> {
         let base = state.base.unwrap_or_default();
         if self.damaged_base == Some(base.id) {

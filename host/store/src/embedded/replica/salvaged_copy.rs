@@ -115,8 +115,9 @@ impl SalvagedCopy {
         &self.warnings
     }
 
-    /// Returns when an operator last accepted a loss of commits, as far as this copy knows. A copy
-    /// that has missed a later loss may have diverged without knowing it.
+    /// Returns the time at which an operator last agreed to continue although commits were lost, as
+    /// recorded in this copy. If that happened again later, the copy may differ from the database
+    /// without any sign of it.
     #[must_use]
     pub fn loss_accepted(&self) -> Option<Timestamp> {
         self.loss_accepted
