@@ -1,5 +1,5 @@
-//! The resource ledger (trigger step 50). It reserves a slot, memory and fuel for a task, all or
-//! nothing.
+//! The resource ledger, which tracks a machine's capacity for tasks (step 50 of the trigger
+//! process). It reserves a concurrency slot, memory and fuel for a task, all or nothing.
 //!
 //! The ledger only keeps accounts; it measures and enforces nothing. A [`Grant`] cannot be copied
 //! and must be returned. Dropping one is a bug, which debug builds detect. A large task could
@@ -381,7 +381,8 @@ impl Ledger {
         joins.insert(place);
     }
 
-    /// Removes a queue from the waiting lists, because it got a grant or has no task to start.
+    /// Removes a queue from the waiting lists, because its reservation succeeded or it has no task
+    /// to start.
     pub fn forget(&mut self, queue: &QueueName) {
         if let Some(waiting) = self.waiting.remove(queue) {
             let place = (waiting.since, queue.clone());

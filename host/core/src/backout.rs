@@ -2,9 +2,9 @@
 //! backout or dead-letter queue, or park it.
 //!
 //! This is the only place that charges a message, which means counting a failed attempt against it.
-//! No message is deleted because a limit was reached; the last resort is to park it. The module
-//! only decides. The caller checks whether queues have room, and [`crate::unit_of_work`] applies
-//! the decision.
+//! No message is deleted because a limit was reached. The last resort is to park the message, which
+//! keeps it on its queue without delivering it. The module only decides. The caller checks whether
+//! queues have room, and [`crate::unit_of_work`] applies the decision.
 
 use std::collections::BTreeSet;
 

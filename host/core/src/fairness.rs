@@ -1,9 +1,9 @@
 //! Fair scheduling of ready queues, by deficit round robin on consumed fuel.
 //!
 //! A task's cost is known only when it ends, so a queue is served first and charged afterwards. A
-//! queue in debt is skipped while another ready queue is not in debt. Each round credits every
-//! queue one quantum, and no balance exceeds one quantum. Rounds advance only when a queue in debt
-//! is actually served.
+//! queue that has overspent its fuel is in debt, and is skipped while another ready queue is not in
+//! debt. Each round credits every queue a fixed amount of fuel, and no balance exceeds that amount.
+//! Rounds advance only when a queue in debt is actually served.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
-//! The rules for a queue's home, the queue manager that stores its messages: when the home may
-//! change, what a move blocks, and when it switches over.
+//! The rules for a queue's home, which is the queue manager that stores its messages. They decide
+//! when the home may change, which operations a move blocks, and when the move switches over.
 //!
-//! The old home accepts all puts until the switch, and ships the messages in that order. During the
-//! switch neither side accepts puts, so no message can overtake another.
+//! The old home accepts all puts until the switchover, and transfers the messages in the order in
+//! which it accepted them. During the switchover neither manager accepts puts, so no message can
+//! overtake another.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +58,8 @@ impl MovePhase {
         matches!(self, Self::Receiving | Self::Flushing)
     }
 
-    /// Returns whether puts from applications and channels must wait in this phase.
+    /// Returns whether puts from applications and channels must wait during this phase of a queue's
+    /// move to another manager.
     #[must_use]
     pub const fn holds_puts(self) -> bool {
         matches!(self, Self::Switching | Self::Opening | Self::Flushing)

@@ -1,5 +1,5 @@
-//! A message: its header, attempt counts and body. One sequence number is both its identity and its
-//! position in arrival order.
+//! A message, which consists of a header, attempt counts and a body. Its sequence number both
+//! identifies it and gives its position in arrival order.
 
 use std::fmt;
 use std::str::FromStr;
@@ -176,7 +176,8 @@ pub struct DeadLetter {
     /// message with this flag set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expired: bool,
-    /// An operator has resent a copy, so a redrive would deliver the message twice.
+    /// Whether an operator has resent a copy of the message. If so, a redrive would deliver the
+    /// message twice.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resent: bool,
 }

@@ -1,5 +1,5 @@
-//! The ways in which a task or a handler call can end. Only failures of the guest count as failed
-//! attempts; host failures do not.
+//! The ways in which a task or a handler call can end. Only the handler's own failures count as
+//! failed attempts; failures of the host do not.
 
 use serde::{Deserialize, Serialize};
 

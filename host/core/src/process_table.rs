@@ -1,7 +1,8 @@
-//! The process table, which maps a process name to its definition and component version (trigger
-//! steps 60 and 62).
+//! The process table, which maps a process name to its definition and component version (used in
+//! steps 60 and 62 of the trigger process).
 //!
-//! It does not load or compile components. The plugin loader reports their state to it.
+//! The table does not load or compile components. It only records the state that the plugin loader
+//! reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! The queue table, which holds the manager's state of each queue by name (trigger step 60).
+//! The queue table, which holds the manager's state of each queue by name (used in step 60 of the
+//! trigger process).
 //!
-//! The store holds the messages, and reports changes in their counts. Only the manager's loop owns
-//! the table, and [`crate::trigger`] makes the decisions.
+//! The store holds the messages, and reports changes in their counts. The scheduler owns the table,
+//! and [`crate::trigger`] makes the decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Redaction of text that has passed through a handler.
 //!
-//! The host's own errors carry the names that need redaction as values. A handler, however,
-//! receives an error as a string and may repeat it in its log or its failure reason, where no type
-//! survives. Every error that a handler can receive therefore writes a queue as the token
-//! `queue "NAME"`, and this module finds that token. The rest of a message may be reworded freely.
+//! In the host's own errors, the names that need redaction are separate fields. A handler, however,
+//! receives an error as a string, and may repeat it as plain text in its log or its failure reason.
+//! Every error that a handler can receive therefore writes a queue as the token `queue "NAME"`, and
+//! this module finds that token. The rest of a message may be reworded freely.
 
 use crate::names::QueueName;
 

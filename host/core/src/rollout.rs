@@ -1,5 +1,6 @@
-//! Canary rollouts, in which a plugin's next version gets a share of the messages. This module
-//! decides which version gets a message, and when the next version is promoted or rolled back.
+//! Canary rollouts, in which a plugin's new ("next") version gets a share of the messages. This
+//! module decides which version gets a message, and when the next version is promoted or rolled
+//! back.
 //!
 //! A message that fails on the next version is retried on the current one. That comparison
 //! distinguishes a bad version from a bad message, and the two failure rates distinguish it from a
@@ -53,7 +54,7 @@ impl Default for Policy {
     }
 }
 
-/// Identifies the current or the next version in a rollout.
+/// Identifies the old (current) or the new (next) plugin version in a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Side {
     Current,
@@ -145,7 +146,7 @@ pub struct Tally {
     /// handled.
     pub regressions: u64,
     pub last_regression: Option<Regression>,
-    /// How long the next version has been receiving messages.
+    /// How long the new plugin version has been receiving messages.
     pub time: Millis,
     returned_groups: BTreeSet<u64>,
 }
@@ -156,7 +157,7 @@ pub enum Verdict {
     /// Continue the rollout. The string says what it is waiting for.
     Wait(String),
     Promote,
-    /// Roll the next version back, for this reason.
+    /// Roll the new plugin version back, for this reason.
     TakeBack(String),
 }
 
@@ -192,7 +193,7 @@ impl Tally {
         self.return_group(ticket);
     }
 
-    /// Decides whether to promote the next version, roll it back or continue.
+    /// Decides whether to promote the new plugin version, roll it back, or continue the rollout.
     #[must_use]
     pub fn verdict(&self, policy: &Policy) -> Verdict {
         let regressions = || {
@@ -217,7 +218,8 @@ impl Tally {
         })
     }
 
-    /// Returns whether the next version fails significantly more often, by a two-proportion z-test.
+    /// Returns whether the new plugin version fails significantly more often than the old one,
+    /// according to a two-proportion z-test.
     fn is_clearly_worse(&self) -> bool {
         let Self { current, next, .. } = self;
         if current.failed == 0 {

@@ -1,9 +1,9 @@
 //! Cron schedules on which the queue manager puts a message. The current time is always an
 //! argument.
 //!
-//! When daylight saving skips an hour, a fixed time in that hour runs at its end. When an hour
-//! repeats, a fixed time runs only in the first. Expressions that run hourly or more often follow
-//! elapsed time, and run in both.
+//! When daylight saving skips an hour, a run at a fixed time in that hour happens at the end of the
+//! skipped hour. When an hour repeats, such a run happens only in the first of the two hours.
+//! Expressions that run hourly or more often follow elapsed time, and run in both hours.
 //!
 //! Days follow Vixie cron: if day of month or day of week begins with `*`, a day must match both
 //! fields. Otherwise it must match either.

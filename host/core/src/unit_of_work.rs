@@ -87,7 +87,7 @@ impl Unit {
 pub struct Chain(Arc<AtomicBool>);
 
 impl Chain {
-    /// Returns whether a unit of this chain has been refused.
+    /// Returns whether the store has refused a unit of work in this chain.
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.0.load(Ordering::Acquire)
@@ -161,7 +161,7 @@ pub enum Wait {
     Delay,
     /// The message is waiting for a retry after a failed attempt.
     Retry,
-    /// Deferred by the handler.
+    /// The handler deferred the message.
     Defer,
 }
 

@@ -1,6 +1,6 @@
 //! The rules for a queue on which no message succeeds: `queue-failing` and `no-progress`.
 //!
-//! The other rules of a queue ask whether work is started. These two ask only whether work is
+//! A queue's other alarm rules check whether work is started. These two check only whether work is
 //! completed, so they also cover causes that have no alarm of their own. A message that expires or
 //! becomes a dead letter is not a success.
 
@@ -27,7 +27,7 @@ const EXPIRY_MEMORY: Millis = 3_600_000;
 pub struct Observation<'a> {
     pub queue: &'a QueueName,
     pub facts: Facts<'a>,
-    /// An attempt has failed since the last check.
+    /// Whether an attempt has failed since the last check.
     pub has_failed: bool,
     /// Whether external consumers have been getting messages from the queue.
     pub has_consumers: bool,

@@ -143,8 +143,8 @@ pub struct Progress {
     /// When the receiver last reported a dead letter.
     pub last_dead_letter: Option<Timestamp>,
     /// Whether the sender has ever dead-lettered a message because the receiver refused it. Such a
-    /// dead letter blocks the later messages of its group, so the sender can skip that check while
-    /// this is false.
+    /// dead letter blocks the later messages of its group. While this is false, the sender need not
+    /// check for blocked groups.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_set_aside: bool,
 }

@@ -1,7 +1,7 @@
 //! The attributes of a PostgreSQL database that handlers use.
 //!
-//! A definition never contains a password, only the name of a secret. This module checks just that
-//! about the URL; the PostgreSQL client parses the rest.
+//! A definition never contains a password, only the name of a secret. This module checks only that
+//! the URL has no password; the PostgreSQL client parses the URL.
 
 use percent_encoding::percent_decode_str;
 
@@ -40,7 +40,7 @@ pub struct DatabaseAttributes {
     pub max_rows: u32,
     /// The maximum size of the result of one statement, in bytes.
     pub max_bytes: u64,
-    /// How long an applied inbox row is kept, in milliseconds.
+    /// How long the inbox table keeps the row that records a message as processed, in milliseconds.
     pub inbox_retention: u64,
 }
 

@@ -1,8 +1,8 @@
 //! Layered definitions: defaults, overridden by a manifest, overridden by an operator.
 //!
-//! A manifest sets the base layer, and may replace it at each reload. An operator's changes
-//! override it until they are reset. A layer holds only values that were set explicitly. Equal
-//! layers can share one allocation (see `pool`).
+//! A plugin's manifest sets the lower layer of values, and may replace that layer at each reload.
+//! An operator's changes override the manifest's values until the changes are reset. A layer holds
+//! only values that were set explicitly. Equal layers can share one allocation (see `pool`).
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
 //! The parts of compound attributes: `schedule`, tables such as `config`, and lists.
 //!
-//! A layer of a definition holds such an attribute as a whole. This module finds the parts that a
-//! new value drops, and builds the whole value that results from changing one part.
+//! A manifest or an operator always sets such an attribute as a whole. This module finds the parts
+//! that are lost when a new value replaces the old one, and builds the whole value that results
+//! from changing one part.
 
 use super::fault::Fault;
 use super::raw::{Raw, cut_text};

@@ -1,4 +1,5 @@
-//! The attributes of a process: which component runs, how, within which limits and grants.
+//! The attributes of a process definition: the WebAssembly component to run, how it is called, its
+//! resource limits and its permissions (grants).
 
 use std::collections::BTreeMap;
 
@@ -86,7 +87,8 @@ impl Grants {
         self.sockets.iter().any(|socket| socket.covers_host(host))
     }
 
-    /// Returns every granted database, starting with the one that commits with the message.
+    /// Returns every database that the handler may use. The one whose transaction commits together
+    /// with the unit of work comes first.
     pub fn databases(&self) -> impl Iterator<Item = &DatabaseName> {
         self.database.iter().chain(&self.databases_at_least_once)
     }
@@ -282,8 +284,8 @@ impl ProcessAttributes {
     }
 }
 
-/// The revision of the set of process attributes. A worker reports its revision, and gets no task
-/// of a process that sets a later attribute.
+/// The version number of the set of process attributes. Each worker reports its revision, and is
+/// not given tasks of a process that sets an attribute from a later revision.
 pub const ATTRIBUTES_REVISION: u32 = 1;
 
 const ADDED_IN_REVISION_1: [&str; 4] = [

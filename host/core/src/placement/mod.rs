@@ -1,7 +1,7 @@
 //! Task placement: which machines may run a task, and which of them is least loaded.
 //!
-//! Each machine's [`Ledger`] says whether it has room now. This module checks all the other
-//! requirements.
+//! Each machine's [`Ledger`] tracks whether the machine has free capacity. This module checks all
+//! the other requirements.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

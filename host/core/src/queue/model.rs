@@ -370,7 +370,8 @@ impl Model {
             .expect("callers have looked the queue up")
     }
 
-    /// Sets or clears the owner that holds a message, and updates the indexes.
+    /// Records which unit of work (owner) holds a message, or that none does, and updates the
+    /// indexes.
     fn hold(
         &mut self,
         queue: &QueueName,

@@ -17,8 +17,8 @@ const MAX_MADE_UP: i64 = 180 * 86_400_000;
 /// does not repeat runs that it has already made. Vixie cron behaves the same way.
 const MAX_NOT_REPEATED: Millis = 3 * 3_600_000;
 
-/// For how many occasions on which the clock was set back a schedule remembers its earlier
-/// progress.
+/// The maximum number of backward clock jumps for which a schedule remembers how far it had run
+/// before the jump.
 const MAX_SETBACKS: usize = 4;
 
 /// The stored record of how far a schedule has run, in wall-clock time.

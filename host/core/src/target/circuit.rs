@@ -1,12 +1,14 @@
-//! The circuit breaker, which distinguishes an outage of the target from bad messages.
+//! The circuit breaker, which distinguishes an outage of the target (the external service that
+//! handlers call) from bad messages.
 //!
-//! Only the results of other messages can tell the two apart. The circuit therefore counts messages
-//! rather than attempts, and probes with the least recently tried message. A message uses up its
-//! last attempt only if another message has succeeded since its previous attempt, or the grace
-//! period has ended.
+//! Only the results of other messages can tell the two apart. The breaker therefore counts failed
+//! messages rather than failed attempts, and uses the least recently tried message to test for
+//! recovery. A message's last allowed attempt counts only if another message has succeeded since
+//! its previous attempt, or the grace period has ended.
 //!
 //! A queue may have fewer than `target.failures` different messages, so a streak of failed attempts
-//! also opens the circuit. Such an outage is unconfirmed, because it could be a few bad messages.
+//! also opens the circuit. Such an outage is unconfirmed, because a few bad messages could be the
+//! cause.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! The conditions that a target adds to `oncue explain`.
+//! The conditions that the limits of a target (an external service) add to the output of `oncue
+//! explain`.
 
 use super::Target;
 use crate::alarm::coarse;

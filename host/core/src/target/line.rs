@@ -1,4 +1,5 @@
-//! A first-in, first-out list of the queues waiting for a target, without duplicates.
+//! A first-in, first-out list of the queues that are waiting to use a target (an external service).
+//! It has no duplicates.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,9 @@
 //! concurrency limit, rate limit and circuit breaker.
 //!
 //! The limits are checked before a task starts ([`Target::admit`]) and before a running task takes
-//! messages ([`Target::allow`]). A refused task ends, so it holds no slot or message while waiting,
-//! and its queue joins the back of the waiting list. Only an open circuit is persisted.
+//! messages ([`Target::allow`]). A task that is refused ends, so that it holds no capacity or
+//! message while waiting, and its queue joins the back of the waiting list. The only persisted
+//! state is that of an open circuit breaker.
 
 mod circuit;
 mod explain;
@@ -49,7 +50,8 @@ struct Running {
     /// the rate limit when the task started.
     is_new: bool,
     was_refused: bool,
-    /// Whether the circuit breaker has counted a failure of this task before its first get.
+    /// Whether the circuit breaker has counted a failure that this task had before it first asked
+    /// for a message.
     failed_early: bool,
 }
 

@@ -1,7 +1,8 @@
-//! The trigger steps for a transmission queue, whose task is the channel's sender.
+//! The trigger steps for a transmission queue, whose task sends the queue's messages over a
+//! channel.
 //!
-//! A channel runs no guest code, so it reserves no resources, and handlers cannot keep it from
-//! starting.
+//! A channel runs no WebAssembly code, so it reserves no resources, and busy handlers cannot keep
+//! it from starting.
 
 use super::explain::{Condition, Explanation, condition_of, conditions};
 

@@ -1,8 +1,9 @@
 //! The output of `oncue explain`: every condition for starting a task, its current value, and the
 //! condition that decides.
 //!
-//! It uses the same facts as the trigger rule, so it cannot contradict the rule. It names the
-//! attribute behind a condition, but not the layer that set it.
+//! The explanation uses the same inputs as the trigger rule, so it cannot contradict the rule. It
+//! names the attribute behind a condition, but not whether a manifest or an operator set that
+//! attribute.
 
 use crate::canary::canary;
 use crate::definition::TriggerType;

@@ -1,7 +1,8 @@
-//! A queue's trigger state between evaluations: the pending-trigger flag, the running tasks (the
-//! indicator), trigger control, backoff and the last blocked start.
+//! A queue's trigger state between evaluations, called its [`Gate`]. It records whether the trigger
+//! is pending, the running tasks, whether the trigger is on, the backoff, and why the last task
+//! start was blocked.
 //!
-//! Only the manager's loop owns gates. Only [`ControlRecord`] is persisted; the rule is
+//! The scheduler owns this state. Only [`ControlRecord`] is persisted. The trigger rule is
 //! level-triggered, so the rest can start empty after a restart. [`Gate::fire`] sets the pending
 //! flag and returns a guard that clears it, so no code path can leave a trigger pending.
 
@@ -379,7 +380,7 @@ impl Gate {
         !self.pending && self.indicator.is_empty() && !self.owed && !self.control_changed
     }
 
-    /// Returns whether a trigger is pending.
+    /// Returns whether the trigger has fired and is still being processed.
     #[must_use]
     pub fn is_pending(&self) -> bool {
         self.pending

@@ -1,6 +1,8 @@
-//! The reasons why a queue starts no task, each with the numbers that an operator needs.
+//! The reasons why a queue starts no task (hold reasons), each with the numbers that an operator
+//! needs.
 //!
-//! The names are permanent, because programs match on them. A hold reason is a state, not an error.
+//! Their names never change, because programs match on them. A hold reason describes a state, not
+//! an error.
 
 use crate::names::{DatabaseName, ManagerName, ProcessName, TargetName};
 
@@ -134,7 +136,7 @@ pub enum HoldReason {
     /// This many messages are blocked because a task or consumer holds another message of their
     /// group.
     GroupBusy(u64),
-    /// Failed messages wait to be tried again.
+    /// This many failed messages are waiting to be retried.
     RetryDelay(u64),
     /// This many messages are parked because no backout queue could accept them.
     ParkedMessage(u64),

@@ -1,7 +1,8 @@
-//! The trigger record, created when a trigger fires (step 10), and the trigger message that is
-//! built from it for the task (step 64).
+//! The trigger record, which is created when a trigger fires, and the trigger message, which is
+//! built from the record and passed to the task. These are steps 10 and 64 of the trigger process.
 //!
-//! Neither is put on a queue or persisted. After a restart, the rule is simply evaluated again.
+//! Neither is put on a queue or persisted. After a restart, the trigger rule is simply evaluated
+//! again.
 
 use crate::definition::{ProcessAttributes, QueueAttributes, TriggerType};
 use crate::names::{ProcessName, QueueName};

@@ -1,5 +1,5 @@
-//! Triggering decides when a queue gets a task. Its numbered steps also appear in logs and in the
-//! manual.
+//! Triggering decides when a task is started for a queue. It is a procedure of numbered steps, and
+//! the numbers also appear in logs and in the manual.
 //!
 //! [`rule`] decides from the current state whether another task should run. [`gate`] holds a
 //! queue's state between evaluations. [`process`] performs steps 10 to 68, using

@@ -1,9 +1,9 @@
 //! Trigger steps 10 to 68: evaluate the rule, reserve resources, look up the component and start
 //! the task.
 //!
-//! [`run`] handles one queue at one moment. When it returns, no trigger is pending, and every grant
-//! is either in the result or back in the ledger. The caller's closure starts the task. [`finish`]
-//! performs step 68.
+//! [`run`] handles one queue at one moment. When it returns, no trigger is pending, and every
+//! resource reservation has either been released or is part of the result. The caller's closure
+//! starts the task. [`finish`] performs step 68.
 
 use crate::admission::{Demand, Grant, Ledger, Shortage};
 use crate::definition::QueueAttributes;

@@ -19,7 +19,7 @@ pub enum Step {
     CompleteTrigger,
     /// Step 16. Go to the next queue.
     NextQueue,
-    /// Step 50. Reserve a slot, memory and fuel for the new task.
+    /// Step 50. Reserve a concurrency slot, memory and fuel for the new task.
     CheckResources,
     /// Step 52. Stop, because there are not enough resources for a new task.
     NoResources,

@@ -124,8 +124,8 @@ impl<'a> Arrivals<'a> {
         }
     }
 
-    /// Adds the batch's messages until one must wait for room on its queue, and returns that
-    /// message's id.
+    /// Adds the batch's messages in order, stopping at the first message that must wait for room on
+    /// its queue. Returns the id of that message, if there is one.
     pub(super) fn add_all(
         &mut self,
         batch: &Batch,
@@ -395,8 +395,9 @@ impl<'a> Arrivals<'a> {
     }
 }
 
-/// Returns the record of a dead letter that its destination did not accept. It keeps the marks and
-/// the original failure. It also keeps the source queue, unless no redrive could reach that queue.
+/// Returns the new record of a dead letter that its destination did not accept. The record has the
+/// reason for the refusal, and keeps the original failure and the expired and resent flags. It also
+/// keeps the source queue, unless no redrive could reach that queue.
 fn combined(earlier: DeadLetter, refusal: DeadLetter) -> Box<DeadLetter> {
     let source = earlier.queue.manager();
     let is_unverified = source.is_some_and(|it| it.as_str().starts_with(UNVERIFIED));

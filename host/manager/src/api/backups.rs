@@ -32,7 +32,8 @@ impl Backups<'_> {
         self.shared.backups.list(self.shared.now())
     }
 
-    /// Returns the next bytes of a backup's file from `offset`, or none at its end.
+    /// Returns the next bytes of a backup's file, starting at `offset`. The result is empty at the
+    /// end of the file.
     ///
     /// # Errors
     /// `unknown-backup`, `invalid-cursor`, or a failed read, which ends the backup.

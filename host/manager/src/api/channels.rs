@@ -1,4 +1,4 @@
-//! Channels for operators. The receiving end is [`super::receive`].
+//! Lets operators define, control and inspect channels. The receiving end is in [`super::receive`].
 
 use oncue_core::channel::Finding;
 use oncue_core::code::Code;

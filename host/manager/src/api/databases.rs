@@ -37,8 +37,8 @@ impl Databases<'_> {
         self.shared.databases.counts(name)
     }
 
-    /// Creates a database or alters an existing one. The flag is true if it was created. The
-    /// database need not be reachable.
+    /// Creates a database or alters an existing one. The returned flag is true if the database was
+    /// created. The database need not be reachable.
     ///
     /// # Errors
     /// `invalid-definition` with all validation errors, or a failed write.

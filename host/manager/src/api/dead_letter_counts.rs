@@ -1,5 +1,6 @@
-//! Counts dead letters by their source queue. The store has no such index, so the messages are read
-//! on demand, outside the scheduler, and only after a change.
+//! Counts dead letters by their source queue. The store has no index by source queue, so counting
+//! reads the messages. It runs on demand, outside the scheduler, and only if a queue has changed
+//! since its last count.
 
 use std::collections::BTreeSet;
 

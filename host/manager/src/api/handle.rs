@@ -1,7 +1,8 @@
 //! The [`Handle`] through which front ends use a queue manager.
 //!
-//! It has the operations on the host as a whole, and puts. Everything else belongs to a resource, a
-//! borrow of the handle with the operations on one kind of object: `handle.queues().define(..)`.
+//! The handle itself has the methods for puts and for operations on the whole host. All other
+//! operations are grouped by kind of object into resource types that borrow the handle, as in
+//! `handle.queues().define(..)`.
 
 use std::sync::Arc;
 
@@ -62,7 +63,7 @@ impl Handle {
         }
     }
 
-    /// Returns a handle whose gets and settlements are linked to the caller's trace.
+    /// Returns a handle that links the spans of its gets, acks and nacks to the caller's trace.
     #[must_use]
     pub fn called_from(&self, caller: Option<TraceContext>) -> Self {
         Self {
@@ -331,7 +332,8 @@ resources! {
     tasks: Tasks,
     /// Serves, inspects and drains workers.
     workers: Workers,
-    /// Inspects targets and operates their circuit breakers.
+    /// Inspects targets (the external services that handlers call) and operates their circuit
+    /// breakers.
     targets: Targets,
     /// Collects metrics.
     metrics: Metrics,

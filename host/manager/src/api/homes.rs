@@ -1,4 +1,5 @@
-//! Queries and moves queue homes, and handles other managers' requests about homes.
+//! Queries and changes a queue's home, which is the queue manager that stores its messages. Also
+//! handles other managers' requests about homes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

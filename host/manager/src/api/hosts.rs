@@ -1,5 +1,5 @@
-//! The handle's behaviour on a shared store. The error `store-moved` guarantees that nothing was
-//! changed, so the request can be repeated at the next owner.
+//! The behaviour of [`Handle`] when several hosts share a store. The error `store-moved` guarantees
+//! that nothing was changed, so the request can be repeated on the host that owns the store next.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Commits that grant, extend or settle leases. They complete even if their caller has gone.
+//! Commits that grant, extend or settle leases. They complete even if their caller is cancelled.
 
 use std::mem::take;
 

@@ -1,5 +1,5 @@
-//! Serialises the changes of a lease. The store cannot find a lease by its token while a commit
-//! changes it, so the next operation on that lease must wait for the commit.
+//! Serialises changes to a lease. The store cannot find a lease by its token while a commit is
+//! changing that lease, so the next operation on the lease must wait for the commit.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

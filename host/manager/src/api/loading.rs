@@ -1,5 +1,5 @@
-//! Waits until changed files in the plugins directory are loaded or rejected. Copying a file
-//! returns earlier than that, so the next command of a script would otherwise use the previous
+//! Waits until changed files in the plugins directory are loaded or rejected. Without this wait, a
+//! script that copies a plugin file and then runs a command could still get the plugin's previous
 //! version.
 
 use std::collections::BTreeSet;

@@ -72,7 +72,7 @@ impl Alarms<'_> {
         self.ask(|answer| Command::TokensFault(fault, answer)).await
     }
 
-    /// Returns the counters of every kind of alarm, without a command to the scheduler.
+    /// Returns the counters of every kind of alarm, without querying the scheduler.
     #[must_use]
     pub fn counts(self) -> Vec<AlarmCount> {
         self.shared.alarm_counts.all()

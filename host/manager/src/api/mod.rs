@@ -2,7 +2,7 @@
 //! [`Handle`].
 //!
 //! Operations on messages go straight to the store. Definitions and queries about triggering go
-//! through the loop, which owns that state.
+//! through the scheduler, which owns that state.
 
 mod arrivals;
 mod backups;

@@ -1,8 +1,9 @@
-//! Full queues for which a channel has stopped waiting.
+//! Tracks the full queues for which a channel no longer waits.
 //!
 //! While a sender waits for a full queue, its messages for all other queues wait too. After one
-//! timeout the receiver therefore remembers the queue, and turns its overflow into dead letters at
-//! once until it has drained. The receiver keeps this, so it applies to senders of any version.
+//! timeout, the receiver therefore remembers the queue. Until that queue has drained, messages that
+//! do not fit become dead letters immediately. This state is kept by the receiver, so it works with
+//! senders of any version.
 
 use std::collections::BTreeMap;
 

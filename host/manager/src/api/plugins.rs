@@ -1,6 +1,8 @@
-//! Inspects plugins, receives the plugins directory's updates, and chooses the serving version.
+//! Inspects plugins, receives updates from the plugins directory, and selects the version that
+//! handles messages.
 //!
-//! A rollback or promotion first waits for any new file to load, which would otherwise undo it.
+//! A rollback or promotion first waits until any new plugin file has loaded, because loading that
+//! file later would undo the change.
 
 use std::collections::BTreeMap;
 

@@ -30,7 +30,8 @@ impl Processes<'_> {
         self.try_ask(|answer| Command::Process(name, answer)).await
     }
 
-    /// Creates a process definition or alters an existing one. The flag is true if it was created.
+    /// Creates a process definition or alters an existing one. The returned flag is true if the
+    /// definition was created.
     ///
     /// # Errors
     /// `invalid-definition` with all errors, or a failed write.

@@ -62,7 +62,8 @@ impl Queues<'_> {
             .await
     }
 
-    /// Creates a queue or alters an existing one. The flag is true if it was created.
+    /// Creates a queue or alters an existing one. The returned flag is true if the queue was
+    /// created.
     ///
     /// # Errors
     /// `invalid-definition` with all faults, `reserved-name`, or a failed write.

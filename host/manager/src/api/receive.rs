@@ -1,7 +1,7 @@
 //! The receiving end of channels. A batch is committed together with its batch number.
 //!
-//! The commit is conditional on the sender's row, so only one of two copies of a batch succeeds. No
-//! lock is held, and the request may be cancelled at any time.
+//! The commit succeeds only if the stored record of the sender is unchanged, so only one of two
+//! copies of a batch succeeds. No lock is held, and the request may be cancelled at any time.
 
 use bytes::Bytes;
 use oncue_core::canary::canary;

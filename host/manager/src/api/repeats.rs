@@ -14,9 +14,9 @@ use crate::contract::put;
 use crate::queues::route::Route;
 
 impl Handle {
-    /// Returns relaxed attributes for a retried put, which must get its original result even if the
-    /// queue's limits were tightened since. With `max_depth` 0 the put can match its idempotency
-    /// key but never create a message.
+    /// Returns relaxed queue attributes for a retried put, which must get its original result even
+    /// if the queue's limits were tightened since. With `max_depth` set to 0, the put can match its
+    /// idempotency key but never create a message.
     #[inline]
     pub(super) fn attributes_of_repeat(
         &self,
@@ -40,8 +40,8 @@ impl Handle {
         }
     }
 
-    /// Looks up an idempotency key. If a transmission queue has the key, `route` is changed to lead
-    /// there.
+    /// Looks up the earlier put with this idempotency key. If that put went to a transmission
+    /// queue, `route` is changed to point to that queue.
     fn earlier_put(&self, key: &str, route: &mut Route) -> Result<Option<KnownKey>, ApiError> {
         if !put::is_valid_key(key) {
             return Ok(None);

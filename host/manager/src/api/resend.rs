@@ -1,5 +1,5 @@
-//! Putting an edited copy of a message. A dead letter that was resent is marked or removed in the
-//! same unit of work, so that a redrive does not deliver it a second time.
+//! Resends a message by putting an edited copy. If the original is a dead letter, it is marked as
+//! resent or removed in the same unit of work, so that a redrive does not deliver it a second time.
 
 use bytes::Bytes;
 use oncue_core::code::Code;

@@ -1,4 +1,4 @@
-//! Reports why a message that waits for a retry failed, and ends retry delays early.
+//! Reports the last error of a message that is waiting for a retry, and ends retry delays early.
 
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;

@@ -19,7 +19,8 @@ use crate::contract::state_value::{self, Expiry, has_expired};
 use crate::queues::state_expiry::NAMESPACE;
 use crate::tasks::state::{BUCKET, MAX_KEY, MAX_VALUE, SEPARATOR};
 
-/// The total size of the values read at which a page of keys ends early, in bytes.
+/// The size limit of a page of state keys, in bytes. A page ends early once the values read for it
+/// reach this size.
 const PAGE_BYTES: usize = 16 << 20;
 
 /// A new value for a state key.
@@ -62,7 +63,7 @@ fn changed(plugin: &PluginName, key: &str) -> ApiError {
 }
 
 impl State<'_> {
-    /// Checks that the name is that of a plugin or a process, or still has state from one.
+    /// Checks that a plugin or process has this name, or that state is still stored under the name.
     ///
     /// # Errors
     /// `unknown-plugin`.

@@ -1,4 +1,4 @@
-//! Lists targets and operates their circuit breakers.
+//! Lists targets (the external services that handlers call) and operates their circuit breakers.
 
 use oncue_core::names::TargetName;
 
@@ -8,7 +8,7 @@ use crate::contract::error::ApiError;
 use crate::contract::target::{CircuitAction, TargetView, TargetsView};
 
 impl Targets<'_> {
-    /// Returns all targets that are configured on a queue.
+    /// Returns all targets (external services that handlers call) that are configured on a queue.
     ///
     /// # Errors
     /// The manager is stopping.
@@ -16,7 +16,7 @@ impl Targets<'_> {
         self.ask(Command::Targets).await
     }
 
-    /// Probes or closes a target's circuit.
+    /// Probes or closes the circuit breaker of a target (an external service that handlers call).
     ///
     /// # Errors
     /// `unknown-target`.

@@ -1,4 +1,4 @@
-//! The seam between the manager and the databases that handlers use.
+//! The interface between the manager and the databases that handlers use.
 //!
 //! An implementation owns connections, statements and the inbox table. It decides nothing about
 //! messages: the commit protocol is in `tasks::sql`, and `host/docs/design/databases.md` explains
@@ -44,8 +44,8 @@ pub enum DatabaseError {
 pub struct InboxKey {
     pub queue: QueueName,
     pub message: MessageId,
-    /// The put time as it is stored. Copies of a data directory issue the same ids, and this tells
-    /// their messages apart.
+    /// The message's stored put time. Copies of a data directory issue the same message ids, so the
+    /// put time is needed to tell their messages apart.
     pub put_time: Timestamp,
 }
 
@@ -68,11 +68,12 @@ pub struct Begun {
     /// The random identity that the inbox table got when it was created. It is empty for a plain
     /// transaction.
     pub inbox: String,
-    /// The claimed keys that an earlier transaction has already completed.
+    /// The keys of the claimed inbox rows that an earlier transaction has already completed, which
+    /// means that their messages were already processed.
     pub completed: Vec<InboxKey>,
 }
 
-/// The inbox rows that a commit completes.
+/// The inbox rows that a commit fills in, to record that their messages have been processed.
 #[derive(Clone, Debug, Default)]
 pub struct Completion {
     /// Keys that the transaction has claimed, each with the opaque value to store in its row.
@@ -103,7 +104,7 @@ pub enum CallSavepoint {
     RollBack,
 }
 
-/// The number of connections of one database.
+/// The connection counts of one database's pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PoolStatus {
     pub open: u32,

@@ -22,6 +22,6 @@ pub enum DatabaseCommand {
         Box<DatabasePatch>,
         Answer<Result<(DatabaseView, bool), ApiError>>,
     ),
-    /// Deletes the database. With `true`, does so even if it is in use.
+    /// Deletes the database. If the flag is true, the database is deleted even if it is in use.
     Delete(bool, Answer<Result<(), ApiError>>),
 }

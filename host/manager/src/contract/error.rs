@@ -1,8 +1,9 @@
-//! The error that applications and operators see: a permanent code, a sentence, and every fault of
-//! the input.
+//! The error that applications and operators see. It has a stable code, a message, and all
+//! validation errors of the input.
 //!
-//! A message names only objects that the request named, so any caller may read it and it may be
-//! quoted in another message. A name that the manager adds itself travels as a value in [`Advice`].
+//! An error message names only objects that the request named, so any caller may read it and it may
+//! be quoted in another message. A name that the manager adds, such as a suggestion, is kept
+//! separately in [`Advice`].
 
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;

@@ -1,8 +1,8 @@
 //! The protocol between a worker and the host that it works for, specified in
 //! `host/docs/design/workers.md`.
 //!
-//! Requests and responses carry one byte [`stream`] in each direction, and the streams carry
-//! [`frames`].
+//! The requests and responses together carry a byte [`stream`] in each direction, and each stream
+//! is a sequence of [`frames`].
 
 use bytes::Bytes;
 use oncue_core::names::WorkerName;

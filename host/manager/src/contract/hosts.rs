@@ -1,5 +1,5 @@
-//! Builds the view of the hosts that share a store. It needs no running manager, so followers can
-//! build it too.
+//! Builds the view of the hosts that share a store. This needs no running queue manager, so standby
+//! hosts can build the view too.
 
 pub use oncue_api_types::{HostRole, HostView, HostsView, TakeoverView};
 use oncue_core::alarm::Alarm;

@@ -77,8 +77,8 @@ pub struct PutOptions {
     /// Whether a handler's put starts a new hop count, as an application's put does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarts_hops: bool,
-    /// Whether the put may only repeat an earlier put with the same key. It is set when the put was
-    /// forwarded by a queue manager on which puts are disabled.
+    /// Whether the put is accepted only as a retry of an earlier put with the same idempotency key.
+    /// The flag is set when the put was forwarded by a queue manager on which puts are disabled.
     #[serde(skip)]
     pub is_repeat_only: bool,
 }

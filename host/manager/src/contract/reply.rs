@@ -1,12 +1,12 @@
-//! Ties a reply on `oncue.replies` to the request that it descends from.
+//! Ties a reply on `oncue.replies` to the request that led to it.
 //!
-//! Any putter may name `oncue.replies` as its reply-to, and a correlation id can be guessed. So the
-//! manager writes the property [`REQUEST`] on each message that asks for a reply there, and copies
-//! it to that message's forwards and replies. It holds the id of a handler's `request`, or `none`
-//! for any other put. No putter can choose its value.
+//! Any producer may name `oncue.replies` as its reply-to queue, and a correlation id can be
+//! guessed. The manager therefore writes the property [`REQUEST`] on each message that asks for a
+//! reply there, and copies the property when that message is forwarded or answered. The value is
+//! the id of a handler's `request`, or `none` for any other put. Producers cannot choose the value.
 //!
-//! A reply without the property is accepted. It was put with a grant on `oncue.replies`, or by a
-//! manager of an older release.
+//! A reply without the property is accepted, because it was put with permission for
+//! `oncue.replies`, or by a manager of an older release.
 
 use oncue_core::message::{Header, MessageId};
 use oncue_core::names::QueueName;

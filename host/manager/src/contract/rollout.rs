@@ -1,7 +1,8 @@
-//! The messages about a rollout that the plugins directory and the manager exchange.
+//! The messages that the plugins directory and the manager exchange about the gradual rollout of a
+//! new plugin version.
 //!
-//! The directory starts, ends and persists a rollout. The manager counts outcomes and decides the
-//! verdict.
+//! The plugins directory starts, ends and persists a rollout. The manager counts outcomes, and
+//! decides whether to promote the new version or roll it back.
 
 pub use oncue_api_types::{RolloutView, VersionView};
 use oncue_core::definition::Style;

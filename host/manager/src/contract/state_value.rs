@@ -7,7 +7,8 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use oncue_core::time::{Millis, Timestamp};
 
-/// The first bytes of a header. They were drawn at random, so no older value starts with them.
+/// The bytes that start the expiry header of a stored value. They were chosen at random, so that no
+/// value stored by an older version starts with them.
 const MAGIC: &[u8; 16] = b"\xff\x9c\x41\xe7\x0d\xb2\x68\xf3\x57\xaa\x1c\x8e\xd4\x36\x7b\xc9";
 
 /// The length of a header: the magic bytes, the kind of expiry and its time.
@@ -17,10 +18,11 @@ const HEADER: usize = MAGIC.len() + 1 + 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Expiry {
     Never,
-    /// At this time on the store's clock.
+    /// The value expires at this time on the store's clock.
     At(Timestamp),
-    /// This long after the write. A worker's clock may differ from the store's, so the host
-    /// converts this to [`Self::At`] when it adds the write to the unit of work.
+    /// The value expires this many milliseconds after the write. A worker's clock may differ from
+    /// the store's, so the host converts this to [`Self::At`] when it adds the write to the unit of
+    /// work.
     After(Millis),
 }
 

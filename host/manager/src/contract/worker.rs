@@ -1,5 +1,5 @@
-//! The instructions that workers receive, and the views of workers. A worker describes itself with
-//! an [`Offer`].
+//! The instructions that workers receive, and the views of workers. A worker reports its own
+//! capabilities in an [`Offer`].
 
 pub use oncue_api_types::{WorkerComponent, WorkerState, WorkerView, WorkersView};
 pub use oncue_core::placement::{MAX_COMPONENTS, Offer, WorkerRights};

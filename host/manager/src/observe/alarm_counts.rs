@@ -1,4 +1,4 @@
-//! Alarm counters that can be read without a command to the scheduler.
+//! Alarm counters that can be read without querying the scheduler.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,9 +1,9 @@
-//! An in-memory record of each message's parent and outcome.
+//! An in-memory record of each message's parent (the message whose handler put it) and outcome.
 //!
-//! Each message uses one slot of a fixed table, indexed by its sequence number and locked
-//! separately. A later message overwrites the slot. A message that fails or is deferred is copied
-//! to a second table, where successful traffic cannot evict it. A failed message's ancestors are
-//! copied too.
+//! Each message uses one separately locked entry of a fixed-size table, indexed by its sequence
+//! number. A later message overwrites the entry. The history of a message that fails or is deferred
+//! is copied to a second table, where successful traffic cannot evict it. A failed message's
+//! ancestors are copied too.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::OnceLock;
@@ -34,7 +34,7 @@ const MAX_ANCESTORS: usize = 32;
 pub(crate) struct Entry {
     id: MessageId,
     parent: Option<MessageId>,
-    /// False while the put can still be rolled back.
+    /// Whether the message's put is durable. It is false while the put can still be rolled back.
     is_durable: bool,
     /// The queue that the message was put to.
     pub(crate) queue: QueueName,

@@ -162,7 +162,7 @@ impl Metrics {
 pub(crate) struct LoopCounts {
     /// The number of triggers fired, for the types `first`, `every` and `depth`.
     pub(crate) fired: [u64; 3],
-    /// The number of trigger evaluations that started no task, by hold reason.
+    /// The number of trigger evaluations that started no task, grouped by the reason.
     pub(crate) held: Vec<(&'static str, u64)>,
     processes: BTreeMap<ProcessName, ProcessCounts>,
     others: ProcessCounts,

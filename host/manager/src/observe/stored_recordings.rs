@@ -1,5 +1,5 @@
-//! Stores recordings as a field in the record of a failed task. They become durable in the same
-//! commit as the failure, and are deleted with the record.
+//! Stores recordings (the inputs of failed handler calls) as a field in the record of a failed
+//! task. They become durable in the same commit as the failure, and are deleted with the record.
 
 use std::collections::VecDeque;
 

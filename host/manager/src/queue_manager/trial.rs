@@ -1,4 +1,5 @@
-//! A trial start, which finds out whether a manager can open a store and changes nothing in it.
+//! A trial start, which checks whether a queue manager can open a store, without changing the
+//! store.
 
 use std::sync::Arc;
 

@@ -136,8 +136,8 @@ impl Status {
         self.held = (held.len(), held.first().map(|first| first.header.put_time));
     }
 
-    /// Resets the retry backoff and forces a position check, because the cause of a failure may
-    /// have been fixed.
+    /// Resets the retry backoff, and makes the channel ask the receiver for its last stored batch.
+    /// Called when the cause of a failure may have been fixed.
     pub(crate) fn try_again(&mut self, now: Timestamp) {
         self.is_in_step = false;
         if let Some(outage) = &mut self.outage {

@@ -58,7 +58,8 @@ impl DatabaseDefinitions {
         }
     }
 
-    /// Returns the first of these secrets that is a database's password, with that database.
+    /// Finds the first of the given secrets that holds a database's password, and returns the
+    /// secret and the database.
     pub(crate) fn password_among<'a>(
         &self,
         secrets: &'a [String],

@@ -43,7 +43,8 @@ pub enum Event {
     /// once the limit on concurrent tasks allows that. There is no channel if the handler was
     /// terminated while waiting.
     TaskResumes(TaskId, Option<Answer<()>>),
-    /// A handler call has opened or closed the target's circuit breaker.
+    /// A handler call has opened or closed the circuit breaker of this target (an external
+    /// service).
     CircuitChanged(TargetName),
     /// A task has ended, successfully or not.
     TaskEnded(Box<TaskEnd>),
@@ -53,7 +54,8 @@ pub enum Event {
     /// A task disappeared while these commits were still in progress. The scheduler must wait for
     /// their results in its place.
     Orphaned(Vec<Pending>),
-    /// These messages must be settled from their inbox rows.
+    /// It is unknown whether the database transactions of these messages committed. The scheduler
+    /// must settle the messages by reading their inbox rows.
     InDoubt(Vec<Doubt>),
     /// A task could not begin a transaction on this database.
     DatabaseFailed(DatabaseName),

@@ -1,4 +1,5 @@
-//! Records settlements in the history of each message.
+//! Records what happened to each message, such as a commit, a retry or a move, in the message's
+//! history.
 
 use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::Message;
@@ -9,7 +10,7 @@ use oncue_core::unit_of_work::Disposition;
 
 use super::ManagerState;
 
-/// Who settled a message.
+/// The party that decided a message's outcome.
 #[derive(Clone, Copy)]
 pub(crate) enum Settler {
     /// A task, with the clock offset that was added to the message's timestamps for the handler.
@@ -21,7 +22,8 @@ pub(crate) enum Settler {
 }
 
 impl ManagerState {
-    /// Adds a settlement to the message's history, and notifies the scheduler of a new dead letter.
+    /// Adds a message's outcome to its history. If the message became a dead letter, also notifies
+    /// the scheduler.
     pub(crate) fn remember(
         &self,
         queue: &QueueName,

@@ -2,7 +2,8 @@
 //! per queue.
 //!
 //! This module makes no scheduling decisions. Trigger state and resource accounting belong to the
-//! scheduler ([`crate::scheduler::main_loop`]), and a queue state only passes changes to it.
+//! scheduler ([`crate::scheduler::main_loop`]), and a `QueueState` only reports changes to the
+//! scheduler.
 
 pub(crate) mod backups;
 pub(crate) mod channel;

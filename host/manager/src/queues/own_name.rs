@@ -1,8 +1,8 @@
-//! Persists the queue manager's name in its store, once a channel batch is sent or received or a
-//! queue has its home here.
+//! Persists the queue manager's name in its store. This happens once a channel batch is sent or
+//! received, or a queue names this manager as its home (the manager that stores its messages).
 //!
-//! Batch numbers and homes depend on the name, so it must not change when a flag is omitted or
-//! another host takes over a shared store.
+//! Batch numbers and queue homes depend on the name, so the name must not change when a flag is
+//! omitted or another host takes over a shared store.
 
 use oncue_core::unit_of_work::StateWrite;
 use oncue_store::{Store, StoreError};

@@ -1,4 +1,4 @@
-//! A commit that the loop watches because no task waits for it.
+//! A commit whose result the scheduler collects, because no task is waiting for it.
 
 use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;

@@ -1,6 +1,7 @@
-//! The store's copy of each plugin's rollback or rollout, which puts it into every backup.
+//! Saves each plugin's rollback or rollout record (its pin) in the store, so that every backup
+//! includes it.
 //!
-//! The plugins directory owns the pins and their format. The manager only stores them.
+//! The plugins directory owns these records and their format. The manager only stores them.
 
 use std::collections::BTreeMap;
 

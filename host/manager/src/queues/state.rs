@@ -1,7 +1,8 @@
 //! The thread-safe state of one queue: its attributes, its waiting gets, and the count changes that
 //! the scheduler has not collected yet.
 //!
-//! [`super::ManagerState`] decides when a queue is added to the dirty list.
+//! [`super::ManagerState`] decides when a queue is added to the scheduler's list of changed queues
+//! (the dirty list).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
@@ -131,16 +132,17 @@ impl QueueState {
         }
     }
 
-    /// Returns and resets the accumulated change in counts. The dirty flag is cleared first, so a
-    /// concurrent change adds the queue to the dirty list again.
+    /// Returns and resets the accumulated change in message counts. The dirty flag is cleared
+    /// first, so a concurrent change adds the queue to the scheduler's list of changed queues
+    /// again.
     pub fn take_delta(&self) -> Counts {
         self.wakeups().clean();
         self.idle.store(false, Ordering::Relaxed);
         self.moving.delta.lock().take()
     }
 
-    /// Marks the queue as idle, so that sweeps skip it until it changes, and frees its change
-    /// buffer.
+    /// Marks the queue as idle, so that the scheduler's periodic check skips it until it changes.
+    /// Also frees the queue's buffer of changes.
     pub(crate) fn rest(&self) {
         self.moving.delta.lock().trim();
         self.idle.store(true, Ordering::Relaxed);

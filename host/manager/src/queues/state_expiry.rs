@@ -75,9 +75,9 @@ impl ManagerState {
         Ok(())
     }
 
-    /// Returns the changes to the rows of [`NAMESPACE`] that go with a write of `key`, in order.
-    /// `deadline` is that of the new value. `pending` is the value that the same unit of work has
-    /// already written, if any.
+    /// Returns, in order, the changes to the expiry index ([`NAMESPACE`]) that a write of `key`
+    /// requires. `deadline` is when the new value expires. `pending` is the value that the same
+    /// unit of work has already written for the key, if any.
     #[cold]
     pub(crate) fn expiry_rows(
         &self,

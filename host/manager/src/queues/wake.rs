@@ -50,7 +50,8 @@ pub(crate) struct CountChange {
 pub(crate) struct Wakeups {
     /// The number of committed messages that are ready for delivery.
     ready: AtomicI64,
-    /// The queue's dirty-list state: [`CLEAN`], [`LISTED`] or [`URGENT`].
+    /// Whether the queue is on the scheduler's list of changed queues: [`CLEAN`], [`LISTED`] or
+    /// [`URGENT`].
     dirty: AtomicU8,
     /// Whether a new message could change the result of the last trigger evaluation. Only the
     /// scheduler writes this flag.
@@ -172,8 +173,8 @@ impl Wakeups {
 
 /// Methods for the scheduler.
 impl Wakeups {
-    /// Clears the dirty flag. Call this before reading the counts, so that a concurrent change
-    /// lists the queue again.
+    /// Marks the queue as no longer on the scheduler's list of changed queues. Call this before
+    /// reading the counts, so that a concurrent change lists the queue again.
     pub(crate) fn clean(&self) {
         self.dirty.store(CLEAN, SeqCst);
     }

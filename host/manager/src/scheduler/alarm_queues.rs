@@ -1,7 +1,8 @@
-//! Delivers alarms as messages to the queues with `receives-alarms`.
+//! Delivers alarm notifications as messages to the queues that set `receives-alarms`.
 //!
-//! An alarm that such a message could itself cause is not sent: the alarms of a receiving queue, of
-//! its backout queue and of its target. The [`Outbox`] damps longer feedback loops.
+//! A notification is not sent if putting it could itself cause the alarm. This applies to the
+//! alarms of the receiving queue, of its backout queue, and of the external service that its
+//! handler calls. The rate limit of the [`Outbox`] damps longer feedback loops.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,8 +77,8 @@ struct Body<'a> {
 }
 
 impl AlarmQueues {
-    /// Registers a queue as a receiver of alarms, and prepares a notice for it of each active
-    /// alarm.
+    /// Registers a queue as a receiver of alarms, and buffers a notification for it about each
+    /// active alarm.
     pub(super) fn add(
         &mut self,
         catalog: &Catalog,

@@ -1,6 +1,7 @@
 //! The queues, processes and plugins that are in effect, and the state of the host.
 //!
-//! The catalog holds what is already durable. Commands are validated and staged elsewhere.
+//! The catalog holds only definitions that are already durable. Commands that change them are
+//! validated and written elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

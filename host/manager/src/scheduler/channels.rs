@@ -1,5 +1,5 @@
-//! Starts, explains and monitors channels, and runs operators' actions on them. The sending itself
-//! is in [`crate::tasks::channel`].
+//! Starts and monitors channels, explains their state, and runs operators' actions on them. The
+//! sending itself is in [`crate::tasks::channel`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

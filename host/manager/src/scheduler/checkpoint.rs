@@ -1,7 +1,8 @@
 //! The checkpoint, which stores the current time and the raised alarms for the next start.
 //!
-//! It is written at startup, after a clock step, at shutdown and once a minute. After a power cut
-//! and a boot without a clock, a delay is therefore at most a minute too long.
+//! It is written at startup, after a jump of the wall clock, at shutdown and once a minute. If the
+//! machine loses power and boots with its clock unset, a message's delay is therefore extended by
+//! at most a minute.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -71,7 +72,7 @@ impl Checkpoints {
         row(RecordKind::Host, ROW, &checkpoint)
     }
 
-    /// Submits a checkpoint in one unit with `records`.
+    /// Submits a checkpoint together with `records`, in one commit.
     pub(crate) fn write(
         &mut self,
         cx: &mut Context,

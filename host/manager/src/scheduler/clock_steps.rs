@@ -1,4 +1,4 @@
-//! The alarm that reports a step of the wall clock.
+//! The alarm that reports a jump of the wall clock.
 
 use std::fmt;
 

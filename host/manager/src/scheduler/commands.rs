@@ -1,8 +1,9 @@
-//! Commands that change definitions. Each is validated, made durable, put into effect and answered.
+//! Commands that change definitions. Each command is validated, made durable, put into effect and
+//! answered.
 //!
-//! One command is written at a time, so each is validated against all earlier ones. The loop does
-//! not wait for the write. Meanwhile it starts tasks and answers queries by the current
-//! definitions.
+//! One command is written at a time, so each is validated against all earlier ones. The scheduler
+//! does not wait for the write. Meanwhile it starts tasks and answers queries using the definitions
+//! that are still in effect.
 
 use std::task::Poll;
 

@@ -1,5 +1,5 @@
-//! Commits that no task waits for: the loop's own, and those of lost tasks. They are polled in each
-//! turn, so the loop never waits for the disk.
+//! Tracks the commits that no task waits for: the scheduler's own, and those of tasks that
+//! disappeared. The scheduler polls them in each iteration, so it never waits for the disk.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -31,7 +31,8 @@ impl Commits {
         self.submit(unit, None);
     }
 
-    /// Submits a unit. The messages in `held` are released if the store refuses it.
+    /// Submits a unit of work. If the store refuses it, the claimed messages in `held` are
+    /// released.
     pub(super) fn submit(&mut self, unit: Unit, held: Option<HeldBy>) {
         self.submit_traced(unit, held, Vec::new());
     }

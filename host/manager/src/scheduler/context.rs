@@ -1,4 +1,5 @@
-//! The state that the features of the loop share. No feature can reach another through it.
+//! The state that the scheduler's features share. One feature cannot access another feature through
+//! this state.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
-//! The alarm `queue-dead-letters`: one for each queue whose dead letters wait in the dead-letter
-//! queue or in a backout queue, which are called holders here.
+//! The `queue-dead-letters` alarm. It is raised for each queue whose failed messages are waiting in
+//! the dead-letter queue or in a backout queue. This module calls those two kinds of queue holders.
 //!
-//! The store has no index by origin, so a holder is scanned after it changes, a bounded part in
-//! each sweep. Moves are also reported directly, so that a new alarm does not wait for a long scan.
+//! The store has no index by source queue, so a holder is scanned after it changes. Each periodic
+//! check scans a bounded part. Moves to a holder are also reported directly, so that a new alarm
+//! does not wait for a long scan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ use super::context::Context;
 /// The number of messages that a scan reads at a time.
 const PAGE: usize = 32;
 
-/// The maximum number of bytes that dead-letter scans read per sweep.
+/// The maximum number of bytes that scans of dead letters read in one periodic check.
 const SWEEP_BYTES: u64 = 4 << 20;
 
 /// The minimum and maximum number of bytes that one scanned message is charged against the budget

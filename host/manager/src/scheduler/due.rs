@@ -1,5 +1,5 @@
-//! Changes that only the passing of time causes: the end of delays, retries, deferrals and leases,
-//! and expiry. They are applied before the trigger rule is evaluated.
+//! Processes the changes that are caused by time alone: the end of a delay, retry delay, deferral
+//! or lease, and the expiry of a message. They are applied before triggers are evaluated.
 
 use oncue_core::backout::{self, Trouble};
 use oncue_core::canary::canary;
@@ -47,7 +47,7 @@ impl DueMessages {
         }
     }
 
-    /// Returns when the grace period ends, if one is in effect.
+    /// Returns when expiry processing resumes, if it is suspended after an outage.
     fn grace_end(&mut self, catalog: &Catalog, now: Timestamp) -> Option<Timestamp> {
         if std::mem::take(&mut self.is_grace_owed)
             && catalog.queues.iter().any(|entry| entry.counts.leased > 0)
@@ -117,7 +117,8 @@ impl DueMessages {
         Some(backout::keep_expired(queue, attributes, record, attempts))
     }
 
-    /// Decides what becomes of a due message, and adds its trace spans to `spans`.
+    /// Decides what happens to a message whose delay, lease or time to live has ended, and adds its
+    /// trace spans to `spans`.
     fn settle(&self, cx: &Context, stalls: &mut Stalls, due: Due, spans: &mut Vec<Span>) -> Settle {
         let (queue, message, what) = (due.queue, due.message, due.what);
         let sequence = message.header.id.sequence;

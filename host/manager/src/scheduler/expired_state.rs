@@ -22,7 +22,8 @@ pub(super) const GUARD_ROW: &str = "oncue/state-expiry";
 /// The maximum number of keys in one batch.
 const BATCH_KEYS: usize = 256;
 
-/// The size of the values read at which a batch ends early, in bytes.
+/// The size limit of a batch, in bytes. A batch ends early once the values read for it reach this
+/// size.
 const BATCH_BYTES: usize = 4 << 20;
 
 /// The progress of deleting expired state.

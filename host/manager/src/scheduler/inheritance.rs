@@ -1,9 +1,10 @@
-//! The state that the owner of a shared store passes to its successor outside the log.
+//! The state that the owner of a shared store passes to the host that takes over, separately from
+//! the store's log.
 //!
-//! Each heartbeat carries the messages in flight. A message that crashes its host between two
-//! heartbeats appears only in that host's in-flight file, so a restarted host publishes the file on
-//! the roster. One crash may therefore be reported three times, and [`Mark::interrupted`] ensures
-//! that it counts once.
+//! Each heartbeat lists the messages in flight. A message that crashes its host between two
+//! heartbeats appears only in that host's in-flight file, so a restarted host publishes the file in
+//! the shared list of hosts. One crash may therefore be reported three times, and
+//! [`Mark::interrupted`] ensures that it counts once.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Writes a record for each task that an unclean end of the host cut off.
+//! Writes a task record for each task that a crash of the host interrupted.
 //!
-//! A task stores nothing until it fails, so the marks of its messages in flight are all that is
-//! left of it. A task that held no message, or whose marks a power cut erased, gets no record.
+//! A task stores nothing until it fails, so the only evidence of it is the entries for its messages
+//! in the in-flight file. A task gets no record if it held no message, or if a power cut erased
+//! those entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -140,7 +140,8 @@ impl Manager {
         self.next_turn(now, due)
     }
 
-    /// Runs the periodic checks, once per complete sweep of the queues.
+    /// Runs the host-wide periodic checks. Called each time the scheduler has finished checking all
+    /// queues.
     fn run_periodic_checks(&mut self, now: Timestamp) {
         let (cx, started) = (&mut self.cx, self.stats.started);
         self.shared.backups.release_idle(now);
@@ -382,7 +383,8 @@ impl Manager {
         }
     }
 
-    /// Checks a queue's alarms after a relevant change, and in each sweep.
+    /// Checks a queue's alarms. Called after a relevant change, and in each periodic check of the
+    /// queue.
     pub(super) fn check_alarms(&mut self, queue: &QueueName, now: Timestamp) {
         let Some(entry) = self.cx.catalog.queues.get(queue) else {
             return;

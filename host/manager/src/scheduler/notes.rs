@@ -1,4 +1,5 @@
-//! What the loop remembers about each queue between evaluations, including its timer.
+//! The data that the scheduler keeps about each queue between trigger evaluations, including the
+//! queue's timer.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -25,7 +26,8 @@ pub(crate) struct Note {
     pub(crate) held: Vec<(&'static str, u64)>,
     /// The time of the queue's next timer-driven evaluation.
     pub(crate) next_check: Option<Timestamp>,
-    /// The cursor at which the next sweep continues to search for parked messages.
+    /// The cursor at which the next periodic check continues to search for parked messages (failed
+    /// messages that no backout or dead-letter queue could accept).
     pub(crate) parked_from: Option<String>,
 }
 

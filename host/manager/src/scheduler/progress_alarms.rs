@@ -1,6 +1,6 @@
-//! Applies the rules of [`oncue_core::alarm::progress`] in each sweep.
+//! Applies the rules of [`oncue_core::alarm::progress`] in each periodic check.
 //!
-//! Only a queue that has work and has had no success since the last sweep has state here.
+//! State is kept only for queues that have work and have completed no message since the last check.
 
 use std::collections::BTreeMap;
 

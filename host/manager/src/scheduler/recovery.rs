@@ -1,4 +1,4 @@
-//! Rebuilds the loop's state from the store at startup.
+//! Rebuilds the scheduler's state from the store at startup.
 
 use std::collections::HashMap;
 use std::sync::Arc;

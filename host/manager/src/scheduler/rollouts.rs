@@ -1,6 +1,6 @@
-//! The scheduler's side of rollouts. It tracks the rollouts that the plugins directory announces,
-//! evaluates them in each sweep and reports back. The directory saves the counters and applies the
-//! verdict.
+//! The scheduler's side of rollouts. It tracks the gradual rollouts of new plugin versions that the
+//! plugins directory announces, evaluates them periodically and reports the results. The plugins
+//! directory saves the counters and promotes or withdraws the new version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

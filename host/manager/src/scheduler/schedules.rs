@@ -1,9 +1,9 @@
 //! Puts a message on a queue at each time of the queue's schedule. [`oncue_core::schedule`]
 //! computes the times.
 //!
-//! The put and the schedule's position are committed together, so a crash can neither duplicate nor
-//! lose a put. After a restart, the position shows which times were missed. A rejected put is
-//! retried until the next scheduled time replaces it.
+//! The put and the schedule's position (the last completed time) are committed together, so a crash
+//! can neither duplicate nor lose a put. After a restart, the position shows which times were
+//! missed. A rejected put is retried until the next scheduled time replaces it.
 //!
 //! Unlike the rest of the scheduler, all timestamps in [`Schedules`] are wall-clock times.
 
@@ -336,8 +336,8 @@ impl Schedules {
         }
     }
 
-    /// Raises or clears `schedule-unserved`. This is a separate check because the sweep skips empty
-    /// queues.
+    /// Raises or clears `schedule-unserved`. This is a separate check because the scheduler's
+    /// periodic check skips empty queues.
     pub(super) fn check_alarms(&self, cx: &mut Context, now: Timestamp) {
         let judged: Vec<_> = self
             .entries

@@ -1,5 +1,5 @@
-//! A validated command that is not durable yet: its unit of work, and the steps after the commit.
-//! Also the queue in which commands wait for their turn.
+//! A validated command that is not durable yet, consisting of its unit of work and the steps to run
+//! after the commit. This module also has the queue in which commands wait to be executed.
 
 use std::collections::{BTreeSet, VecDeque};
 

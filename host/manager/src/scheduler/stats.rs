@@ -1,4 +1,4 @@
-//! The loop's counters, which the status and the metrics report.
+//! The scheduler's counters, which appear in the host's status and metrics.
 
 use std::collections::BTreeMap;
 

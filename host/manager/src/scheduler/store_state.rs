@@ -112,7 +112,8 @@ impl StoreState {
     }
 }
 
-/// Raises `store-damaged`. The alarm stays until the host ends.
+/// Raises the `store-damaged` alarm if the store has detected corrupt data. The alarm stays raised
+/// until the host stops.
 pub(super) fn check_damage_alarm(cx: &mut Context, now: Timestamp) {
     if let Some(what) = cx.shared.store.damage() {
         let detail = format!("the store is damaged: {what}");

@@ -1,8 +1,8 @@
-//! Suspects, which are messages that were in flight when the host crashed.
+//! Handles suspects, which are messages that were in flight when the host crashed.
 //!
-//! Suspects run one at a time, so that a second crash identifies its cause, and no message
-//! overtakes them. A queue that begins with a suspect backs off while another suspect is in flight.
-//! This module ends that back-off as soon as the other suspect is settled.
+//! Suspects are retried one at a time, so that a second crash identifies its cause, and no other
+//! message overtakes them. A queue whose next message is a suspect backs off while another suspect
+//! is in flight. This module ends that back-off as soon as the other suspect is settled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,7 +105,8 @@ impl Suspects {
 
     /// Marks the messages that were in flight during a crash as suspected of causing it. If a
     /// message was already suspected and was the only such message in flight, it also gets a failed
-    /// attempt. For a message in `doubts`, this is postponed until its database has been asked.
+    /// attempt. For a message in `doubts`, this is postponed until the outcome of its database
+    /// transaction has been looked up.
     pub(super) async fn recover(
         &mut self,
         catalog: &Catalog,

@@ -136,7 +136,8 @@ fn some_parked(
         .collect()
 }
 
-/// Moves parked messages to their backout or dead-letter queue, if it has room now.
+/// Moves parked messages to their backout or dead-letter queue, if that queue now has room. A
+/// failed message is parked when neither queue can accept it.
 pub(super) fn retry_parked(cx: &mut Context, notes: &mut Notes, queue: &QueueName, now: Timestamp) {
     let Some(queue_state) = cx.shared.queue_state(queue) else {
         return;

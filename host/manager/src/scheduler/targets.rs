@@ -1,4 +1,5 @@
-//! Tracks targets, the queues that wait for them, and their alarms.
+//! Tracks targets (the external services that handlers call), the queues that wait for them, and
+//! their alarms.
 //!
 //! A target exists while a queue names it. The rules are in [`oncue_core::target`].
 

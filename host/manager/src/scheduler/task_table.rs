@@ -1,4 +1,4 @@
-//! The tasks that are running, as the loop sees them.
+//! The scheduler's table of running tasks.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,6 @@
-//! Steps 10 to 66 for one queue. This module supplies the inputs of core's `trigger::run`, creates
-//! the session, starts the task and stores what must be durable.
+//! Runs the trigger process (its steps 10 to 66) for one queue. This module supplies the inputs of
+//! `trigger::run` in the core crate, creates the task's session, starts the task and stores the
+//! state that must be durable.
 
 use std::sync::Arc;
 

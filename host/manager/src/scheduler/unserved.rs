@@ -1,6 +1,6 @@
 //! Detects queues that have a trigger but no runnable process, before their first message arrives.
-//! The result is a warning on definition, a line in `explain`, and an alarm if the queue has a
-//! schedule.
+//! Such a queue gets a warning when it is defined, a line in the output of `explain`, and an alarm
+//! if the queue has a schedule.
 
 use oncue_core::definition::{Origin, TriggerType};
 use oncue_core::queue_table::QueueEntry;

@@ -1,4 +1,5 @@
-//! Warnings for the first run on data of version 0.1.0, where the same data means something else.
+//! Warnings for the first run after an upgrade from version 0.1.0, about stored data whose meaning
+//! has changed since that version.
 
 use oncue_core::unit_of_work::RecordKind;
 use oncue_store::Recovered;

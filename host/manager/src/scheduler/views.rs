@@ -1,4 +1,4 @@
-//! Answers queries with views of the loop's state, including `explain`.
+//! Answers queries, including `explain`, with views of the scheduler's state.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The message style: the manager gets each message, calls the handler for it, and commits.
+//! Runs a message-style handler. The manager gets each message, calls the handler for it, and
+//! commits.
 
 use super::handler::Handler;
 use super::mode::Mode as _;

@@ -1,4 +1,4 @@
-//! The handler as the message-style drain calls it.
+//! The interface through which a task calls a handler once per message.
 
 use std::sync::Arc;
 use std::time::Duration;

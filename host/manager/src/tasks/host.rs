@@ -1,4 +1,4 @@
-//! The interface to whatever runs tasks: wasmtime, a worker, or a test's script.
+//! The interface to the executor that runs tasks: wasmtime, a remote worker, or a script in a test.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

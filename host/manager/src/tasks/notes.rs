@@ -1,5 +1,6 @@
-//! Notes for a task's record: missing grants, and hints about features that the sandbox lacks. For
-//! those a handler sees only a default value or a misleading error.
+//! Collects notes for a task's record: operations that were denied, and hints about features that
+//! the sandbox lacks. The hints are needed because a handler that uses such a feature sees only a
+//! default value or a misleading error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;

@@ -1,6 +1,8 @@
-//! The progress of a running task, from which its record is made, and the outcomes of calls.
+//! Tracks a running task's progress and the outcomes of its handler calls, from which the task's
+//! record is built.
 //!
-//! The record of a failed task is written by the failure's own commit, so it needs no extra sync.
+//! The record of a failed task is written in the same commit as the failure, so it needs no extra
+//! disk sync.
 
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{QueueName, WorkerName};

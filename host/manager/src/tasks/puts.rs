@@ -1,5 +1,5 @@
-//! A handler's puts: checks grants and limits, adds the put to the unit of work, and makes a dead
-//! letter of a put that is past the hop limit.
+//! Handles a handler's puts. It checks permissions and limits, and adds each put to the unit of
+//! work. A put that exceeds the hop limit becomes a dead letter.
 //!
 //! The options of a put are validated in [`crate::contract::put`], for handlers and applications
 //! alike.

@@ -1,8 +1,8 @@
-//! The values that a call has read, kept for the record in case it fails. They are dropped when its
-//! unit commits.
+//! The values that a handler call has read, which are kept in case the call fails. They are dropped
+//! when the call's unit of work commits.
 //!
-//! This must cost a successful call almost nothing. Values are shared with the guest and never
-//! copied, and beyond [`MAX_BYTES`] only their lengths are kept.
+//! Keeping them must add almost no cost to a successful call. Values are shared with the guest and
+//! never copied, and beyond [`MAX_BYTES`] only their lengths are kept.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

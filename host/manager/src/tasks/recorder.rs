@@ -1,5 +1,6 @@
-//! Records the inputs of the running call, in case it fails. Most calls succeed, so this must be
-//! cheap: messages and values are shared, nothing is encoded, and buffers are reused.
+//! Records the inputs of the running handler call, so that the call can be replayed if it fails.
+//! Most calls succeed, so this must be cheap: messages and values are shared, nothing is encoded,
+//! and buffers are reused.
 
 use bytes::Bytes;
 use oncue_core::definition::Recordings;

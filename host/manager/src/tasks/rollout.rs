@@ -1,4 +1,5 @@
-//! The state of a rollout, which the loop and the plugin's tasks share.
+//! The state of a new plugin version's gradual rollout, which the scheduler and the plugin's tasks
+//! share.
 
 use oncue_core::rollout::{Policy, Tally, Verdict};
 use parking_lot::Mutex;

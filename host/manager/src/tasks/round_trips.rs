@@ -1,5 +1,5 @@
-//! Measures how long a guest on a worker has waited for the owner, beyond the waits that it asked
-//! for. The sandbox does not count that time against `deadline`.
+//! Measures how long a handler on a worker has waited for the host, excluding waits that the
+//! handler requested. The sandbox does not count that time against `deadline`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The registry of connected workers. Connections update it and the loop reads it, and neither
+//! The registry of connected workers. Connections update it and the scheduler reads it, and neither
 //! waits for the other.
 
 use std::collections::BTreeSet;

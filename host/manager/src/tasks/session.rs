@@ -1,5 +1,6 @@
-//! The session that a sandbox is given. It passes each call to a live session, a replay or a
-//! worker's proxy, and has no queueing rules of its own.
+//! The session through which a sandbox accesses the queue manager. It passes each operation to the
+//! real store (a live session), to a replay, or from a worker to its host. It has no queueing rules
+//! of its own.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -61,8 +61,9 @@ pub(super) fn incremented(key: &str, value: Option<Bytes>, delta: i64) -> Result
 }
 
 impl Task {
-    /// Refuses state to a handler whose database commits with its messages. A state conflict would
-    /// show only after the database has committed, when the unit can no longer be refused.
+    /// Fails if the handler's database transaction commits together with its messages, because such
+    /// a handler may not use plugin state. A state conflict would be detected only after the
+    /// database has committed, when the unit of work can no longer be refused.
     #[inline]
     fn may_use_state(&self) -> Result<(), PortError> {
         let Some(database) = &self.spec.attributes.grants.database else {

@@ -1,5 +1,6 @@
-//! A task's use of its queue's target. The task asks the target before it takes messages, and
-//! reports how its calls ended.
+//! Applies the limits of a queue's target (the external service that its handler calls) to a task.
+//! The task checks the limits before it takes messages, and reports the outcomes of its handler
+//! calls.
 
 use std::sync::Arc;
 

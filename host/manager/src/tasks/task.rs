@@ -1,6 +1,7 @@
-//! The state that every kind of session has, and through which the loop controls a running task.
+//! The state that is common to all kinds of task session. The scheduler controls a running task
+//! through this state.
 //!
-//! Nothing here commits or waits. The checks on a guest's calls are in `grants`, `puts` and
+//! Nothing here commits or waits. The checks on a handler's operations are in `grants`, `puts` and
 //! `state`, so that a replay applies the same rules as a live task.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

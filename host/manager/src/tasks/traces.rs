@@ -1,5 +1,5 @@
 //! Adds a task's work to the traces of its messages. It does nothing for a message without a trace
-//! context, which is every message while tracing is not in use.
+//! context. While tracing is not in use, no message has one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! The trigger style: the handler gets its messages itself, and may commit during its call.
+//! Supports trigger-style handlers, which get their messages themselves and may commit during their
+//! call.
 
 use super::mode::Mode as _;
 use super::session::{TaskSession, dispatch};

@@ -1,4 +1,5 @@
-//! The state of one connected worker, which its connection, its tasks and the loop share.
+//! The state of one connected worker, which is shared by its connection, its tasks and the
+//! scheduler.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

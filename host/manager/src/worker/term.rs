@@ -1,4 +1,5 @@
-//! One session of a worker with its owner: when to send a request, and how to handle the response.
+//! One session of a worker with its host. This module decides when to send a request, and handles
+//! the response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;

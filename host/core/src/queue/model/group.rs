@@ -1,5 +1,5 @@
-//! Tracks which members of one message group may be taken, and by which owner. The rules are in the
-//! documentation of the parent module.
+//! Tracks which messages of one message group may be taken, and by which task or consumer. The
+//! rules are in the documentation of the parent module.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Takes messages for an owner, and releases them unchanged.
+//! Takes messages on behalf of a task or consumer, and releases them unchanged.
 
 use super::{Model, Selection, Want};
 use crate::message::{Message, MessageId, Sequence};

@@ -1,4 +1,5 @@
-//! The message for each hold reason: the facts with their numbers, and the fix if there is one.
+//! Formats each reason why a queue starts no task as a message. The message gives the facts with
+//! their numbers, and the fix if there is one.
 
 use std::fmt;
 

@@ -55,7 +55,7 @@ struct Open {
     call: Option<Changes>,
     nested: Vec<Changes>,
     is_aborted: bool,
-    /// The commit request that is still on its way.
+    /// A commit request that has been delayed and has not yet reached the simulated server.
     late: Option<Completion>,
 }
 
@@ -160,7 +160,8 @@ impl Server {
 pub struct SimulatedDatabase {
     server: Arc<Mutex<Server>>,
     unlocked: Arc<Notify>,
-    /// The clock on which each request and each reply takes a millisecond, if they take any time.
+    /// The clock used to simulate latency: each request and each reply takes one millisecond.
+    /// `None` means no latency.
     clock: Option<Arc<dyn Clock>>,
 }
 
@@ -197,7 +198,7 @@ impl SimulatedDatabase {
         edit(&mut self.server.lock().inbox)
     }
 
-    /// Gives the inbox table the identity that has this number. It starts as number 0.
+    /// Sets the identity of the inbox table from `generation`, which is initially 0.
     pub fn set_inbox_identity(&self, generation: u32) {
         self.server.lock().generation = generation;
     }
@@ -220,7 +221,8 @@ impl SimulatedDatabase {
         self.server.lock().faults.push_back(fault);
     }
 
-    /// Delivers the commit requests that [`CommitFault::Late`] has delayed, and counts them.
+    /// Delivers the commit requests that [`CommitFault::Late`] has delayed, and returns their
+    /// number.
     pub fn deliver_late(&self) -> usize {
         self.change(|server| {
             let open = server.open.iter_mut();
@@ -246,7 +248,8 @@ impl SimulatedDatabase {
         }
     }
 
-    /// Performs a request once no other transaction than `id` has claimed any of `keys`.
+    /// Performs a request for transaction `id`, after waiting until no other transaction has a
+    /// claim on any of `keys`.
     async fn request<T>(
         &self,
         (keys, id): (&[InboxKey], u64),

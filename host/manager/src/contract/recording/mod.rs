@@ -1,7 +1,8 @@
-//! A recording: everything that reached a handler from outside during a call that failed.
+//! A recording holds all the external inputs that a handler received during a failed call.
 //!
 //! WebAssembly is deterministic, so the same component with the same inputs ends the same way. The
-//! JSON of these types is stored and exported: add fields with defaults, and rename none.
+//! JSON form of these types is stored and exported, so new fields need defaults and no field may be
+//! renamed.
 
 use std::fmt;
 use std::sync::Arc;

@@ -6,9 +6,10 @@
 //! waiting. The skew is added to each timestamp that leaves the manager (see `wall`). Only
 //! schedules use the wall clock.
 //!
-//! A record in the store carries steady time across a restart. Within one boot, the machine's
-//! uptime gives the host's downtime. After a reboot only the wall clock is available. It is trusted
-//! unless it is earlier than the record, or may have been corrected after a backward step.
+//! A record in the store carries steady time across a restart. If the machine has not rebooted, its
+//! uptime shows how long the host was down. After a reboot only the wall clock is available. The
+//! wall clock is trusted unless it is earlier than the record, or may have been corrected after a
+//! backward jump.
 
 mod database;
 mod wall;
@@ -29,7 +30,8 @@ pub(crate) use wall::ToWall;
 /// between them is updated, in milliseconds.
 const TOLERANCE: Millis = 100;
 
-/// The smallest clock step that is reported, in milliseconds. It is larger than a leap second.
+/// The smallest jump of the wall clock that is reported, in milliseconds. It is larger than a leap
+/// second.
 const MIN_REPORTED_STEP: Millis = 1_500;
 
 /// Clock readings that are at most this many milliseconds apart count as simultaneous.

@@ -1,8 +1,10 @@
-//! Message groups that are blocked because a channel has made a dead letter of a member.
+//! Tracks the message groups that are blocked because a channel has dead-lettered one of their
+//! messages.
 //!
-//! A later member must not reach the queue before that dead letter, so it becomes a dead letter
-//! too. Each blocked group has a state row that lists its dead letters. Redrive and discard know
-//! nothing of the rows: a row blocks only while a message that it lists is still a dead letter.
+//! A later message of the group must not reach the queue before that dead letter, so it becomes a
+//! dead letter too. Each blocked group has a stored record that lists its dead letters. Redrive and
+//! discard do not update these records. Instead, a record blocks its group only while a message
+//! that it lists is still a dead letter.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -27,7 +29,7 @@ const MAX_LISTED: usize = 32;
 /// record is deleted if its dead letters no longer block the group.
 const CLEANED_PER_BATCH: usize = 32;
 
-/// The number of rows that a search reads at a time.
+/// The number of records of blocked message groups that a search reads at a time.
 const PAGE: usize = 256;
 
 /// Identifies a message group on a queue.
@@ -215,7 +217,8 @@ impl<'a> BlockedGroups<'a> {
         Ok(self.row(group.outgoing_key())?.blocker)
     }
 
-    /// Blocks a group at the sending end.
+    /// Blocks a message group on the sending side of a channel, because one of its messages became
+    /// a dead letter.
     pub(crate) fn block_outgoing(
         &mut self,
         group: Group<'_>,

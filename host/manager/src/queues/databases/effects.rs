@@ -31,14 +31,15 @@ const SALT_BYTES: usize = 16;
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Effects {
-    /// The token of the task that committed the row, as in its intents' names.
+    /// The unique token of the task that committed the inbox row. The names of the task's intent
+    /// records contain the same token.
     pub(crate) token: String,
-    /// The puts of one handler call, or of a trigger-style unit of work. If that took several
-    /// messages, only one of their rows has the puts.
+    /// The puts of one handler call, or of a trigger-style unit of work. If the call or unit took
+    /// several messages, the puts are stored in the inbox row of only one of them.
     pub(crate) puts: Vec<StoredPut>,
 }
 
-/// A put that its queue can no longer refuse for lack of room.
+/// A put as it is stored in an inbox row. Its queue may no longer refuse it for lack of room.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct StoredPut {
@@ -77,7 +78,8 @@ impl From<StoredPut> for Put {
     }
 }
 
-/// The store's secret for inbox rows. It is created on first use, and is part of every backup.
+/// The secret from which the encryption keys of inbox rows are derived. It is created on first use
+/// and kept in the store, so it is part of every backup.
 #[derive(Default)]
 pub(crate) struct InboxSecret {
     bytes: Mutex<Option<Bytes>>,
@@ -111,7 +113,7 @@ impl InboxSecret {
         Ok((!self.is_stored.load(Ordering::Acquire)).then(write))
     }
 
-    /// Records that a commit with the result of [`Self::write`] is durable.
+    /// Records that the write returned by [`Self::write`] has been committed durably.
     pub(crate) fn mark_stored(&self) {
         self.is_stored.store(true, Ordering::Release);
     }

@@ -2,7 +2,7 @@
 //!
 //! A task makes an intent durable before it sends `COMMIT`, and the unit of work that settles the
 //! message deletes the intent. Recovery therefore knows which messages to hold until the database
-//! has been asked. An intent that outlives its purpose only causes one needless question.
+//! has been asked. An intent that outlives its purpose only causes one unnecessary database lookup.
 
 use std::collections::BTreeMap;
 
@@ -24,18 +24,21 @@ pub const NAMESPACE: &str = "oncue/intents";
 /// The number of intents that recovery lists at a time.
 const PAGE: usize = 1_000;
 
-/// A task's statement that it may commit a transaction for a message. It is stored as JSON, so a
-/// new field needs a default.
+/// A durable record that a task may commit a database transaction for a message. After a crash, it
+/// tells recovery to check the message's inbox row. It is stored as JSON, so a new field needs a
+/// default.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Intent {
     pub(crate) database: DatabaseName,
-    /// The identity of the inbox table. The absence of a row in any other table proves nothing.
+    /// The identity of the inbox table that the transaction used. Only a row missing from this
+    /// table shows that the transaction did not commit.
     pub(crate) inbox: String,
     pub(crate) key: InboxKey,
     pub(crate) task: TaskId,
     pub(crate) since: Timestamp,
-    /// The retention of the inbox row. The absence of the row proves nothing after this time.
+    /// How long the inbox row is kept, in milliseconds. After this time, a missing row no longer
+    /// shows that the transaction did not commit.
     pub(crate) keep_for: Millis,
 }
 
@@ -51,7 +54,7 @@ impl Intent {
 }
 
 /// Returns the name under which a task stores its intent for a message. `token` is unique to the
-/// task, so that no task deletes the intent of the message's next holder.
+/// task, so that a task cannot delete the intent of a later task that takes the same message.
 pub(crate) fn record_name(token: &str, message: MessageId) -> String {
     format!("{token}/{message}")
 }
@@ -65,7 +68,8 @@ pub(crate) fn deletion(record: String) -> StateWrite {
     }
 }
 
-/// A message whose fate depends on its inbox row.
+/// A message in doubt: it is unknown whether its handler's database transaction committed. The
+/// message's row in the database's inbox table decides what happens to it.
 #[derive(Debug)]
 pub struct Doubt {
     pub(crate) intent: Intent,
@@ -79,7 +83,8 @@ pub struct Doubt {
     pub(crate) if_absent: Option<Disposition>,
 }
 
-/// Reads all stored intents, with one entry for each message. No message is held yet.
+/// Reads all stored intents, and returns one [`Doubt`] for each message that they name. The
+/// messages themselves are not yet held in the store.
 pub(crate) fn read_all(store: &dyn Store) -> Result<BTreeMap<MessageId, Doubt>, ApiError> {
     let (mut doubts, mut after) = (BTreeMap::<MessageId, Doubt>::new(), None::<String>);
     loop {

@@ -19,11 +19,12 @@ use super::ManagerState;
 use super::event::Event;
 use crate::contract::database::Databases;
 
-/// The number of messages in doubt at which a database's tasks stop taking messages.
+/// The limit on a database's messages in doubt (messages whose transaction has an unknown outcome).
+/// At the limit, the database's tasks stop taking messages.
 const MAX_IN_DOUBT: u64 = 1_000;
 
-/// The number of deadlocks, serialization failures and lost connections that a message survives
-/// without a failed attempt. The next one counts, because the handler may be causing them.
+/// The number of deadlocks, serialization failures and lost connections per message that do not
+/// count as failed attempts. The next such failure counts, because the handler may be causing them.
 pub const MAX_UNCOUNTED: u32 = 10;
 
 /// The maximum number of messages whose uncounted failures are remembered.
@@ -38,7 +39,8 @@ pub struct DatabaseCounts {
     pub rollbacks: u64,
     /// The number of messages that were settled from their inbox rows, without a handler call.
     pub recovered: u64,
-    /// The current number of messages in doubt.
+    /// The current number of messages in doubt, for which it is unknown whether the transaction
+    /// committed.
     pub in_doubt: u64,
 }
 
@@ -72,7 +74,8 @@ impl SharedDatabases {
         change(self.counts.lock().entry(name.clone()).or_default());
     }
 
-    /// Returns whether a database has so many messages in doubt that no more may be added.
+    /// Returns whether a database has reached its limit on messages in doubt (messages whose
+    /// transaction has an unknown outcome).
     pub(crate) fn is_backlogged(&self, name: &DatabaseName) -> bool {
         self.counts(name).in_doubt >= MAX_IN_DOUBT
     }

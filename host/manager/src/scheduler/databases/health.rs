@@ -58,10 +58,11 @@ impl Problem {
 
 #[derive(Default)]
 pub(super) struct Health {
-    /// The messages in doubt that the database has not answered about. No task starts before it
-    /// has, so that a message which must be retried keeps its place in the queue.
+    /// The messages in doubt whose inbox rows have not yet been looked up. No task starts until
+    /// they have been, so that a message that must be retried keeps its place in the queue.
     unasked: VecDeque<Doubt>,
-    /// The messages that stay in doubt for another reason than an outage.
+    /// The messages whose transaction outcome cannot be settled yet, for a reason other than a
+    /// database outage.
     stuck: VecDeque<Doubt>,
     /// The running job, and whether it has messages from `unasked`.
     job: Option<(Job, bool)>,
@@ -99,7 +100,7 @@ impl Health {
         self.outage.is_some()
     }
 
-    /// Returns why no task may start on the database, if none may.
+    /// Returns the reason why tasks that use the database cannot start, or `None` if they can.
     pub(super) fn obstacle(&self, shared: &ManagerState, name: &DatabaseName) -> Option<String> {
         if let Some(outage) = &self.outage {
             return Some(outage.why.clone());
@@ -225,7 +226,8 @@ impl Health {
         self.answered(name, round.failure, now);
     }
 
-    /// Begins, continues or ends an outage.
+    /// Records the result of a request to the database. A failure begins or continues an outage,
+    /// and a success ends it.
     fn answered(&mut self, name: &DatabaseName, failure: Option<DatabaseError>, now: Timestamp) {
         let Some(error) = failure else {
             if self.outage.take().is_some() {

@@ -1,8 +1,9 @@
 //! Tracks the databases that running tasks use, the queues that wait for them, and their alarms.
 //!
 //! A task reserves one connection of each granted database for as long as it runs, so a free
-//! connection is a condition for starting it. `health` watches a database and owns its messages in
-//! doubt, and `resolve` settles those. A database has an entry once a task or a doubt has used it.
+//! connection is a condition for starting it. `health` monitors a database and keeps its messages
+//! in doubt (those whose transaction has an unknown outcome), and `resolve` settles those messages.
+//! A database is tracked once a task has used it or it has a message in doubt.
 
 mod health;
 mod resolve;
@@ -38,7 +39,7 @@ struct Database {
 }
 
 impl Database {
-    /// Returns why a queue cannot have a connection now, if it cannot.
+    /// Returns the reason why a queue must wait for a connection, or `None` if it can have one now.
     fn hold(
         &self,
         shared: &ManagerState,
@@ -92,8 +93,8 @@ pub(super) fn check_grants(
     Ok(())
 }
 
-/// Stores the secret for inbox rows when a database is defined, so that a store restored from any
-/// later backup can read them.
+/// Stores the secret that encrypts inbox rows. This is done when a database is defined, so that a
+/// store restored from any later backup can decrypt the rows.
 pub(crate) fn store_secret(cx: &mut Context) {
     match cx.shared.databases.secret.write(&cx.shared) {
         Ok(None) => {}
@@ -108,7 +109,8 @@ pub(crate) fn store_secret(cx: &mut Context) {
     }
 }
 
-/// Takes the messages that have an intent out of reach of everything else, at startup.
+/// At startup, holds the messages whose database transaction may have committed (those with a
+/// stored intent), so that they are not delivered before the outcome is known.
 pub(super) fn hold_recovered(
     shared: &ManagerState,
     doubts: BTreeMap<MessageId, Doubt>,
@@ -145,8 +147,9 @@ impl DatabaseTable {
         self.by_name.entry(name).or_default().health.needs_check = true;
     }
 
-    /// Returns why a queue whose trigger would fire must wait for a database, and lists the queue
-    /// as waiting. Otherwise takes the queue off all waiting lists.
+    /// Checks whether a queue that is ready to start a task must wait for a database. If so, adds
+    /// the queue to the waiting list and returns the reason. Otherwise removes the queue from all
+    /// waiting lists.
     pub(super) fn hold(
         &mut self,
         cx: &mut Context,
@@ -222,7 +225,8 @@ impl DatabaseTable {
         }
     }
 
-    /// Advances the scheduler's own work on each database, and schedules the queues that it frees.
+    /// Advances the background jobs of each database, and schedules the queues that no longer have
+    /// to wait.
     pub(super) fn advance(&mut self, cx: &mut Context, now: Timestamp) {
         for (name, database) in &mut self.by_name {
             let was_down = database.health.is_down();

@@ -41,7 +41,8 @@ enum Verdict {
     Unknowable(String),
 }
 
-/// A unit of work that ends a doubt.
+/// A unit of work that settles a message in doubt (a message whose database transaction had an
+/// unknown outcome).
 struct Settlement {
     unit: Unit,
     message: Option<Message>,
@@ -49,7 +50,8 @@ struct Settlement {
     is_recovered: bool,
 }
 
-/// Asks the database about `doubts`, and settles those whose outcome is then known.
+/// Looks up the inbox rows of the messages in `doubts`, and settles each message whose transaction
+/// outcome is then known.
 pub(super) async fn resolve(
     shared: Arc<ManagerState>,
     name: DatabaseName,
@@ -222,8 +224,8 @@ fn give_up(
     }
 }
 
-/// Returns a committed put in a form that the store accepts. `is_own` says whether this store
-/// issued the put's id.
+/// Converts a put from a committed inbox row to a form that the store accepts. `is_own` is true if
+/// this store issued the put's id.
 fn accepted(shared: &ManagerState, mut put: Put, is_own: bool) -> Result<Put, StoreError> {
     if !is_own && !is_free(shared, put.header.id.sequence) {
         put.header.id = shared.store.next_id();
@@ -253,8 +255,9 @@ fn accepted(shared: &ManagerState, mut put: Put, is_own: bool) -> Result<Put, St
     Ok(put)
 }
 
-/// Returns whether no message of this store has or can ever get a sequence number. After a restore,
-/// a put keeps its id if possible, so that the next handler's inbox recognizes it too.
+/// Returns whether `sequence` is unused in this store and will never be assigned. After a restore,
+/// a put keeps its id if possible, so that the next handler's inbox table also recognizes the
+/// message as a duplicate.
 fn is_free(shared: &ManagerState, sequence: Sequence) -> bool {
     let this_run = shared.store.next_id().sequence.0 >> SEQUENCE_BITS;
     let body = Body::Stored { sequence, size: 1 };

@@ -1,5 +1,5 @@
-//! Stages the commands that change definitions, pauses and trigger control. [`super::commands`]
-//! runs them.
+//! Prepares the writes for commands that change definitions, pause or resume, or turn a trigger on
+//! or off. [`super::commands`] runs them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

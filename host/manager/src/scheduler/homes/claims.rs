@@ -1,4 +1,5 @@
-//! Detects managers that disagree about a queue's home.
+//! Detects managers that disagree about a queue's home, which is the manager that stores its
+//! messages.
 //!
 //! If two managers both store a queue, neither forwards requests, so normal traffic would not
 //! reveal the conflict. Each manager therefore periodically tells the others which queues it

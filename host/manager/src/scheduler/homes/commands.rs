@@ -1,5 +1,6 @@
-//! Carries out the commands about homes. Every step of a move is a command, so it is validated
-//! against all earlier ones and completes even if its caller has gone.
+//! Executes the commands that move queues between queue managers. Every step of a move is a
+//! command, so it is validated against all earlier commands and completes even if its caller has
+//! disconnected.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Decides when a queue's home or move must block task starts and definition changes.
+//! Decides when task starts and definition changes must be blocked, because another queue manager
+//! stores the queue or the queue is moving between managers.
 
 use oncue_core::channel::envelope;
 use oncue_core::definition::{Fault, QueueDefinition};

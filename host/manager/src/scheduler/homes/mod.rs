@@ -1,4 +1,5 @@
-//! The loop's state for queue homes and moves. The rules are in [`oncue_core::home`].
+//! The scheduler's state for queue homes (the managers that store queues) and for moves between
+//! managers. The rules are in [`oncue_core::home`].
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,6 +1,6 @@
-//! The background task that drives a queue move from the old home. It can be dropped at any time,
-//! because its successor resumes from the stored phase and asks the new home which messages have
-//! arrived.
+//! The background task that drives a queue's move to another manager. It runs on the manager that
+//! the queue is leaving. It can be dropped at any time, because the next such task resumes from the
+//! stored phase and asks the destination which messages have arrived.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,8 @@
-//! What a move must not undo: pauses, limits, plugin rollbacks and the order of groups.
+//! Checks that moving a queue to another manager does not undo a pause, a limit, a plugin rollback
+//! or the order of a message group.
 //!
-//! None of these is carried to the new home. The move is refused, or waits, until it is safe.
+//! None of these is transferred to the destination, so the move is refused or delayed until it is
+//! safe.
 
 use std::sync::Arc;
 

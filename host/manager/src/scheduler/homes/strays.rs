@@ -1,5 +1,6 @@
-//! Forwards messages that end up on a queue whose home is another manager. These include backed-out
-//! messages, alarms, puts that raced with a change of home, and the remainder of a cancelled move.
+//! Forwards messages that end up on this manager although another manager stores their queue. These
+//! include backed-out messages, alarm notifications, puts that raced with a move of the queue, and
+//! the remainder of a cancelled move.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
-//! Shares capacity between tasks. A task lends its slot while it waits for a reply, and its fuel
-//! while it waits for anything. A requesting task is cancelled if it blocks the queue that must
-//! reply, and a task's time slice is enforced when another queue lacks capacity.
+//! Shares capacity between tasks.
+//!
+//! A task gives up its concurrency slot while it waits for a reply, and its reserved fuel (CPU
+//! budget) during any wait. A task that waits for a reply is cancelled if it blocks the queue that
+//! must send the reply. Time slices are enforced when another queue lacks capacity.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

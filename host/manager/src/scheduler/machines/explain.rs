@@ -1,4 +1,4 @@
-//! Describes, for `explain`, why each machine does not take a queue's task.
+//! Describes, for the `explain` command, why each machine cannot run a queue's task.
 
 use oncue_core::definition::TriggerType;
 use oncue_core::names::{ProcessName, QueueName};

@@ -1,4 +1,5 @@
-//! Describes, for `explain`, which tasks hold the resource that a queue lacks.
+//! Describes, for the `explain` command, which tasks are using the resource that a queue is waiting
+//! for.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The machines that run tasks: the host itself and the workers, each with its own ledger.
+//! The machines that run tasks: the host itself and the workers, each with its own record of free
+//! and reserved capacity (its ledger).
 //!
 //! The placement rule is in [`oncue_core::placement`]. This module tracks workers joining and
 //! leaving. [`placing`] chooses a machine, [`moving`] rebalances tasks, [`supply`] decides what a
@@ -188,7 +189,8 @@ impl Machines {
         }
     }
 
-    /// Adds the workers that have joined, and reads the current offer and rights of every worker.
+    /// Adds the workers that have joined, and reads every worker's current capabilities and access
+    /// rights.
     #[cold]
     pub(super) fn read_reports(&mut self, catalog: &Catalog, now: Timestamp) {
         for (seat, task_host) in self.seats.take_news() {
@@ -269,7 +271,8 @@ impl Machines {
         self.orders_due_now |= catalog.queues.len() <= PROMPT_QUEUES;
     }
 
-    /// Forgets old departures and rebalances tasks, once per periodic sweep.
+    /// Forgets workers that disconnected long ago, and rebalances tasks. Called once per periodic
+    /// check.
     pub(super) fn sweep(&mut self, cx: &mut Context, now: Timestamp) {
         if self.departures.forget_old(now) {
             self.check_worker_alarm(cx, now);

@@ -1,4 +1,4 @@
-//! The machines and their ledgers as plain views.
+//! Builds the views that describe the machines and their capacity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;

@@ -1,7 +1,8 @@
-//! A schedule's latest run: starting one by hand, and whether its message is still on the queue.
+//! Starts a schedule's run manually, and tracks whether the message of its latest run is still on
+//! the queue.
 //!
-//! The message's id is committed with the put, in a row of its own, so that a run by hand never
-//! writes the schedule's position.
+//! The message's id is committed with the put in a separate row, so that a manual run never changes
+//! the schedule's stored progress.
 
 use oncue_core::code::Code;
 use oncue_core::message::MessageId;

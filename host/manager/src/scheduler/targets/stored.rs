@@ -1,5 +1,6 @@
-//! Stores open circuits, so that a restart, restore or failover does not release a backlog onto a
-//! target that is still down. Each open circuit has one row; closing the circuit deletes the row.
+//! Persists open circuit breakers, so that a restart, restore or failover does not release a
+//! backlog onto an external service that is still down. Each open breaker has one row, which is
+//! deleted when the breaker closes.
 
 use oncue_core::names::TargetName;
 use oncue_core::unit_of_work::RecordKind;

@@ -1,4 +1,5 @@
-//! Stop, start and reset of a channel. They work without a connection, and delete no message.
+//! Stops, starts and resets a channel. These actions work without a connection, and never delete a
+//! message.
 
 use oncue_core::channel::{Progress, Stop, StopCause, envelope};
 use oncue_core::code::Code;

@@ -22,15 +22,16 @@ use crate::contract::transfer::Batch;
 use crate::queues::channel::RefusedMessage;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 
-/// The number of explicit refusals after which a message is set aside.
+/// The number of explicit refusals after which the sender gives up on a message and dead-letters
+/// it.
 const MAX_REFUSALS: u32 = 2;
 
-/// The number of consecutive broken connections after which a large message is set aside. Some
+/// The number of consecutive broken connections after which a large message is dead-lettered. Some
 /// proxies close the connection instead of refusing a request. An outage looks different, because
 /// the small status request between two attempts fails too.
 const MAX_BROKEN_CONNECTIONS: u32 = 5;
 
-/// The size from which a message can be the cause of a broken connection, in bytes.
+/// The minimum size of a message that can be blamed for a broken connection, in bytes.
 const LARGE_BYTES: u64 = 64 << 10;
 
 /// A message that was sent in a channel request of its own. If the receiver refuses that request,
@@ -93,7 +94,8 @@ impl Sender<'_> {
         });
     }
 
-    /// Forgets the failures of a message after a small request has failed too.
+    /// Resets a message's failure count because a small request has failed too, which indicates an
+    /// outage and not a problem with the message.
     pub(super) fn note_outage(&self) {
         let refused = &mut self.channel.status.lock().refused;
         refused.take_if(|refused| !refused.is_confirmed);
@@ -188,7 +190,8 @@ impl Sender<'_> {
     }
 }
 
-/// Returns the dead-letter record with which a message on a transmission queue is to arrive.
+/// Returns the dead-letter record that a message on a transmission queue must carry to its
+/// destination, if there is one.
 pub(super) fn carried_record(message: &Message) -> Option<Box<DeadLetter>> {
     let enclosed = || serde_json::from_str(envelope::record(&message.header)?).ok();
     message.dead_letter.clone().or_else(enclosed)

@@ -1,4 +1,4 @@
-//! The start and the undoing of one handler call within a unit of work.
+//! Begins one handler call within a unit of work, and rolls the call back if it fails.
 
 use super::session::LiveSession;
 use crate::contract::task::{CallReport, Delivered};

@@ -1,9 +1,11 @@
-//! The message style on a live session: get a message, call the handler, settle, commit. A batch
-//! has a savepoint before each call and one commit for all of them.
+//! The message loop (drain) for message-style handlers. It gets a message, calls the handler,
+//! decides the message's outcome and commits. A batch has a savepoint before each call and one
+//! commit for all calls.
 //!
-//! If the store allows [pipelining](super::pipeline), the next call runs while earlier units wait
-//! for their sync, and messages are prefetched. The drain still waits for the commit after a failed
-//! call, and after a unit that did more than handle its messages and put others.
+//! If the store allows [pipelining](super::pipeline), messages are prefetched, and the next call
+//! runs while earlier units of work are being synced to disk. The loop still waits for the commit
+//! after a failed call, and after a unit that did anything besides handling its messages and
+//! putting new ones.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -343,7 +345,7 @@ impl<'a, H: Handler> Drain<'a, H> {
     }
 
     /// Calls the handler for each message of the unit of work. An error means that the unit was
-    /// undone because an earlier unit was refused.
+    /// rolled back because the store refused an earlier unit's commit.
     async fn call_all(&mut self, count: usize) -> Result<Calls, CommitError> {
         let (mut calls, target) = (Calls::default(), TargetGate::of(self.session));
         for index in 0..count {

@@ -1,5 +1,5 @@
-//! Keeps a bounded copy of a failed unit of work for [`crate::observe::failed_units`]. Nothing is
-//! kept of a unit that commits.
+//! Saves a size-limited copy of a failed unit of work for [`crate::observe::failed_units`]. Nothing
+//! is saved from a unit that commits.
 
 use std::sync::Arc;
 

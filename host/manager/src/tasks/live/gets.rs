@@ -1,4 +1,5 @@
-//! Gets and browses of a live session, and the delivery of taken messages to the handler.
+//! Gets and browses messages in the store for a task, and delivers the taken messages to its
+//! handler.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

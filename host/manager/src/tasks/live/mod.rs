@@ -1,5 +1,5 @@
-//! A session that works on the store. Everything that its handler does goes into a unit of work,
-//! which is then committed or backed out.
+//! The live session, whose operations act on the real store. Everything that its handler does goes
+//! into a unit of work, which is then committed or backed out.
 
 pub(super) mod call;
 mod drain;

@@ -1,4 +1,5 @@
-//! A guest's calls on a live session. Each result is recorded, in case the handler then fails.
+//! Implements a handler's operations for a live session (one that acts on the real store). Each
+//! result is recorded, so that the call can be replayed if the handler fails.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -3,7 +3,8 @@
 //!
 //! The submitted units of a task form one chain, and one owner holds all their messages. The store
 //! applies them in order, and a refused unit undoes every later one. [`super::drain`] decides which
-//! units may be submitted without waiting. If a session is lost, the loop takes over its units.
+//! units may be submitted without waiting. If a session is dropped without finishing, the scheduler
+//! takes over its units.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -64,8 +65,8 @@ struct Submitted {
     bytes: u64,
     /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
     trace: Option<Box<CallTrace>>,
-    /// The doubts to raise if the store does not commit the unit. It is set if a database has
-    /// already committed the unit's transaction.
+    /// The messages to pass to the scheduler as in doubt if the store does not commit the unit. The
+    /// field is set if a database has already committed the unit's transaction.
     doubts: Option<Box<[Doubt]>>,
     /// A shared lock on the handler's key-value state. It keeps other units of work from locking
     /// the state exclusively until this commit completes.
@@ -214,7 +215,7 @@ impl Pipeline {
     }
 
     /// Submits the open unit of work and replaces it with an empty one. Waits only if the unit uses
-    /// state and another task has locked the namespace.
+    /// key-value state that another task has locked exclusively.
     pub(crate) async fn submit(&self, task: &Task) {
         let namespace_guard = self.wait_for_namespace(task).await;
         self.submit_now(task, namespace_guard, None, None);
@@ -226,8 +227,9 @@ impl Pipeline {
         self.submit_now(task, namespace_guard, Some(deletions), None);
     }
 
-    /// Submits a unit of work whose database transaction has committed. A refusal is not reported
-    /// to the task. The scheduler gets `doubts` instead, and applies the unit later.
+    /// Submits a unit of work whose database transaction has committed. If the store refuses the
+    /// unit, the task is not notified. Instead, the scheduler receives the unit's messages as
+    /// `doubts`, and applies the unit later.
     pub(super) fn submit_certain(
         &self,
         task: &Task,
@@ -388,12 +390,14 @@ impl Pipeline {
         }
     }
 
-    /// Returns whether a unit of work was refused and [`Self::flush`] has not reported it yet.
+    /// Returns whether the store refused a unit of work and [`Self::flush`] has not yet reported
+    /// the refusal.
     pub(crate) fn was_refused(&self) -> bool {
         self.state.lock().refusal.is_some()
     }
 
-    /// Returns whether a unit of work must complete before another may be submitted.
+    /// Returns whether the pipeline is full, so that a pending commit must complete before another
+    /// unit of work is submitted.
     pub(crate) fn is_full(&self) -> bool {
         let state = self.state.lock();
         state.submitted.len() >= PIPELINE_UNITS || state.bytes >= PIPELINE_BYTES
@@ -582,8 +586,9 @@ impl Pipeline {
     }
 }
 
-/// Passes the messages that a unit of work would remove to the scheduler as `doubts`, and releases
-/// the unit's other messages.
+/// Gives up a unit of work whose database transaction may have committed. The messages that the
+/// unit would remove go to the scheduler as `doubts`, to be settled from their inbox rows. The
+/// unit's other messages are released.
 #[cold]
 pub(super) fn leave_in_doubt(
     task: &Task,

@@ -1,9 +1,9 @@
-//! Avoids waking the loop for messages that a running task is about to fetch anyway.
+//! Avoids waking the scheduler for messages that a running task is about to fetch anyway.
 //!
-//! Waking the loop costs more than a short handler: a thread wakes, evaluates the trigger rule, and
+//! Waking the scheduler costs more than a short handler: a thread wakes, evaluates the trigger, and
 //! finds the message already taken. So a new message is left to a task that is *about to poll*.
-//! That task wakes the loop when it stops polling, or when it cannot handle the backlog before a
-//! new task would begin ([`crate::tasks::TaskHost::begins_in`]). The rules are in
+//! That task wakes the scheduler when it stops polling, or when it cannot handle the backlog before
+//! a new task would begin ([`crate::tasks::TaskHost::begins_in`]). The rules are in
 //! `host/docs/design/wake-ups.md`.
 
 use std::future::{Future, poll_fn};

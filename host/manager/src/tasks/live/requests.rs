@@ -1,9 +1,10 @@
-//! Request and reply inside a handler. The request is put at once, outside the unit of work.
+//! Lets a handler send a request and wait for its reply. The request is put immediately, outside
+//! the unit of work.
 //!
-//! Its idempotency key is the id of the message in flight and the request's ordinal, so a retried
-//! handler finds its first request and that request's reply. The reply is taken within the unit: a
-//! commit removes it and a backout returns it. Only a reply that descends from the request is
-//! taken; see [`crate::contract::reply`].
+//! The request's idempotency key combines the id of the message being handled with the request's
+//! number within the call. A retried handler therefore finds its original request and that
+//! request's reply. The reply is taken within the unit: a commit removes it and a backout returns
+//! it. Only a reply that descends from the request is taken; see [`crate::contract::reply`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -61,8 +62,9 @@ enum PreparedRequest {
     Known(MessageId),
 }
 
-/// A guard that lends the task's slot to other tasks while a request waits for its reply. If the
-/// handler call is terminated during the wait, dropping the guard reclaims the slot immediately.
+/// A guard that lends the task's concurrency slot to other tasks while a request waits for its
+/// reply. If the handler call is terminated during the wait, dropping the guard reclaims the slot
+/// immediately.
 struct LentSlot<'a>(Option<&'a LiveSession>);
 
 impl<'a> LentSlot<'a> {
@@ -72,7 +74,8 @@ impl<'a> LentSlot<'a> {
         Self(Some(session))
     }
 
-    /// Waits until the task has a slot again.
+    /// Waits until the task has regained the concurrency slot that it gave up while waiting for a
+    /// reply.
     async fn reclaim(mut self) -> Result<(), PortError> {
         let Some(session) = self.0.take() else {
             return Ok(());
@@ -98,8 +101,9 @@ impl Drop for LentSlot<'_> {
 }
 
 impl LiveSession {
-    /// Puts a request at once, and waits for its reply on the manager's reply queue. The reply has
-    /// the request's correlation id, or else its id. The task lends out its slot while it waits.
+    /// Puts a request immediately, and waits for its reply on the manager's reply queue. The reply
+    /// is matched by the request's correlation id or, if there is none, by the request's message
+    /// id. While the task waits, another task may use its concurrency slot.
     ///
     /// # Errors
     /// The errors of a put; [`PortError::NoReply`] after `wait` milliseconds;

@@ -1,6 +1,7 @@
-//! Calls during a rollout. The task belongs to the current version, and routes some calls to the
-//! next version. A failure of the next version is undone without counting an attempt or delaying
-//! the message. The current version is then called in the same unit of work, and its result counts.
+//! Calls the handler during a gradual rollout. The task runs the plugin's current version, and
+//! routes some calls to the new version. If the new version fails, its call is rolled back without
+//! counting an attempt or delaying the message. The current version is then called in the same unit
+//! of work, and its result decides the message's outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

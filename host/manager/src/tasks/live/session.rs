@@ -1,4 +1,5 @@
-//! The state of a live session, and the rule for when its task ends.
+//! The state of a live session (one that acts on the real store), and the conditions under which
+//! its task ends.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -185,7 +185,8 @@ impl LiveSession {
         self.back_out(&bare_report(end)).await;
     }
 
-    /// Drops the open unit's work, and commits the retries or dead letters of its messages.
+    /// Discards the puts and state changes of the open unit of work, and commits a retry or a dead
+    /// letter for its messages.
     pub(super) async fn back_out(&self, report: &CallReport) {
         let taken: Vec<Arc<Delivered>> = {
             let mut unit = self.unit.lock();

@@ -1,6 +1,6 @@
-//! The calls of a batch share the limits of one unit, and the units of a task share its
-//! `task-deadline`. A message gets no failed attempt for a limit that earlier messages have used
-//! up.
+//! Handles the limits that several messages share. The calls in a batch share the limits of one
+//! unit of work, and a task's units share its `task-deadline`. A failure does not count against a
+//! message if earlier messages used up the limit.
 
 use std::sync::atomic::Ordering;
 

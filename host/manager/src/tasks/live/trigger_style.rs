@@ -1,5 +1,5 @@
-//! The trigger style on a live session. A unit of work ends when the handler commits or backs out,
-//! or when its call ends.
+//! Runs a trigger-style handler, which gets its messages itself, against the real store. A unit of
+//! work ends when the handler commits or backs out, or when its call ends.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -56,7 +56,8 @@ impl LiveSession {
         submitted.map(drop)
     }
 
-    /// Commits the open unit of work, removing every message that has no disposition yet.
+    /// Commits the open unit of work. Every message whose outcome is still undecided is removed
+    /// from its queue.
     async fn commit_rest(&self) -> Result<(), CommitError> {
         self.mark_succeeded();
         let (result, conflicts) = (

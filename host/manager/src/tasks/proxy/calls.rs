@@ -1,5 +1,6 @@
-//! A guest's calls on a worker, each of which becomes an operation for the owner. Puts and state
-//! calls are synchronous on a host but may have to wait here, so a worker uses their `async` forms.
+//! Implements a handler's calls on a worker, by turning each into an operation for the host. Puts
+//! and state calls are synchronous on a host. On a worker they may have to wait for the host, so a
+//! worker uses their `async` forms.
 
 use std::sync::Arc;
 

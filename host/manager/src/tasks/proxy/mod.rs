@@ -1,9 +1,9 @@
-//! The session of a task on a worker. It has no store, and forwards its guest's calls to the live
-//! session at the owner.
+//! The session of a task on a worker. It has no store, and forwards the handler's calls to the
+//! task's live session on the host.
 //!
-//! `uplink` has the streams and the lease, `run` calls the handler for each message of a window,
-//! `calls` turns the guest's calls into operations, and `speculation` sends them or predicts their
-//! results.
+//! `uplink` has the byte streams and the worker's lease. `run` calls the handler for each message
+//! that the host sends. `calls` turns the handler's calls into operations, and `speculation` sends
+//! them or predicts their results.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Replaces the drain on a worker: makes the calls that the owner sends, and reports their results.
+//! The message loop of a task on a worker. It calls the handler for the messages that the host
+//! sends, and reports the results.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! Gets the result of a guest's call, either from the owner or by speculation. The owner verifies
-//! each predicted result afterwards, and repeats the call if it was wrong.
+//! Gets the result of a handler's operation on a worker, either by asking the host or by predicting
+//! it (speculation). The host verifies each prediction afterwards, and repeats the handler call if
+//! a prediction was wrong.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The worker's end of the streams, which its tasks share, and the lease under which they run.
+//! The worker's end of its connection to the host: the byte streams that its tasks share, and the
+//! lease that allows the tasks to run.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
-//! The clock for a worker's timeouts. It stops while the owner is frozen or overloaded, because the
-//! owner cannot receive then, and neither the worker nor a message is at fault.
+//! The clock for a worker's timeouts. It stops while the host is frozen or overloaded, because the
+//! host cannot receive requests then, and neither the worker nor a message is at fault.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Applies the steps of a worker's call to the live session, which checks grants and limits.
+//! Applies the operations of a handler call on a worker to the task's session on the host, which
+//! checks permissions and limits.
 
 use std::future::pending;
 use std::sync::Arc;

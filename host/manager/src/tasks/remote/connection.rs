@@ -1,4 +1,4 @@
-//! The owner's end of the connection to one worker: its streams and its tasks.
+//! The host's end of the connection to one worker, including its byte streams and its tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};

@@ -25,7 +25,8 @@ pub(super) struct Mailbox {
 
 #[derive(Default)]
 struct Steps {
-    /// Each step with its call number and its size in bytes.
+    /// The buffered operations and reports, each with the number of its handler call and its size
+    /// in bytes.
     queue: VecDeque<(u64, Step, u64)>,
     bytes: u64,
 }
@@ -53,7 +54,8 @@ impl Mailbox {
         Ok(())
     }
 
-    /// Waits for the next step, and returns it with its call number.
+    /// Waits for the worker's next operation or report, and returns it with the number of its
+    /// handler call.
     pub(super) async fn next(&self) -> (u64, Step) {
         until(&self.arrived, || {
             let mut steps = self.steps.lock();
@@ -64,7 +66,7 @@ impl Mailbox {
         .await
     }
 
-    /// Waits until there is a step, without taking it.
+    /// Waits until an operation or report from the worker is available, without removing it.
     pub(super) async fn filled(&self) {
         until(&self.arrived, || {
             self.steps.lock().queue.front().map(|_| ())

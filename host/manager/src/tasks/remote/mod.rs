@@ -1,9 +1,10 @@
-//! The owner's side of a task that runs on a worker. It uses an ordinary live session and drain,
-//! with a handler that applies the steps which the guest made on the worker.
+//! The host's side of a task that runs on a worker. It uses the same session and message loop as a
+//! local task, with a stand-in handler that applies the operations which the real handler performed
+//! on the worker.
 //!
 //! `connection` has a worker's streams, `active_clock` measures its timeouts, and `mailbox` buffers
-//! the frames for one task. `window` is the handler and sends messages and ids ahead, `apply`
-//! applies a call's steps, and `loss` handles the messages of a lost worker.
+//! the frames for one task. `window` is the stand-in handler, and sends messages and ids in
+//! advance. `apply` applies a call's operations, and `loss` handles the messages of a lost worker.
 
 use std::future::pending;
 use std::sync::Arc;

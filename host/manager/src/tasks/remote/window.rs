@@ -1,5 +1,6 @@
-//! The handler that the drain calls for a task on a worker. It sends the fetched messages ahead as
-//! one *window*, so that the results of most calls have already arrived when the drain needs them.
+//! The stand-in handler that the host's message loop calls for a task on a worker. It sends the
+//! fetched messages to the worker in advance, as one batch called a *window*. The results of most
+//! calls have therefore already arrived when the loop needs them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,11 +25,12 @@ use crate::tasks::progress::bare_report;
 /// cannot get these messages during that time.
 const WINDOW_MICROS: u64 = 50_000;
 
-/// The time after which the unhandled messages of a window are released, in microseconds.
+/// The time after which messages that were sent ahead to a worker are released if they are still
+/// unhandled, in microseconds.
 const OVERDUE_MICROS: u64 = 10 * WINDOW_MICROS;
 
-/// The factor by which the window size and the number of reserved message ids grow after a
-/// successful window.
+/// The growth factor of the window (the batch of messages sent ahead to a worker) and of the number
+/// of reserved message ids. It is applied after each successful window.
 pub(super) const GROWTH: usize = 4;
 
 /// The number of extra message ids that are reserved for a worker's puts, beyond the number it is
@@ -66,8 +68,8 @@ pub(super) struct Prefetch {
     side: Option<Side>,
     /// The sequence number of the last handler call for which a message was sent to the worker.
     last_number: u64,
-    /// The maximum number of messages in the next window. It shrinks when prefetched work is
-    /// discarded.
+    /// The maximum number of messages in the next batch that is sent ahead to the worker. It
+    /// shrinks when prefetched work is discarded.
     size: usize,
     /// The number of handler calls and operations left until the worker may predict results again
     /// (see [`SPECULATION_PAUSE`]).

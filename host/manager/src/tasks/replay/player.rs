@@ -1,9 +1,10 @@
-//! Supplies a guest with the inputs of a recording.
+//! Supplies a replayed handler with the inputs from a recording.
 //!
-//! A call gets the first unused result of an equal call, so another version may make its calls in
-//! another order. Clocks and random numbers continue when the recorded ones run out. A call that
-//! was not recorded gets no invented result, and ends the replay as diverged. Inputs that were
-//! shifted or skipped are reported with the result, since they can turn a failure into a success.
+//! Each operation gets the first unused result of an equal recorded operation, so another version
+//! of the handler may perform its operations in a different order. Clocks and random numbers
+//! continue when the recorded values run out. No result is invented for an operation that was not
+//! recorded; the replay ends as diverged instead. Inputs that were shifted or skipped are reported
+//! with the result, since they can turn a failure into a success.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! A guest's calls in a replay.
+//! Implements a handler's operations during a replay.
 //!
-//! Only results that came from outside the task are replayed. Grants, limits and the unit's own
-//! writes are evaluated again, so that another version or manifest meets the rules of a host.
+//! Only results that came from outside the task are replayed. Permissions, limits and the unit of
+//! work's own writes are evaluated again, so that a different handler version or manifest is
+//! subject to the same rules as on a host.
 
 use std::future::pending;
 use std::sync::Arc;

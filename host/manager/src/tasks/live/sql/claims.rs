@@ -140,7 +140,8 @@ impl LiveSession {
         Ok(completed)
     }
 
-    /// Moves messages whose inbox rows are complete from the unit of work to the scheduler.
+    /// Removes already processed messages (those whose inbox rows are complete) from the unit of
+    /// work, and passes them to the scheduler.
     pub(super) async fn pass_on(
         &self,
         sql: &SqlWork,

@@ -1,7 +1,8 @@
 //! Commits a unit of work that has database transactions.
 //!
-//! The exactly-once database decides. Once its `COMMIT` may have been sent, the unit's messages are
-//! never released: either the store commits the unit, or they pass to the scheduler as doubts.
+//! The commit of the exactly-once database decides whether the unit takes effect. Once that
+//! `COMMIT` may have been sent, the unit's messages are never released. Either the store commits
+//! the unit, or the messages pass to the scheduler, which settles them from their inbox rows.
 
 use oncue_core::backout::{self, Decision, Trouble};
 use oncue_core::canary::canary;
@@ -44,7 +45,7 @@ impl<'a> Committing<'a> {
         Self { task, held }
     }
 
-    /// Returns the unit of work to the task, because the outcome is known.
+    /// Returns the unit of work to the task, because the outcome of the database commit is known.
     fn decided(mut self) -> Vec<Doubt> {
         let Some((unit, doubts)) = self.held.take() else {
             return Vec::new();
@@ -82,7 +83,8 @@ fn puts_by_row(puts: &[Put], calls: &[SuccessfulCall], keys: &[InboxKey]) -> Vec
 
 impl LiveSession {
     /// Commits the transactions of the open unit of work, and submits the unit to the store.
-    /// Returns whether the exactly-once database has committed, which makes the unit certain.
+    /// Returns whether the exactly-once database has committed, in which case the unit is certain
+    /// to take effect.
     ///
     /// # Errors
     /// The unit was backed out or left in doubt. [`PortError::Cancelled`] means that no failed
@@ -119,8 +121,9 @@ impl LiveSession {
         Ok(is_certain)
     }
 
-    /// Commits all transactions, the exactly-once one last. Returns the doubts to raise if the
-    /// store does not commit the unit, which are none if that database was not used.
+    /// Commits all database transactions, the exactly-once transaction last. Returns the messages
+    /// that will be in doubt if the store does not commit the unit. The list is empty if the
+    /// exactly-once database was not used.
     async fn commit_databases(
         &self,
         sql: &SqlWork,
@@ -219,7 +222,8 @@ impl LiveSession {
         Ok((keys, has_messages))
     }
 
-    /// Commits the exactly-once transaction with the unit's puts in its rows.
+    /// Commits the exactly-once transaction, storing the unit's puts in the inbox rows. This commit
+    /// decides whether the unit of work takes effect.
     async fn decide(
         &self,
         sql: &SqlWork,
@@ -293,8 +297,9 @@ impl LiveSession {
         }
     }
 
-    /// Arranges a failed attempt for a message whose commits keep losing their connection, in case
-    /// this one turns out not to have committed either.
+    /// Limits the retries of a message whose commits keep losing their database connection. If this
+    /// commit also turns out to have failed, it counts as a failed attempt. If the unit of work has
+    /// several messages, they are retried one at a time instead.
     fn bound_lost_commits(&self, unit: &OpenUnit, doubts: &mut [Doubt], why: &str) {
         let excuse = |message| self.shared.databases.excuse(message);
         // A call that timed out in a statement costs its batch the connection every time.

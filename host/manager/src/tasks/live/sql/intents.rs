@@ -1,4 +1,5 @@
-//! The intents that one task has written and not yet deleted.
+//! The intents that one task has written and not yet deleted. An intent is a record in the store
+//! that a message's database transaction may have committed.
 //!
 //! Writing never waits. The task waits for an intent only just before `COMMIT`, and by then the
 //! intent of a prefetched message is usually durable.
@@ -94,7 +95,8 @@ impl Intents {
         Ok(())
     }
 
-    /// Turns the intents for `keys` into doubts. They are not deleted unless they are given back.
+    /// Removes the intents for `keys` from this task and returns them as [`Doubt`]s. The task no
+    /// longer deletes these intents, unless they are returned with [`Self::give_back`].
     pub(super) fn lend(&mut self, keys: &[InboxKey], holder: Option<OwnerId>) -> Vec<Doubt> {
         let lend = |key: &InboxKey| {
             Some(Doubt {
@@ -107,7 +109,8 @@ impl Intents {
         keys.iter().filter_map(lend).collect()
     }
 
-    /// Takes back lent intents whose transaction certainly did not commit.
+    /// Takes back the intents that [`Self::lend`] removed, because their transaction certainly did
+    /// not commit.
     pub(super) fn give_back(&mut self, doubts: Vec<Doubt>) {
         for Doubt { intent, .. } in doubts {
             self.written.insert(intent.key.message, (intent, 0));

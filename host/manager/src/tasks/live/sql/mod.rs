@@ -34,7 +34,8 @@ use crate::tasks::progress::bare_report;
 use crate::tasks::task::Task;
 
 /// The longest handler call after which a task still prefetches messages, in milliseconds. A slower
-/// call hides the sync of its own intent.
+/// call needs no prefetch, because the message's intent record is synced to disk while the call
+/// runs.
 const QUICK_CALL: Millis = 20;
 
 /// The database state of a task that has a database grant.
@@ -90,7 +91,8 @@ impl SqlWork {
         }
     }
 
-    /// Returns the error that terminates the handler after a failure that is never its fault.
+    /// Returns the error that terminates the handler after a failure that the handler cannot have
+    /// caused.
     fn interrupted(&self, why: impl std::fmt::Display) -> PortError {
         self.is_interrupted.store(true, Ordering::Relaxed);
         PortError::Cancelled(format!(
@@ -99,7 +101,8 @@ impl SqlWork {
     }
 
     /// Returns the error that terminates the handler after a deadlock, a serialization failure or a
-    /// lost connection. It counts as a failed attempt only if the message keeps meeting them.
+    /// lost connection. It counts as a failed attempt only if such failures keep recurring for the
+    /// same message.
     fn transient(&self, task: &Task, why: &DatabaseError) -> PortError {
         let input = task.unit.lock().input;
         if input.is_none_or(|message| task.shared.databases.excuse(message)) {

@@ -32,7 +32,8 @@ pub(super) struct InboxTransaction {
     pub(super) inbox: String,
     /// The retention of inbox rows, in milliseconds.
     pub(super) keep_for: Millis,
-    /// The claims that were made before any savepoint, so that no rollback can have undone them.
+    /// The inbox rows that were locked before any savepoint was set, so that no rollback to a
+    /// savepoint can have unlocked them.
     pub(super) firm_claims: BTreeSet<InboxKey>,
     /// Whether the handler has used the transaction. If not, there is nothing to commit.
     pub(super) is_used: bool,
@@ -126,7 +127,8 @@ impl Transactions {
         Some(inbox.open.database.clone())
     }
 
-    /// Returns those of `keys` whose rows may not be locked.
+    /// Returns the keys in `keys` whose inbox rows are not certain to be locked by this
+    /// transaction.
     pub(super) fn without_firm_claim(&self, keys: &[InboxKey]) -> Vec<InboxKey> {
         let inbox = self.exactly_once.as_ref();
         let is_firm = |key: &InboxKey| inbox.is_some_and(|it| it.firm_claims.contains(key));
