@@ -34,13 +34,26 @@ impl Witness {
     }
 
     /// Returns a description of the lost commits if the witness file at `path` records a later
-    /// batch than the last one in the log of `engine`.
-    pub(crate) fn find_loss(path: &Path, engine: &Engine) -> io::Result<Option<String>> {
+    /// batch than the last one in the log of `engine`. Adds to `remarks` if the file has no valid
+    /// record for this store.
+    pub(crate) fn find_loss(
+        path: &Path,
+        engine: &Engine,
+        remarks: &mut Vec<String>,
+    ) -> io::Result<Option<String>> {
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|it| it.take(RECORD_BYTES).read_to_end(&mut bytes));
         unless_missing(read)?;
         let end = engine.end().number;
-        let known = HighWater::decode(&bytes, engine.salt()).filter(|known| known.number > end);
+        let known = HighWater::decode(&bytes, engine.salt());
+        if known.is_none() && !bytes.is_empty() {
+            remarks.push(format!(
+                "\"{}\" is damaged or describes another store, which is normal after a restore; an \
+                 older copy of the store cannot be detected until a host has rewritten the file",
+                path.display()
+            ));
+        }
+        let known = known.filter(|known| known.number > end);
         Ok(known.map(|HighWater { number, .. }| {
             format!(
                 "the log ends with batch {end}, but \"{}\" records batch {number}: the store or \

@@ -128,7 +128,8 @@ pub(crate) fn replay(
         .as_ref()
         .filter(|_| findings.losses.is_empty())
     {
-        let loss = Witness::find_loss(path, &engine).map_err(|error| OpenError::Disk {
+        let loss = Witness::find_loss(path, &engine, &mut findings.remarks);
+        let loss = loss.map_err(|error| OpenError::Disk {
             path: path.clone(),
             error,
         });
