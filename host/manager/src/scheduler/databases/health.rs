@@ -10,10 +10,12 @@ use oncue_core::names::DatabaseName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::{Millis, Timestamp};
 
+use super::committed_puts::inbox_users;
 use super::resolve::{Round, resolve};
 use crate::contract::database::DatabaseError;
 use crate::queues::ManagerState;
 use crate::queues::databases::intent::Doubt;
+use crate::scheduler::catalog::Catalog;
 
 /// The first and the longest pause between two attempts during an outage, in milliseconds.
 const PAUSES: (Millis, Millis) = (100, 2_000);
@@ -138,12 +140,13 @@ impl Health {
     /// Polls the running job, or starts one that is due. Returns whether a job has finished.
     pub(super) fn advance(
         &mut self,
-        shared: &Arc<ManagerState>,
+        catalog: &Catalog,
         name: &DatabaseName,
         now: Timestamp,
     ) -> bool {
+        let shared = &catalog.shared;
         if self.job.is_none() {
-            self.job = self.next_job(shared, name, now);
+            self.job = self.next_job(catalog, name, now);
         }
         let Some((job, is_first_question)) = &mut self.job else {
             return false;
@@ -169,10 +172,11 @@ impl Health {
 
     fn next_job(
         &mut self,
-        shared: &Arc<ManagerState>,
+        catalog: &Catalog,
         name: &DatabaseName,
         now: Timestamp,
     ) -> Option<(Job, bool)> {
+        let shared = &catalog.shared;
         if self.outage.is_some() && now < self.retry_at {
             return None;
         }
@@ -183,7 +187,8 @@ impl Health {
                 false => &mut self.stuck,
             };
             let doubts = from.drain(..from.len().min(ROUND)).collect();
-            let round = resolve(Arc::clone(shared), name.clone(), doubts);
+            let inbox_users = inbox_users(catalog);
+            let round = resolve(Arc::clone(shared), name.clone(), doubts, inbox_users);
             let job: Job = Box::pin(async move { Finished::Resolved(round.await) });
             return Some((job, is_first_question));
         }

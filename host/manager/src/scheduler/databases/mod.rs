@@ -5,6 +5,7 @@
 //! in doubt (those whose transaction has an unknown outcome), and `resolve` settles those messages.
 //! A database is tracked once a task has used it or it has a message in doubt.
 
+mod committed_puts;
 mod health;
 mod resolve;
 
@@ -230,7 +231,7 @@ impl DatabaseTable {
     pub(super) fn advance(&mut self, cx: &mut Context, now: Timestamp) {
         for (name, database) in &mut self.by_name {
             let was_down = database.health.is_down();
-            if !database.health.advance(&cx.shared, name, now) {
+            if !database.health.advance(&cx.catalog, name, now) {
                 continue;
             }
             if was_down && !database.health.is_down() {

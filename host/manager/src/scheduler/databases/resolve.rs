@@ -5,18 +5,19 @@
 //! the inbox that the transaction used. If nothing can be proved, the message becomes a dead
 //! letter.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::canary::canary;
-use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Message, Sequence};
-use oncue_core::names::{DatabaseName, QueueName};
+use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
+use oncue_core::names::{DatabaseName, ProcessName, QueueName};
 use oncue_core::quantity::format_duration;
-use oncue_core::unit_of_work::{Disposition, Put, Settle, StateRead, Unit};
-use oncue_store::embedded::SEQUENCE_BITS;
+use oncue_core::unit_of_work::{Disposition, Settle, StateRead, Unit};
 use oncue_store::fail_point::{self, SQL_RESOLVE_ABORT};
 use oncue_store::{CommitError, StoreError};
 
+use super::committed_puts::{accepted, reapplied};
 use crate::contract::database::DatabaseError;
 use crate::observe::metrics::By;
 use crate::queues::databases::effects::{Cipher, Effects};
@@ -56,6 +57,7 @@ pub(super) async fn resolve(
     shared: Arc<ManagerState>,
     name: DatabaseName,
     mut doubts: Vec<Doubt>,
+    inbox_users: BTreeSet<ProcessName>,
 ) -> Round {
     let mut round = Round::default();
     let is_defined = shared.database_definitions.get(&name).is_some();
@@ -87,7 +89,9 @@ pub(super) async fn resolve(
     // All units are submitted before any is awaited, so that they share a sync.
     let mut submitted = Vec::new();
     for (doubt, verdict) in doubts.into_iter().zip(verdicts) {
-        let plan = |verdict| settlement(&shared, &doubt, verdict).map_err(|it| it.to_string());
+        let plan = |verdict| {
+            settlement(&shared, &doubt, verdict, &inbox_users).map_err(|it| it.to_string())
+        };
         match verdict.and_then(plan) {
             Ok(mut settlement) => {
                 let commit = shared.store.commit(std::mem::take(&mut settlement.unit));
@@ -147,6 +151,7 @@ fn settlement(
     shared: &ManagerState,
     doubt: &Doubt,
     verdict: Verdict,
+    inbox_users: &BTreeSet<ProcessName>,
 ) -> Result<Settlement, StoreError> {
     let (key, mut unit) = (&doubt.intent.key, Unit::default());
     // The task's own unit of work may still commit. It deletes the intents, so checking their
@@ -176,7 +181,10 @@ fn settlement(
             is_recovered = is_own || message.is_some();
             if is_recovered && !canary("recovery-drops-puts") {
                 for put in effects.puts {
-                    unit.puts.push(accepted(shared, put.into(), is_own)?);
+                    unit.puts.extend(match is_own {
+                        true => Some(accepted(shared, put.into())?),
+                        false => reapplied(shared, put.into(), inbox_users)?,
+                    });
                 }
             }
             Some(Disposition::Remove)
@@ -222,46 +230,6 @@ fn give_up(
         record: Some(record),
         attempts: message.map(|it| it.attempts).unwrap_or_default(),
     }
-}
-
-/// Converts a put from a committed inbox row to a form that the store accepts. `is_own` is true if
-/// this store issued the put's id.
-fn accepted(shared: &ManagerState, mut put: Put, is_own: bool) -> Result<Put, StoreError> {
-    if !is_own && !is_free(shared, put.header.id.sequence) {
-        put.header.id = shared.store.next_id();
-    }
-    let known = match &put.key {
-        Some(key) => shared
-            .store
-            .key(&put.queue, &key.key, put.header.put_time)?,
-        None => None,
-    };
-    let digest = put.key.as_ref().and_then(|key| key.body_digest);
-    let digests = known.and_then(|known| known.body_digest).zip(digest);
-    let problem = match shared.queue_state(&put.queue) {
-        _ if put.dead_letter.is_some() => return Ok(put),
-        None => "its queue is no longer defined",
-        Some(queue) if !queue.attributes.load().put => "put is disabled for its queue",
-        Some(_) if digests.is_some_and(|(first, own)| first != own) => {
-            "its idempotency key was used for another message"
-        }
-        Some(_) => return Ok(put),
-    };
-    let detail = format!("a handler put this message in a committed transaction, but {problem}");
-    let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
-    let reason = DeadLetterReason::Undeliverable;
-    put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, shared.now()));
-    (put.key, put.due) = (None, None);
-    Ok(put)
-}
-
-/// Returns whether `sequence` is unused in this store and will never be assigned. After a restore,
-/// a put keeps its id if possible, so that the next handler's inbox table also recognizes the
-/// message as a duplicate.
-fn is_free(shared: &ManagerState, sequence: Sequence) -> bool {
-    let this_run = shared.store.next_id().sequence.0 >> SEQUENCE_BITS;
-    let body = Body::Stored { sequence, size: 1 };
-    sequence.0 >> SEQUENCE_BITS < this_run && shared.store.read_body(&body, 0, 0).is_err()
 }
 
 /// Releases or accounts for a message after its settlement is durable.

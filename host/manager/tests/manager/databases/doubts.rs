@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use oncue_core::message::Header;
 use oncue_core::outcome::CallEnd;
-use oncue_core::unit_of_work::{Put, Unit};
+use oncue_core::unit_of_work::{Put, StateWrite, Unit};
 use oncue_manager::api::{DeadLetterFilter, Edit};
 use oncue_manager::contract::database::simulated::CommitFault;
 use oncue_manager::contract::port::PutOptions;
@@ -11,6 +12,7 @@ use oncue_manager::contract::task::TaskCost;
 use oncue_manager::queues::databases::MAX_UNCOUNTED;
 use oncue_manager::tasks::drain;
 use oncue_store::Store;
+use oncue_store::memory::MemoryStore;
 use pollster::block_on;
 
 use super::{Bank, DEAD, GRANTS, Teller, ledger, query};
@@ -138,6 +140,24 @@ fn a_crash_makes_a_suspect_only_of_a_message_that_did_not_commit() {
 }
 
 impl Bank {
+    /// Brings a handled message back to `in`, as a restore or a repair would.
+    fn put_back(&self, header: Header) {
+        let put = Put {
+            queue: name("in"),
+            header,
+            body: "never handled again".into(),
+            due: None,
+            dead_letter: None,
+            key: None,
+            max_depth: None,
+        };
+        let unit = Unit {
+            puts: vec![put],
+            ..Unit::default()
+        };
+        self.store.commit(unit).wait().unwrap();
+    }
+
     /// Restarts the host so that it records its messages in flight.
     fn tracking_in_flight(self) -> Self {
         let mut config = super::config(&self.database);
@@ -257,6 +277,57 @@ fn a_restored_message_gets_its_puts_from_the_inbox_without_a_call() {
     assert_eq!(bank.database.table(), ["a", "b", "c", "d"]);
     assert_eq!(bank.rig.bodies("out"), ["b", "c", "d"]);
     bank.assert_at_rest();
+    assert_eq!(bank.rig.depth("in"), 0);
+}
+
+/// Books the payment `a`, and returns a bank with another store that has the message unhandled.
+/// That store has issued the sequence number of the payment's put itself.
+fn restored_with_colliding_ids() -> Bank {
+    let mut bank = Bank::serving(&[], &[]);
+    bank.put(&["a"]);
+    let header = bank.rig.browse("in")[0].message.header.clone();
+    bank.run();
+    let secret = bank.store.state("oncue/inbox", "secret").unwrap().unwrap();
+    let memory = Arc::new(MemoryStore::new(2, 1 << 30));
+    let end = bank.store.next_id().sequence;
+    while memory.next_id().sequence < end {}
+    let secret = StateWrite {
+        namespace: "oncue/inbox".to_owned(),
+        key: "secret".to_owned(),
+        value: Some(secret.0),
+    };
+    let (config, clock) = (super::config(&bank.database), Arc::clone(&bank.rig.clock));
+    let mut new = Bank::over(config, bank.database.clone(), memory, clock);
+    let writes = Unit {
+        writes: vec![secret],
+        ..Unit::default()
+    };
+    new.store.commit(writes).wait().unwrap();
+    new.define(&[("url", "postgres://simulated.invalid/ledger")]);
+    new.rig.plugin("next", GRANTS, &[("out", &[])]);
+    new.serve(&[], &[]);
+    new.put_back(header);
+    new
+}
+
+#[test]
+fn a_put_that_loses_its_id_in_a_restore_does_not_reach_another_database_handler() {
+    let mut bank = restored_with_colliding_ids();
+    bank.pass(2);
+    assert_eq!(bank.database.table(), ["a"]);
+    assert_eq!((bank.rig.depth("in"), bank.rig.depth("out")), (0, 0));
+    assert_eq!(bank.dead_letter().0, "in-doubt");
+}
+
+#[test]
+fn a_put_that_is_still_on_its_queue_is_not_applied_again() {
+    let mut bank = Bank::serving(&[], &[]);
+    bank.put(&["a"]);
+    let header = bank.rig.browse("in")[0].message.header.clone();
+    bank.run();
+    bank.put_back(header);
+    bank.pass(2);
+    bank.assert_booked(&["a"]);
     assert_eq!(bank.rig.depth("in"), 0);
 }
 

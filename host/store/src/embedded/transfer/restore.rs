@@ -14,6 +14,11 @@ use crate::embedded::open::recovery::opening_row;
 use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, closed};
 use crate::{Store as _, StoreError};
 
+/// The amount added to the store's startup count by a restore. The original store may have been
+/// started again after the backup, and a handler's database can bring back the puts of those runs.
+/// They can keep their ids only if the restored store never issues the same sequence numbers.
+const LATER_OPENINGS_MAX: u32 = 1024;
+
 impl EmbeddedStore {
     /// Creates a store in an empty directory, fills it from a backup, and closes it. The store gets
     /// a new id. Messages that are put later are ordered after the restored ones.
@@ -82,7 +87,7 @@ impl EmbeddedStore {
     }
 
     /// Closes the store, and ensures that messages put after it is reopened get higher sequence
-    /// numbers than the message `id`.
+    /// numbers than the message `id`, and than those of the original store's next runs.
     fn close_above(self, id: MessageId) -> Result<(), RestoreError> {
         if self.next_id().origin == id.origin {
             return Err(RestoreError::store(
@@ -90,7 +95,7 @@ impl EmbeddedStore {
             ));
         }
         let opening = u32::try_from(id.sequence.0 >> SEQUENCE_BITS).map_err(RestoreError::store)?;
-        self.write_rows(vec![opening_row(opening)])?;
+        self.write_rows(vec![opening_row(opening + LATER_OPENINGS_MAX)])?;
         self.close();
         Ok(())
     }

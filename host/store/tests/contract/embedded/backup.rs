@@ -195,6 +195,17 @@ fn a_restored_store_has_a_new_origin_and_puts_behind_the_old_messages() {
 }
 
 #[test]
+fn a_restored_store_skips_the_sequence_numbers_of_the_later_runs_of_the_original() {
+    let mut old = filled(0);
+    let file = finish(&mut begin(old.store()), Vec::new());
+    for _ in 0..5 {
+        old.reopen(Ending::Close);
+    }
+    let new = restore(&file);
+    assert!(new.store().next_id().sequence > old.store().next_id().sequence);
+}
+
+#[test]
 fn a_backup_goes_on_from_any_byte_also_within_a_large_body() {
     let (old, a) = (filled(20), queue("a"));
     let bodies = [(5 << 20) + 3, 2 << 20, 1 << 20, 1 << 20, 0].map(|size| {

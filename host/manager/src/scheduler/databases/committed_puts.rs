@@ -1,0 +1,103 @@
+//! Adapts the puts in an inbox row, so that the store cannot refuse them.
+//!
+//! A put that cannot safely go to its queue becomes a dead letter.
+
+use std::collections::BTreeSet;
+
+use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Sequence};
+use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::unit_of_work::Put;
+use oncue_store::StoreError;
+use oncue_store::embedded::SEQUENCE_BITS;
+
+use crate::queues::ManagerState;
+use crate::scheduler::catalog::Catalog;
+
+/// Returns the processes that rely on an inbox to handle each message once.
+pub(super) fn inbox_users(catalog: &Catalog) -> BTreeSet<ProcessName> {
+    let processes = catalog.processes.iter();
+    let users = processes.filter(|(_, process)| process.attributes.grants.database.is_some());
+    users.map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns a committed put whose id is unused in a form that the store accepts.
+pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreError> {
+    let known = match &put.key {
+        Some(key) => shared
+            .store
+            .key(&put.queue, &key.key, put.header.put_time)?,
+        None => None,
+    };
+    let digest = put.key.as_ref().and_then(|key| key.body_digest);
+    let digests = known.and_then(|known| known.body_digest).zip(digest);
+    let problem = match shared.queue_state(&put.queue) {
+        _ if put.dead_letter.is_some() => return Ok(put),
+        None => "its queue is no longer defined",
+        Some(queue) if !queue.attributes.load().put => "put is disabled for its queue",
+        Some(_) if digests.is_some_and(|(first, own)| first != own) => {
+            "its idempotency key was used for another message"
+        }
+        Some(_) => return Ok(put),
+    };
+    let reason = DeadLetterReason::Undeliverable;
+    Ok(dead_letter(shared, put, reason, problem))
+}
+
+/// Does the same as [`accepted`] for a put that may come from another copy of the store, such as
+/// the original of a backup. Returns `None` if the put's queue already has the message.
+pub(super) fn reapplied(
+    shared: &ManagerState,
+    mut put: Put,
+    inbox_users: &BTreeSet<ProcessName>,
+) -> Result<Option<Put>, StoreError> {
+    let (old, new) = (put.header.id, shared.store.next_id());
+    let queue = shared.queue_state(&put.queue);
+    // A repair can bring back a message whose puts are still there.
+    if queue.is_some()
+        && let Some(found) = shared.store.find(&put.queue, old)?
+        && found.message.header.put_time == put.header.put_time
+    {
+        return Ok(None);
+    }
+    // The put keeps its id if possible, so that the next handler's inbox recognizes it too.
+    if is_free(shared, old.sequence, new.sequence) {
+        return accepted(shared, put).map(Some);
+    }
+    put.header.id = new;
+    // A snapshot of the data directory has the same origin, and issues the same ids again.
+    let is_before_start = shared.now().since(put.header.put_time) > shared.clock.ran();
+    let is_from_copy = old.origin != new.origin || old.sequence >= new.sequence || is_before_start;
+    let process = queue.and_then(|queue| queue.attributes.load().process.clone());
+    let needs_id = process.is_some_and(|process| inbox_users.contains(&process));
+    if !is_from_copy || !needs_id || put.dead_letter.is_some() {
+        return accepted(shared, put).map(Some);
+    }
+    let problem = format!(
+        "it cannot keep its id {old} after a restore, so its queue's handler might commit it a \
+         second time; discard it if that handler's table oncue_inbox has a value for that id, and \
+         redrive it otherwise"
+    );
+    let reason = DeadLetterReason::InDoubt;
+    Ok(Some(dead_letter(shared, put, reason, &problem)))
+}
+
+/// Returns whether no message of this store has or can ever get a sequence number. `fresh` is one
+/// that the store has just issued.
+fn is_free(shared: &ManagerState, sequence: Sequence, fresh: Sequence) -> bool {
+    let body = Body::Stored { sequence, size: 1 };
+    sequence.0 >> SEQUENCE_BITS < fresh.0 >> SEQUENCE_BITS
+        && shared.store.read_body(&body, 0, 0).is_err()
+}
+
+fn dead_letter(
+    shared: &ManagerState,
+    mut put: Put,
+    reason: DeadLetterReason,
+    problem: &str,
+) -> Put {
+    let detail = format!("a handler put this message in a committed transaction, but {problem}");
+    let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
+    put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, shared.now()));
+    (put.key, put.due) = (None, None);
+    put
+}
