@@ -48,11 +48,8 @@ impl Problem {
             .take(MAX_QUOTED_FAULTS)
             .map(ToString::to_string)
             .collect();
-        if let Some(more) = faults
-            .len()
-            .checked_sub(MAX_QUOTED_FAULTS)
-            .filter(|more| *more > 0)
-        {
+        if faults.len() > MAX_QUOTED_FAULTS {
+            let more = faults.len() - MAX_QUOTED_FAULTS;
             told.push(format!("{more} more errors are in the list"));
         }
         Self {

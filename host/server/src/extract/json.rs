@@ -4,7 +4,7 @@
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderValue, header};
 use oncue_core::code::Code;
-use oncue_core::definition::Raw;
+use oncue_core::definition::{Fault, Raw};
 
 use super::{Payload, Query};
 use crate::app::App;
@@ -33,6 +33,18 @@ impl FromRequest<App> for Fields {
 }
 
 impl Fields {
+    /// Parses the body with `read` as the attributes of a definition.
+    ///
+    /// # Errors
+    /// Returns the errors of [`parse`](Self::parse), or `invalid-definition` with the faults.
+    pub(crate) async fn definition<T: Send + 'static>(
+        &self,
+        read: fn(&Raw) -> Result<T, Vec<Fault>>,
+    ) -> Result<T, Problem> {
+        let invalid = |faults| Problem::with_faults(Code::InvalidDefinition, faults);
+        self.parse(move |raw| read(&raw).map_err(invalid)).await
+    }
+
     /// Parses the body as JSON and passes the result to `read`.
     ///
     /// # Errors

@@ -53,6 +53,23 @@ impl<S: Send + Sync> FromRequestParts<S> for NoQuery {
 }
 
 impl Query {
+    /// Reads a query that may contain only the parameter `name`. Returns `None` if it is absent.
+    ///
+    /// # Errors
+    /// Returns the errors of [`read`](Self::read).
+    pub(crate) fn single<T>(
+        &self,
+        name: &'static str,
+        parse: impl Fn(&Raw) -> Result<T, String>,
+    ) -> Result<Option<T>, Problem> {
+        let mut found = None;
+        self.read(&[name], |_, value| {
+            found = Some(parse(value)?);
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
     /// Reads the `known` parameters. `read` is called for each parameter that is present, and
     /// returns its validation error.
     ///

@@ -81,11 +81,8 @@ async fn read_backup(
     BackupPath(id): BackupPath,
     query: Query,
 ) -> RouteResult<Bytes> {
-    let mut offset = 0;
-    query.read(&["offset"], |_, value| {
-        offset = integer(value, 0, u64::MAX)?;
-        Ok(())
-    })?;
+    let offset = query.single("offset", |value| integer(value, 0, u64::MAX))?;
+    let offset = offset.unwrap_or(0);
     Ok(session.backups().read(id, offset).await?)
 }
 

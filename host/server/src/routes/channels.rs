@@ -7,7 +7,7 @@ use oncue_api_types::{
     ChannelAttributesJson, ChannelView, ChannelsView, PingView, ResetView, SenderView,
 };
 use oncue_core::code::Code;
-use oncue_core::definition::{ChannelPatch, Fault, Raw};
+use oncue_core::definition::{ChannelPatch, Fault};
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_service::{Operation, Session};
 use serde_json::Value;
@@ -32,11 +32,6 @@ pub(super) fn routes() -> Routes {
         .api(Operation::ResetChannel, routes!(reset_channel))
         .api(Operation::PingChannel, routes!(ping_channel))
         .api(Operation::ReleaseSender, routes!(release_sender))
-}
-
-fn patch(raw: Raw) -> RouteResult<ChannelPatch> {
-    ChannelPatch::parse(&raw)
-        .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
 /// Lists the channels, and the queue managers that send to this one.
@@ -74,7 +69,7 @@ async fn define_channel(
 ) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/channels/{name}");
-    let patch = fields.parse(patch).await?;
+    let patch = fields.definition(ChannelPatch::parse).await?;
     let (view, made) = session.channels().define(&name, patch).await?;
     defined(json(&view)?, made, &location)
 }
@@ -111,7 +106,7 @@ async fn alter_channel(
     fields: Fields,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    let patch = fields.parse(patch).await?;
+    let patch = fields.definition(ChannelPatch::parse).await?;
     json(&session.channels().alter(&name, patch).await?)
 }
 

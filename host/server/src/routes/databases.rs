@@ -4,12 +4,10 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use oncue_api_types::{DatabaseAttributesJson, DatabasePing, DatabaseView, DatabasesView};
-use oncue_core::code::Code;
-use oncue_core::definition::{DatabasePatch, Raw};
+use oncue_core::definition::DatabasePatch;
 use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use crate::error::Problem;
 use crate::extract::{DatabasePath, Fields, NoQuery, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
@@ -24,11 +22,6 @@ pub(super) fn routes() -> Routes {
         .api(Operation::AlterDatabase, routes!(alter_database))
         .api(Operation::DeleteDatabase, routes!(delete_database))
         .api(Operation::PingDatabase, routes!(ping_database))
-}
-
-fn patch(raw: Raw) -> RouteResult<DatabasePatch> {
-    DatabasePatch::parse(&raw)
-        .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
 /// Lists the databases that handlers can use.
@@ -62,7 +55,7 @@ async fn define_database(
     fields: Fields,
 ) -> RouteResult<Response> {
     query.nothing()?;
-    let patch = fields.parse(patch).await?;
+    let patch = fields.definition(DatabasePatch::parse).await?;
     let (view, made) = session.databases().define(&name, patch).await?;
     defined(json(&view)?, made, &format!("/v1/databases/{name}"))
 }
@@ -99,7 +92,7 @@ async fn alter_database(
     fields: Fields,
 ) -> RouteResult<Json<DatabaseView>> {
     query.nothing()?;
-    let patch = fields.parse(patch).await?;
+    let patch = fields.definition(DatabasePatch::parse).await?;
     Ok(Json(session.databases().alter(&name, patch).await?))
 }
 
@@ -119,11 +112,7 @@ async fn delete_database(
     DatabasePath(name): DatabasePath,
     query: Query,
 ) -> RouteResult<StatusCode> {
-    let mut force = false;
-    query.read(&["force"], |_, value| {
-        force = boolean(value)?;
-        Ok(())
-    })?;
+    let force = query.single("force", boolean)?.unwrap_or(false);
     session.databases().delete(&name, force).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -40,11 +40,8 @@ pub(super) fn routes() -> Routes {
     responses((status = 200, description = "The groups", body = DeadLettersView), Common, Absent)
 )]
 async fn show_dead_letters(session: Session, query: Query) -> RouteResult<Json<Value>> {
-    let mut queue = QueueName::dead_letter();
-    query.read(&["queue"], |_, value| {
-        queue = put::queue_name(value)?;
-        Ok(())
-    })?;
+    let queue = query.single("queue", put::queue_name)?;
+    let queue = queue.unwrap_or_else(QueueName::dead_letter);
     json(&session.dead_letters().summary(queue).await?)
 }
 

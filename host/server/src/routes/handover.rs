@@ -40,11 +40,7 @@ async fn hand_over(
     query: Query,
     _: NoBody,
 ) -> RouteResult<Json<Handover>> {
-    let mut to = None;
-    query.read(&["to"], |_, value| {
-        to = Some(text(value)?.to_owned());
-        Ok(())
-    })?;
+    let to = query.single("to", |value| text(value).map(str::to_owned))?;
     let Some(Extension(front)) = front else {
         let detail = "a handover needs a shared store, but this host's store is local; start the \
                       hosts with --store";

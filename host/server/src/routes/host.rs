@@ -1,7 +1,7 @@
 //! Routes for the host as a whole: pause, resume, status, ledger, alarms, probes and the OpenAPI
 //! document.
 
-use axum::http::{StatusCode, header};
+use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -187,7 +187,7 @@ impl Readiness {
     ),
     responses((status = 200, description = "Ready", body = Health), Common)
 )]
-async fn readyz(session: Session, query: Query) -> RouteResult<(StatusCode, Json<Health>)> {
+async fn readyz(session: Session, query: Query) -> RouteResult<Json<Health>> {
     let verbose = Readiness::read(&query)?.verbose;
     session.health().ready()?;
     let checks = match verbose {
@@ -195,11 +195,8 @@ async fn readyz(session: Session, query: Query) -> RouteResult<(StatusCode, Json
         false => None,
     };
     let checks = checks.map(|all| all.map(|(name, value)| Check { name, value }).into());
-    Ok((
-        StatusCode::OK,
-        Json(Health {
-            status: "ok",
-            checks,
-        }),
-    ))
+    Ok(Json(Health {
+        status: "ok",
+        checks,
+    }))
 }

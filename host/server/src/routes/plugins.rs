@@ -125,11 +125,8 @@ async fn promote_plugin(
     PluginPath(plugin): PluginPath,
     query: Query,
 ) -> RouteResult<Json<Promoted>> {
-    let mut expected = String::new();
-    query.read(&["digest"], |_, value| {
-        expected = text(value)?.to_owned();
-        Ok(())
-    })?;
+    let expected = query.single("digest", |value| text(value).map(str::to_owned))?;
+    let expected = expected.unwrap_or_default();
     let digest = session.plugins().promote(&plugin, expected).await?;
     Ok(Json(Promoted { digest }))
 }

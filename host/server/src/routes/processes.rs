@@ -4,14 +4,12 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use oncue_api_types::{ProcessAttributesJson, ProcessView, ProcessesPage};
-use oncue_core::code::Code;
-use oncue_core::definition::{ProcessPatch, Raw};
+use oncue_core::definition::ProcessPatch;
 use oncue_core::names::ProcessName;
 use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::error::Problem;
 use crate::extract::{Fields, NoQuery, ProcessPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
@@ -27,11 +25,6 @@ pub(super) fn routes() -> Routes {
         .api(Operation::DeleteProcess, routes!(delete_process))
         .api(Operation::PauseProcess, routes!(pause_process))
         .api(Operation::ResumeProcess, routes!(resume_process))
-}
-
-fn patch(raw: Raw) -> RouteResult<ProcessPatch> {
-    ProcessPatch::parse(&raw)
-        .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
 /// The name of this list, embedded in its pagination cursors so that cursors of other lists are
@@ -80,10 +73,8 @@ async fn define_process(
 ) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/processes/{process}");
-    let (view, made) = session
-        .processes()
-        .define(&process, fields.parse(patch).await?)
-        .await?;
+    let patch = fields.definition(ProcessPatch::parse).await?;
+    let (view, made) = session.processes().define(&process, patch).await?;
     defined(json(&view)?, made, &location)
 }
 
@@ -123,12 +114,8 @@ async fn alter_process(
     fields: Fields,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(
-        &session
-            .processes()
-            .alter(&process, fields.parse(patch).await?)
-            .await?,
-    )
+    let patch = fields.definition(ProcessPatch::parse).await?;
+    json(&session.processes().alter(&process, patch).await?)
 }
 
 /// Deletes a process definition.

@@ -4,16 +4,14 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use oncue_api_types::{Cleared, QueueAttributesJson, QueueView, QueuesPage};
-use oncue_core::code::Code;
 use oncue_core::cursor;
-use oncue_core::definition::{QueuePatch, Raw};
+use oncue_core::definition::QueuePatch;
 use oncue_core::names::QueueName;
 use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueSort};
 use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::error::Problem;
 use crate::extract::{Fields, NoBody, NoQuery, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
@@ -33,10 +31,6 @@ pub(super) fn routes() -> Routes {
         .api(Operation::AlterQueue, routes!(alter_queue))
         .api(Operation::DeleteQueue, routes!(delete_queue))
         .api(Operation::ClearQueue, routes!(clear_queue))
-}
-
-fn patch(raw: Raw) -> RouteResult<QueuePatch> {
-    QueuePatch::parse(&raw).map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
 /// The query parameters of a request to list queues.
@@ -171,7 +165,7 @@ async fn define_queue(
 ) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/queues/{queue}");
-    let patch = fields.parse(patch).await?;
+    let patch = fields.definition(QueuePatch::parse).await?;
     let (view, made) = session.definitions().define_queue(&queue, patch).await?;
     defined(json(&view)?, made, &location)
 }
@@ -211,7 +205,7 @@ async fn alter_queue(
     fields: Fields,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    let patch = fields.parse(patch).await?;
+    let patch = fields.definition(QueuePatch::parse).await?;
     json(&session.definitions().alter_queue(&queue, patch).await?)
 }
 
@@ -231,11 +225,7 @@ async fn delete_queue(
     QueuePath(queue): QueuePath,
     query: Query,
 ) -> RouteResult<StatusCode> {
-    let mut force = false;
-    query.read(&["force"], |_, value| {
-        force = boolean(value)?;
-        Ok(())
-    })?;
+    let force = query.single("force", boolean)?.unwrap_or(false);
     session.definitions().delete_queue(&queue, force).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -77,11 +77,7 @@ async fn resend_message(
     headers: HeaderMap,
     fields: Fields,
 ) -> RouteResult<(StatusCode, Json<Resent>)> {
-    let mut remove = false;
-    query.read(&["remove"], |_, value| {
-        remove = boolean(value)?;
-        Ok(())
-    })?;
+    let remove = query.single("remove", boolean)?.unwrap_or(false);
     refuse_headers(&headers, |_| true, "give it as a field of the JSON")?;
     let invalid = |faults| Problem::with_faults(Code::InvalidMessage, faults);
     let key = put::from_headers(&headers)

@@ -186,11 +186,7 @@ async fn delete_state(
     KeyPath(key): KeyPath,
     query: Query,
 ) -> RouteResult<StatusCode> {
-    let mut if_revision = None;
-    query.read(&["if-revision"], |_, value| {
-        if_revision = Some(revision(value)?);
-        Ok(())
-    })?;
+    let if_revision = query.single("if-revision", revision)?;
     session.state().delete(&plugin, &key, if_revision).await?;
     Ok(StatusCode::NO_CONTENT)
 }

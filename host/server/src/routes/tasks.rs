@@ -107,13 +107,10 @@ async fn show_case(
 }
 
 fn wanted_message(query: &Query) -> RouteResult<Option<MessageId>> {
-    let mut message = None;
-    query.read(&["message"], |_, value| {
+    query.single("message", |value| {
         let id = text(value)?.parse::<MessageId>();
-        message = Some(id.map_err(|error| error.to_string())?);
-        Ok(())
-    })?;
-    Ok(message)
+        id.map_err(|error| error.to_string())
+    })
 }
 
 /// Returns the recording of a failed task, for `oncue replay`.
@@ -138,10 +135,6 @@ async fn show_recording(
     TaskPath(task): TaskPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
-    json(
-        &session
-            .tasks()
-            .recording(task, wanted_message(&query)?)
-            .await?,
-    )
+    let message = wanted_message(&query)?;
+    json(&session.tasks().recording(task, message).await?)
 }

@@ -70,11 +70,8 @@ async fn read_component(
     DigestPath(digest): DigestPath,
     query: Query,
 ) -> RouteResult<Bytes> {
-    let mut offset = 0;
-    query.read(&["offset"], |_, value| {
-        offset = integer(value, 0, u64::MAX)?;
-        Ok(())
-    })?;
+    let offset = query.single("offset", |value| integer(value, 0, u64::MAX))?;
+    let offset = offset.unwrap_or(0);
     let piece = session
         .workers()
         .component(digest, offset, PIECE_BYTES as u64);

@@ -243,16 +243,9 @@ struct PutJson {
 
 impl BodyJson {
     fn new(bytes: &[u8]) -> Self {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => Self {
-                text: Some(text.to_owned()),
-                base64: None,
-            },
-            Err(_) => Self {
-                text: None,
-                base64: Some(STANDARD.encode(bytes)),
-            },
-        }
+        let text = std::str::from_utf8(bytes).ok().map(str::to_owned);
+        let base64 = text.is_none().then(|| STANDARD.encode(bytes));
+        Self { text, base64 }
     }
 }
 
