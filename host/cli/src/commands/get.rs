@@ -156,19 +156,11 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
 
 fn acknowledge(context: &Context, message: &MessageJson) -> Result<(), Failure> {
     let token = message.lease.clone().unwrap_or_default().token;
-    context
-        .client
-        .send(Request::post(&["leases", &token, "ack"]))
-        .map(drop)
-        .map_err(|failure| {
-            let id = &message.id;
-            let text = format!(
-                "message \"{id}\" was printed, not acknowledged: {}",
-                failure.message
-            );
-            Failure {
-                message: text,
-                ..failure
-            }
-        })
+    let request = Request::post(&["leases", &token, "ack"]);
+    context.client.send(request).map_err(|mut failure| {
+        let (id, cause) = (&message.id, &failure.message);
+        failure.message = format!("message \"{id}\" was printed, not acknowledged: {cause}");
+        failure
+    })?;
+    Ok(())
 }

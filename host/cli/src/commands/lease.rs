@@ -21,14 +21,8 @@ pub(super) fn run(context: &Context, command: &LeaseCommand) -> Result<(), Failu
 
 fn ack(context: &Context, args: &TokenArgs) -> Result<(), Failure> {
     for token in &args.token {
-        let answer = context
-            .client
-            .ask(Request::post(&["leases", token, "ack"]))?;
-        done(
-            context,
-            &answer,
-            &format!("lease {token}: the message is acknowledged"),
-        )?;
+        let sentence = format!("lease {token}: the message is acknowledged");
+        context.perform(Request::post(&["leases", token, "ack"]), &sentence)?;
     }
     Ok(())
 }
@@ -40,12 +34,8 @@ fn nack(context: &Context, args: &NackArgs) -> Result<(), Failure> {
     };
     for token in &args.tokens.token {
         let request = Request::post(&["leases", token, "nack"]).json(&fields);
-        let answer = context.client.ask(request)?;
-        done(
-            context,
-            &answer,
-            &format!("lease {token}: the message was returned to its queue"),
-        )?;
+        let sentence = format!("lease {token}: the message was returned to its queue");
+        context.perform(request, &sentence)?;
     }
     Ok(())
 }

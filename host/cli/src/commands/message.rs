@@ -7,8 +7,8 @@ use oncue_terminal::render::text::{BodyText, from_base64, to_base64};
 use oncue_terminal::render::values::fields;
 use serde_json::Value;
 
+use super::Context;
 use super::task::section;
-use super::{Context, done};
 use crate::args::messages::{
     IdArg, MessageArgs, MessageCommand, RemoveMessageArgs, ShowMessageArgs,
 };
@@ -122,25 +122,16 @@ fn remove(context: &Context, args: &RemoveMessageArgs) -> Result<(), Failure> {
     let (queue, id) = path(&args.message);
     let what = format!("removing message \"{id}\" from queue \"{queue}\"");
     context.screen.confirm(&what, &id, args.yes)?;
-    let answer = context
-        .client
-        .ask(Request::delete(&["queues", &queue, "messages", &id]))?;
-    done(
-        context,
-        &answer,
-        &format!("message {id} is removed from queue \"{queue}\""),
-    )
+    let request = Request::delete(&["queues", &queue, "messages", &id]);
+    let sentence = format!("message {id} is removed from queue \"{queue}\"");
+    context.perform(request, &sentence)
 }
 
 fn release(context: &Context, args: &MessageArgs) -> Result<(), Failure> {
     let (queue, id) = path(args);
     let request = Request::post(&["queues", &queue, "messages", &id, "release"]);
-    let answer = context.client.ask(request)?;
-    done(
-        context,
-        &answer,
-        &format!("message {id} is released on queue \"{queue}\""),
-    )
+    let sentence = format!("message {id} is released on queue \"{queue}\"");
+    context.perform(request, &sentence)
 }
 
 #[cfg(test)]

@@ -77,6 +77,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Sends a request that changes something, and reports its success with `sentence`.
+    fn perform(&self, request: Request, sentence: &str) -> Result<(), Failure> {
+        done(self, &self.client.ask(request)?, sentence)
+    }
+
     /// Sends a request and prints the response in the selected output format.
     fn show<T: DeserializeOwned + Default>(
         &self,

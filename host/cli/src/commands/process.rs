@@ -108,6 +108,6 @@ fn alter(context: &Context, args: &AlterProcessArgs) -> Result<(), Failure> {
 
 fn delete(context: &Context, args: &ProcessArg) -> Result<(), Failure> {
     let name = args.process.as_str();
-    let answer = context.client.ask(Request::delete(&["processes", name]))?;
-    done(context, &answer, &format!("process \"{name}\" is deleted"))
+    let request = Request::delete(&["processes", name]);
+    context.perform(request, &format!("process \"{name}\" is deleted"))
 }

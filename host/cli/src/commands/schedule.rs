@@ -40,12 +40,8 @@ fn list(context: &Context) -> Result<(), Failure> {
 /// Returns the name of the user's local time zone, or `None` if it is UTC or unknown.
 fn own_zone() -> Option<String> {
     let of_system = || {
-        Some(
-            std::fs::read_link("/etc/localtime")
-                .ok()?
-                .to_str()?
-                .to_owned(),
-        )
+        let link = std::fs::read_link("/etc/localtime").ok()?;
+        link.to_str().map(str::to_owned)
     };
     let named = std::env::var("TZ").ok().or_else(of_system)?;
     let name = named.trim_start_matches(':').rsplit("zoneinfo/").next()?;

@@ -4,6 +4,7 @@
 use oncue_core::definition::limits::MAX_BACKOUT_THRESHOLD;
 use oncue_core::quantity::parse_millis;
 
+use self::ValueFormat::{Flag, Millis, Name, Number, Text, Words};
 use super::channels;
 use super::events::{self, Switch};
 use super::ignored::{PROCESS_IGNORED, QUEUE_EMPTY_ONLY, QUEUE_IGNORED, READ_ONLY};
@@ -79,54 +80,34 @@ const USAGES: &[(&str, &str)] = &[("NORMAL", "normal"), ("XMITQ", "transmission"
 
 /// The MQSC queue attributes that map to oncue attributes.
 const QUEUE: &[Known] = &[
-    ("TRIGGER", "trigger-control", ValueFormat::Flag("on")),
-    ("NOTRIGGER", "trigger-control", ValueFormat::Flag("off")),
-    ("TRIGTYPE", "trigger", ValueFormat::Words(TYPES)),
-    (
-        "TRIGDPTH",
-        "trigger-depth",
-        ValueFormat::Number(1, 999_999_999),
-    ),
-    ("TRIGMPRI", "trigger-priority", ValueFormat::Number(0, 9)),
-    ("TRIGDATA", "trigger-data", ValueFormat::Text),
-    ("PROCESS", "process", ValueFormat::Name),
-    ("MAXDEPTH", "max-depth", ValueFormat::Number(1, 999_999_999)),
-    (
-        "MAXMSGL",
-        "max-message-length",
-        ValueFormat::Number(1, 104_857_600),
-    ),
-    (
-        "BOTHRESH",
-        "backout-threshold",
-        ValueFormat::Number(1, 999_999_999),
-    ),
-    ("BOQNAME", "backout-queue", ValueFormat::Name),
-    (
-        "DEFPSIST",
-        "default-persistence",
-        ValueFormat::Words(YES_NO),
-    ),
-    ("DEFPRTY", "default-priority", ValueFormat::Number(0, 9)),
-    ("GET", "get", ValueFormat::Words(SWITCH)),
-    ("PUT", "put", ValueFormat::Words(SWITCH)),
-    ("MSGDLVSQ", "delivery", ValueFormat::Words(ORDERS)),
-    ("DESCR", "description", ValueFormat::Text),
-    ("USAGE", "usage", ValueFormat::Words(USAGES)),
-    ("QDEPTHHI", "alarm-depth-high", ValueFormat::Number(0, 100)),
-    ("QDEPTHLO", "alarm-depth-low", ValueFormat::Number(0, 100)),
-    (
-        "QSVCINT",
-        "service-interval",
-        ValueFormat::Millis(0, 999_999_999),
-    ),
+    ("TRIGGER", "trigger-control", Flag("on")),
+    ("NOTRIGGER", "trigger-control", Flag("off")),
+    ("TRIGTYPE", "trigger", Words(TYPES)),
+    ("TRIGDPTH", "trigger-depth", Number(1, 999_999_999)),
+    ("TRIGMPRI", "trigger-priority", Number(0, 9)),
+    ("TRIGDATA", "trigger-data", Text),
+    ("PROCESS", "process", Name),
+    ("MAXDEPTH", "max-depth", Number(1, 999_999_999)),
+    ("MAXMSGL", "max-message-length", Number(1, 104_857_600)),
+    ("BOTHRESH", "backout-threshold", Number(1, 999_999_999)),
+    ("BOQNAME", "backout-queue", Name),
+    ("DEFPSIST", "default-persistence", Words(YES_NO)),
+    ("DEFPRTY", "default-priority", Number(0, 9)),
+    ("GET", "get", Words(SWITCH)),
+    ("PUT", "put", Words(SWITCH)),
+    ("MSGDLVSQ", "delivery", Words(ORDERS)),
+    ("DESCR", "description", Text),
+    ("USAGE", "usage", Words(USAGES)),
+    ("QDEPTHHI", "alarm-depth-high", Number(0, 100)),
+    ("QDEPTHLO", "alarm-depth-low", Number(0, 100)),
+    ("QSVCINT", "service-interval", Millis(0, 999_999_999)),
 ];
 
 /// The MQSC process attributes that map to oncue attributes.
 const PROCESS: &[Known] = &[
-    ("ENVRDATA", "environment-data", ValueFormat::Text),
-    ("USERDATA", "user-data", ValueFormat::Text),
-    ("DESCR", "description", ValueFormat::Text),
+    ("ENVRDATA", "environment-data", Text),
+    ("USERDATA", "user-data", Text),
+    ("DESCR", "description", Text),
 ];
 
 /// Translates one MQSC parameter for the given object type.
@@ -236,23 +217,23 @@ fn choice(parameter: &Parameter) -> Option<Translation> {
 
 fn read(reading: ValueFormat, text: Option<&str>) -> Result<String, String> {
     match (reading, text) {
-        (ValueFormat::Flag(value), None) => Ok(value.to_owned()),
-        (ValueFormat::Flag(_), Some(_)) => Err("this keyword takes no value".to_owned()),
+        (Flag(value), None) => Ok(value.to_owned()),
+        (Flag(_), Some(_)) => Err("this keyword takes no value".to_owned()),
         (_, None) => Err("this attribute has no value; add the value in parentheses".to_owned()),
-        (ValueFormat::Number(min, max), Some(text)) => number(text, min, max),
-        (ValueFormat::Millis(min, max), Some(text)) => {
+        (Number(min, max), Some(text)) => number(text, min, max),
+        (Millis(min, max), Some(text)) => {
             number(text, min, max).map(|number| format!("{number}ms"))
         }
-        (ValueFormat::Words(words), Some(text)) => {
+        (Words(words), Some(text)) => {
             let found = words.iter().find(|(word, _)| *word == text);
             found.map(|(_, ours)| (*ours).to_owned()).ok_or_else(|| {
                 let words: Vec<_> = words.iter().map(|(word, _)| *word).collect();
                 format!("use {}", words.join(", "))
             })
         }
-        (ValueFormat::Name, Some("")) => Ok(String::new()),
-        (ValueFormat::Name, Some(text)) => name(text).map(|()| text.to_owned()),
-        (ValueFormat::Text, Some(text)) => Ok(text.to_owned()),
+        (Name, Some("")) => Ok(String::new()),
+        (Name, Some(text)) => name(text).map(|()| text.to_owned()),
+        (Text, Some(text)) => Ok(text.to_owned()),
     }
 }
 
@@ -328,24 +309,24 @@ fn shown_alone(object: Object, ours: &str, value: &str) -> Option<(&'static str,
         return Some(("APPLICID", format!("APPLICID('{value}')")));
     }
     let of_ours = |(_, name, reading): &&Known| {
-        *name == ours && !matches!(reading, ValueFormat::Flag(flag) if *flag != value)
+        *name == ours && !matches!(reading, Flag(flag) if *flag != value)
     };
     let (keyword, _, reading) = known.iter().find(of_ours)?;
     let text = match reading {
-        ValueFormat::Flag(_) => return Some((keyword, (*keyword).to_owned())),
-        ValueFormat::Words(words) => {
+        Flag(_) => return Some((keyword, (*keyword).to_owned())),
+        Words(words) => {
             let found = words.iter().find(|(_, ours)| *ours == value);
             found.map_or_else(
                 || value.to_ascii_uppercase(),
                 |(word, _)| (*word).to_owned(),
             )
         }
-        ValueFormat::Number(..) => value.to_owned(),
-        ValueFormat::Millis(..) => {
+        Number(..) => value.to_owned(),
+        Millis(..) => {
             parse_millis(value).map_or_else(|_| value.to_owned(), |millis| millis.to_string())
         }
-        ValueFormat::Name => quoted_name(value),
-        ValueFormat::Text => format!("'{}'", value.replace('\'', "''")),
+        Name => quoted_name(value),
+        Text => format!("'{}'", value.replace('\'', "''")),
     };
     Some((keyword, format!("{keyword}({text})")))
 }

@@ -22,6 +22,17 @@ struct Shown {
     text: String,
 }
 
+impl Shown {
+    /// Creates an attribute that is displayed as `KEYWORD(written)` and compared as `value`.
+    fn new(keyword: &str, written: &str, value: &str) -> Self {
+        Self {
+            keyword: keyword.to_owned(),
+            value: value.to_owned(),
+            text: format!("{keyword}({written})"),
+        }
+    }
+}
+
 /// Runs a `DISPLAY` command and returns the matching objects.
 pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Failure> {
     let what = what(command.object);
@@ -115,16 +126,8 @@ fn everything(object: Object, view: &Value) -> Result<Vec<Shown>, Failure> {
         Object::QueueStatus => ("QUEUE", "QUEUE"),
     };
     let mut all = vec![
-        Shown {
-            keyword: head.to_owned(),
-            text: format!("{head}({})", quoted_name(&name)),
-            value: name,
-        },
-        Shown {
-            keyword: "TYPE".to_owned(),
-            text: format!("TYPE({kind})"),
-            value: kind.to_owned(),
-        },
+        Shown::new(head, &quoted_name(&name), &name),
+        Shown::new("TYPE", kind, kind),
     ];
     if object != Object::Process {
         all.extend(state(&decode(view)?));
@@ -136,11 +139,8 @@ fn everything(object: Object, view: &Value) -> Result<Vec<Shown>, Failure> {
 }
 
 fn of_channel(view: &ChannelView) -> Vec<Shown> {
-    let shown = |(keyword, value): (&str, String)| Shown {
-        keyword: keyword.to_owned(),
-        text: format!("{keyword}({value})"),
-        value: value.trim_matches('\'').to_owned(),
-    };
+    let shown =
+        |(keyword, value): (&str, String)| Shown::new(keyword, &value, value.trim_matches('\''));
     channels::shown(view).into_iter().map(shown).collect()
 }
 
@@ -154,12 +154,9 @@ fn state(view: &QueueView) -> Vec<Shown> {
         ("MSGAGE", age.to_string()),
         ("UNCOM", if uncommitted { "YES" } else { "NO" }.to_owned()),
     ];
-    let shown = figures.into_iter().map(|(keyword, value)| Shown {
-        keyword: keyword.to_owned(),
-        text: format!("{keyword}({value})"),
-        value,
-    });
-    shown.collect()
+    figures
+        .map(|(keyword, value)| Shown::new(keyword, &value, &value))
+        .into()
 }
 
 fn definition(object: Object, view: &Value) -> Vec<Shown> {
@@ -189,18 +186,17 @@ fn definition(object: Object, view: &Value) -> Vec<Shown> {
 }
 
 fn passes(value: &str, filter: &Filter) -> bool {
-    use std::cmp::Ordering;
     let order = match (value.parse::<u64>(), filter.value.parse::<u64>()) {
         (Ok(value), Ok(wanted)) => value.cmp(&wanted),
         _ => value.cmp(&filter.value),
     };
     match filter.operator.as_str() {
-        "EQ" => order == Ordering::Equal,
-        "NE" => order != Ordering::Equal,
-        "LT" => order == Ordering::Less,
-        "LE" => order != Ordering::Greater,
-        "GT" => order == Ordering::Greater,
-        "GE" => order != Ordering::Less,
+        "EQ" => order.is_eq(),
+        "NE" => order.is_ne(),
+        "LT" => order.is_lt(),
+        "LE" => order.is_le(),
+        "GT" => order.is_gt(),
+        "GE" => order.is_ge(),
         "LK" => fits(value, &filter.value),
         _ => !fits(value, &filter.value),
     }
