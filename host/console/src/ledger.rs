@@ -96,24 +96,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
 }
 
 fn resources(ledger: &LedgerView) -> Vec<Resource> {
-    type Pick = fn(&ResourcesView) -> u64;
-    type Row = (&'static str, Pick, fn(u64) -> String, u64);
-    let rows: [Row; 3] = [
-        (
-            "Task slots",
-            |r| r.slots,
-            format::number,
-            ledger.refusals.slots,
-        ),
-        (
-            "Memory",
-            |r| r.memory,
-            format::bytes,
-            ledger.refusals.memory,
-        ),
-        ("Fuel", |r| r.fuel, format::count, ledger.refusals.fuel),
-    ];
-    let row = |(name, pick, write, refused): Row| Resource {
+    let row = |name, pick: fn(&ResourcesView) -> u64, write: fn(u64) -> String, refused| Resource {
         name,
         reserved: write(pick(&ledger.reserved)),
         capacity: write(pick(&ledger.capacity)),
@@ -121,7 +104,12 @@ fn resources(ledger: &LedgerView) -> Vec<Resource> {
         refused: format::number(refused),
         was_refused: refused > 0,
     };
-    rows.into_iter().map(row).collect()
+    let refusals = &ledger.refusals;
+    vec![
+        row("Task slots", |r| r.slots, format::number, refusals.slots),
+        row("Memory", |r| r.memory, format::bytes, refusals.memory),
+        row("Fuel", |r| r.fuel, format::count, refusals.fuel),
+    ]
 }
 
 /// The summed resource usage of a process definition's running and finished tasks.
@@ -154,11 +142,11 @@ fn processes(
     for name in ledger.by_process.keys() {
         taken.entry(name.clone()).or_default();
     }
-    let mut rows: Vec<(u64, Process)> = taken
+    let mut rows: Vec<Process> = taken
         .into_iter()
         .map(|(name, taken)| {
             let held = ledger.by_process.get(&name).copied().unwrap_or_default();
-            let row = Process {
+            Process {
                 slots: held.slots,
                 memory: format::bytes(held.memory),
                 fuel: format::count(held.fuel),
@@ -169,12 +157,11 @@ fn processes(
                 peak: format::bytes(taken.peak),
                 limit: limits.get(&name).map(|limit| format::bytes(*limit)),
                 name,
-            };
-            (held.slots, row)
+            }
         })
         .collect();
-    rows.sort_by_key(|(slots, _)| std::cmp::Reverse(*slots));
-    rows.into_iter().map(|(_, row)| row).collect()
+    rows.sort_by_key(|row| std::cmp::Reverse(row.slots));
+    rows
 }
 
 #[cfg(test)]

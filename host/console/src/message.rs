@@ -183,17 +183,12 @@ pub(super) async fn show(
     let now = viewer.now();
     let row = MessageRow::of(&browsed, now);
     let mut fields = fields(&browsed.message, now);
-    fields.extend(
-        viewer
-            .messages()
-            .contents()
-            .last_error(&browsed.message, browsed.state)
-            .map(|error| {
-                let (reason, ago) = (error.reason, ago(error.time, now));
-                let text = format!("{reason}, {ago} ago: {}", error.words);
-                ("Last error", format::plain(&text))
-            }),
-    );
+    let contents = viewer.messages().contents();
+    if let Some(error) = contents.last_error(&browsed.message, browsed.state) {
+        let (reason, ago) = (error.reason, ago(error.time, now));
+        let text = format!("{reason}, {ago} ago: {}", error.words);
+        fields.push(("Last error", format::plain(&text)));
+    }
     page(&MessagePage {
         frame: Frame::new(&viewer, "/queues", &params).await?,
         allowed: viewer.allowed(&queue),
@@ -218,25 +213,15 @@ pub(super) fn plain_pairs(pairs: &[(String, String)]) -> Vec<(String, String)> {
 /// Returns a message's headers and attempt counts as (label, value) pairs for display.
 fn fields(message: &Message, now: Timestamp) -> Vec<(&'static str, String)> {
     let header = &message.header;
+    let persistence = match header.persistent {
+        true => "persistent",
+        false => "non-persistent",
+    };
+    let (put, age) = (format::moment(header.put_time), ago(header.put_time, now));
     let mut fields = vec![
         ("Priority", header.priority.to_string()),
-        (
-            "Persistence",
-            if header.persistent {
-                "persistent"
-            } else {
-                "non-persistent"
-            }
-            .to_owned(),
-        ),
-        (
-            "Put",
-            format!(
-                "{} UTC ({} ago)",
-                format::moment(header.put_time),
-                ago(header.put_time, now)
-            ),
-        ),
+        ("Persistence", persistence.to_owned()),
+        ("Put", format!("{put} UTC ({age} ago)")),
         ("Backout count", message.attempts.backout_count.to_string()),
     ];
     let mut add = |name, text: Option<String>| {

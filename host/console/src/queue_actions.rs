@@ -12,7 +12,7 @@ use oncue_server::web::{App, IdPath, Payload, Problem, QueuePath};
 
 use super::form::{Form, back, confirmed, return_path};
 use super::format;
-use super::page::PageError;
+use super::page::{PageError, PageResult};
 use super::viewer::Viewer;
 
 /// A submitted form that acts on the queue named in the request path.
@@ -120,15 +120,10 @@ pub(super) async fn move_home(it: OnQueue) -> Response {
 /// Removes all messages from the queue, if the user typed its name to confirm.
 pub(super) async fn clear(it: OnQueue) -> Response {
     let queue = &it.queue;
-    let done = match confirmed(&it.form, queue.as_str()) {
-        Ok(()) => it
-            .viewer
-            .queues()
-            .clear(queue)
-            .await
-            .map_err(PageError::from),
-        Err(error) => Err(error),
-    };
+    if let Err(error) = confirmed(&it.form, queue.as_str()) {
+        return it.back(Err(error));
+    }
+    let done = it.viewer.queues().clear(queue).await;
 
     let notice = |count| format!("{} removed from \"{queue}\".", format::of(count, "message"));
     it.back(done.map(notice))
@@ -136,10 +131,7 @@ pub(super) async fn clear(it: OnQueue) -> Response {
 
 /// Makes a message available for delivery immediately. The message may be delayed, or parked (set
 /// aside after failing).
-pub(super) async fn release(
-    id: Result<IdPath, Problem>,
-    it: OnQueue,
-) -> Result<Response, PageError> {
+pub(super) async fn release(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult {
     let IdPath(id) = id?;
     let done = it.viewer.messages().release(&it.queue, id).await;
     let done = done.map(|()| format!("Message {id} is released and available immediately."));
@@ -149,10 +141,7 @@ pub(super) async fn release(
 }
 
 /// Permanently deletes a message, if the user typed `remove` to confirm.
-pub(super) async fn remove(
-    id: Result<IdPath, Problem>,
-    it: OnQueue,
-) -> Result<Response, PageError> {
+pub(super) async fn remove(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult {
     let IdPath(id) = id?;
     let list = format!("/queues/{}/messages", it.queue);
     if let Err(error) = confirmed(&it.form, "remove") {

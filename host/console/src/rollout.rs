@@ -1,13 +1,12 @@
 //! The panel on a plugin's page that shows both versions of a rollout, and its button to promote.
 
-use axum::response::Response;
 use oncue_manager::contract::plugin::PluginView;
 use oncue_manager::contract::rollout::{RolloutView, VersionView};
 use oncue_server::web::{PluginPath, Problem};
 
 use super::form::{Form, back};
 use super::format;
-use super::page::PageError;
+use super::page::PageResult;
 use super::viewer::Viewer;
 
 /// The data for the `rollout.html` template.
@@ -52,7 +51,7 @@ pub(super) async fn promote(
     viewer: Viewer,
     plugin: Result<PluginPath, Problem>,
     form: Form,
-) -> Result<Response, PageError> {
+) -> PageResult {
     let PluginPath(plugin) = plugin?;
     let shown = form.text("digest").to_owned();
     let done = viewer.plugins().promote(&plugin, shown).await;
