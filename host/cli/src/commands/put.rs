@@ -115,14 +115,8 @@ impl Fields {
             .filter_map(|(name, text)| Some((name.to_owned(), text?)));
         let properties = args.property.iter();
         let properties = properties.map(|(name, value)| (property_header(name), value.clone()));
-        Self(
-            args.header
-                .iter()
-                .cloned()
-                .chain(own)
-                .chain(properties)
-                .collect(),
-        )
+        let given = args.header.iter().cloned();
+        Self(given.chain(own).chain(properties).collect())
     }
 
     /// Returns the JSON fields for message `number` of a batch. The number is appended to the
@@ -289,15 +283,12 @@ impl Putter<'_> {
     }
 
     /// Prefixes `failure` with the number of messages that were put before it occurred.
-    fn after(&self, failure: Failure) -> Failure {
-        if self.put == 0 {
-            return failure;
+    fn after(&self, mut failure: Failure) -> Failure {
+        if self.put > 0 {
+            let done = number_of(self.put, "message");
+            failure.message = format!("after {done}: {}", failure.message);
         }
-        let done = number_of(self.put, "message");
-        Failure {
-            message: format!("after {done}: {}", failure.message),
-            ..failure
-        }
+        failure
     }
 
     fn copies(&mut self, body: &[u8], count: u64) -> Result<(), Failure> {

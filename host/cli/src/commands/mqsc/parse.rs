@@ -169,10 +169,7 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
         "QUEUE" if rest.iter().any(Parameter::says_local) => Object::Queue,
         word => object(verb, word)?,
     };
-    let name = object_word
-        .value
-        .map(|value| value.text)
-        .unwrap_or_default();
+    let name = object_word.text().to_owned();
     if name.is_empty() {
         return Err(format!("{} has no name; write {0}(NAME)", object.word()));
     }
@@ -266,8 +263,7 @@ fn object(verb: Verb, word: &str) -> Result<Object, String> {
 
 fn filter(parameter: &Parameter) -> Result<Filter, String> {
     const FORM: &str = "write WHERE(KEYWORD OPERATOR VALUE), such as WHERE(CURDEPTH GT 0)";
-    let text = parameter.value.as_ref().map(|value| value.text.as_str());
-    let mut words = text.unwrap_or_default().splitn(3, char::is_whitespace);
+    let mut words = parameter.text().splitn(3, char::is_whitespace);
     let (Some(keyword), Some(operator), Some(value)) = (words.next(), words.next(), words.next())
     else {
         return Err(FORM.to_owned());
