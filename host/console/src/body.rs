@@ -47,11 +47,7 @@ impl Body {
             .unwrap_or(usize::MAX)
             .min(bytes.len());
         let text = text_of(bytes.get(..shown).unwrap_or_default(), shown as u64 == size);
-        let json = || {
-            is_whole
-                .then(|| std::str::from_utf8(bytes).ok().and_then(pretty_print))
-                .flatten()
-        };
+        let json = || pretty_print(std::str::from_utf8(bytes).ok().filter(|_| is_whole)?);
         let (kind, text, shown) = match asked {
             "hex" => hex(bytes),
             "text" => match text {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::Extension;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
@@ -193,9 +192,8 @@ async fn show_again(it: &OnQueue, faults: &[Fault], error: &PageError) -> PageRe
     let frame = Frame::new(&it.viewer, "/queues", &Params::default()).await?;
     let text = Some(error.text().to_owned());
     let filled = form_page(frame, &it.queue, &it.form, faults, text);
-    let shown: Response = page(&filled)?;
-    let status: StatusCode = error.status();
-    Ok(not_done((status, shown).into_response(), error))
+    let response = (error.status(), page(&filled)?).into_response();
+    Ok(not_done(response, error))
 }
 
 /// Returns the typed body, with the CR LF line endings that browsers submit converted to LF.
@@ -230,13 +228,9 @@ fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
         }
     }
     let body = read_body(form, &mut options).map_err(|fault| Fault::new("body", fault));
-    match body {
+    match body.map_err(|fault| faults.insert(0, fault)) {
         Ok(body) if faults.is_empty() => Ok((options, body)),
-        Ok(_) => Err(faults),
-        Err(fault) => {
-            faults.insert(0, fault);
-            Err(faults)
-        }
+        _ => Err(faults),
     }
 }
 
