@@ -2,6 +2,7 @@
 
 use oncue_api_types::client::{DeadLetterJson, MessageJson, PageJson};
 use oncue_core::cause::words_first;
+use oncue_core::quantity::number_of;
 use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
@@ -30,9 +31,25 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
         _ if args.search.is_some() => format!("queue \"{name}\" has no message with that text"),
         (Some(_), _) => format!("queue \"{name}\" has no more messages"),
         (None, true) => format!("queue \"{name}\" has no message that is ready"),
-        (None, false) => format!("queue \"{name}\" is empty"),
+        (None, false) if !items(&page).is_empty() || context.screen.is_json() => String::new(),
+        (None, false) => describe_unlisted(context, name),
     };
     show(context, &page, false, &none)
+}
+
+/// Describes a queue whose listing is empty. It may still hold expired messages, for example while
+/// they are in doubt.
+fn describe_unlisted(context: &Context, name: &str) -> String {
+    // The caller may lack the right to see the queue.
+    let view = context.client.ask(Request::get(&["queues", name]));
+    match view.ok().and_then(|view| view["depth"].as_u64()) {
+        None | Some(0) => format!("queue \"{name}\" is empty"),
+        Some(depth) => format!(
+            "queue \"{name}\" holds {}, but expired messages are not listed; see \"oncue explain \
+             {name}\"",
+            number_of(depth, "message")
+        ),
+    }
 }
 
 /// Searches all queues for messages that contain the given text, and prints them.
