@@ -325,7 +325,8 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
         0 => String::new(),
         stayed => format!(
             " {} could not be processed, because the source queue is missing or being cleared, \
-             or a task or consumer is using them.",
+             or a task or consumer is using them. A message that may repeat a database \
+             transaction must be redriven by itself.",
             format::number(stayed)
         ),
     };

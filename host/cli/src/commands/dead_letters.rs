@@ -341,7 +341,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
         context,
         result.stayed,
         "their original queue was deleted or is being cleared, they are in flight, or they must \
-         be selected with --reason not-permitted",
+         be selected with --reason not-permitted, or by id because they may repeat a database \
+         transaction",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));

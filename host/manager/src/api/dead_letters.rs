@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::cause::fingerprint;
-use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId, Sequence};
+use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, Message, MessageId, Sequence};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Disposition;
@@ -11,6 +11,7 @@ use oncue_store::Browsed;
 
 use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted, is_being_cleared};
 use super::handle::DeadLetters;
+use super::import::IMPORTED_FROM;
 use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
 use crate::contract::status::{DeadLetterGroup, DeadLettersView};
@@ -165,6 +166,7 @@ impl DeadLetters<'_> {
     /// A dead letter is not moved in these cases:
     /// - Its source queue is deleted or being cleared.
     /// - Its reason is `not-permitted`, and the filter does not select it by reason or id.
+    /// - A redrive could repeat its database transaction, and the filter does not select it by id.
     /// - It is marked as expired or resent, and the filter does not include such messages.
     ///
     /// # Errors
@@ -179,7 +181,10 @@ impl DeadLetters<'_> {
             .handlers_current(self.origins(queue, filter))
             .await?;
         let mut origins = BTreeSet::new();
-        let settled = self.settle_dead_letters(queue, filter, |record| {
+        let settled = self.settle_dead_letters(queue, filter, |message, record| {
+            if filter.ids.is_empty() && self.evades_inbox(message, record) {
+                return None;
+            }
             let local = self.shared.look_up(&record.queue, std::sync::Arc::clone);
             let routed = || Some(self.shared.route(&record.queue).ok()?.queue);
             let origin = local.or_else(|| record.queue.is_remote().then(routed)?)?;
@@ -206,6 +211,22 @@ impl DeadLetters<'_> {
             }
         }
         Ok(answer)
+    }
+
+    /// Returns whether a dead letter's database transaction may have committed under another id
+    /// than the one that its handler would see after a redrive.
+    fn evades_inbox(self, message: &Message, record: &DeadLetter) -> bool {
+        if record.reason != DeadLetterReason::InDoubt {
+            return false;
+        }
+        if record.task.is_none() {
+            // A channel's record names no process. That of a put with a new id does.
+            return record.process.is_some();
+        }
+        let (queue, properties) = (&record.queue, &message.header.properties);
+        properties.iter().any(|(name, _)| name == IMPORTED_FROM)
+            || self.shared.home_elsewhere(queue).is_some()
+            || self.shared.check_no_move(queue).is_err()
     }
 
     /// Returns the queues to which a redrive would move messages.
@@ -263,7 +284,7 @@ impl DeadLetters<'_> {
             include_resent: true,
             ..filter.clone()
         };
-        self.settle_dead_letters(queue, &marked_too, |_| Some(Disposition::Remove))
+        self.settle_dead_letters(queue, &marked_too, |_, _| Some(Disposition::Remove))
             .await
     }
 
@@ -275,7 +296,7 @@ impl DeadLetters<'_> {
         self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
-        mut decide: impl FnMut(&DeadLetter) -> Option<Disposition> + Send,
+        mut decide: impl FnMut(&Message, &DeadLetter) -> Option<Disposition> + Send,
     ) -> Result<DeadLettersDone, ApiError> {
         let began = self.shared.now();
         let Selection { oldest, mut answer } = self.select_dead_letters(queue, filter).await?;
@@ -295,7 +316,8 @@ impl DeadLetters<'_> {
                 let settles = page.iter().filter_map(|browsed| {
                     let record = browsed.message.dead_letter.as_deref()?;
                     let has_changed = filter.skips(record) || meanwhile.covers(Some(record));
-                    Some((browsed, (!has_changed).then(|| decide(record))??))
+                    let decision = (!has_changed).then(|| decide(&browsed.message, record));
+                    Some((browsed, decision??))
                 });
                 let done = self.handle.settle_page(queue, settles).await?;
                 Ok::<_, ApiError>((done, page.len() as u64 - done))

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use oncue_core::code::Code;
-use oncue_core::message::{DeadLetter, MessageId};
+use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
@@ -172,10 +172,12 @@ impl DeadLetters<'_> {
             .properties
             .push((IMPORTED_FROM.to_owned(), letter.id.to_string()));
         let is_from_here = letter.id.origin == header.id.origin;
+        // A redrive recognizes a doubtful database transaction by its task.
+        let is_in_doubt = letter.record.reason == DeadLetterReason::InDoubt;
         put.dead_letter = Some(Box::new(DeadLetter {
             time: past(letter.record.time),
             // A task id from another host would refer to an unrelated task here.
-            task: letter.record.task.filter(|_| is_from_here),
+            task: letter.record.task.filter(|_| is_from_here || is_in_doubt),
             ..letter.record
         }));
     }

@@ -68,17 +68,21 @@ pub(super) fn reapplied(
     let is_before_start = shared.now().since(put.header.put_time) > shared.clock.ran();
     let is_from_copy = old.origin != new.origin || old.sequence >= new.sequence || is_before_start;
     let process = queue.and_then(|queue| queue.attributes.load().process.clone());
-    let needs_id = process.is_some_and(|process| inbox_users.contains(&process));
-    if !is_from_copy || !needs_id || put.dead_letter.is_some() {
+    let process = process.filter(|process| inbox_users.contains(process));
+    if !is_from_copy || process.is_none() || put.dead_letter.is_some() {
         return accepted(shared, put).map(Some);
     }
     let problem = format!(
         "it cannot keep its id {old} after a restore, so its queue's handler might commit it a \
          second time; discard it if that handler's table oncue_inbox has a value for that id, and \
-         redrive it otherwise"
+         redrive it by its id otherwise"
     );
-    let reason = DeadLetterReason::InDoubt;
-    Ok(Some(dead_letter(shared, put, reason, &problem)))
+    let mut put = dead_letter(shared, put, DeadLetterReason::InDoubt, &problem);
+    if let Some(record) = &mut put.dead_letter {
+        // A process without a task tells a redrive that the message has a new id.
+        record.process = process.map(|process| process.to_string());
+    }
+    Ok(Some(put))
 }
 
 /// Returns whether no message of this store has or can ever get a sequence number. `fresh` is one

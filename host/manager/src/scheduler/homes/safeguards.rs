@@ -60,6 +60,7 @@ impl HomeTable {
             return Err(refused(queue, why));
         }
         check_no_blocked_group(&cx.shared, queue)?;
+        check_no_restored_message(&cx.catalog, entry)?;
         if record.parts > 0 {
             return Ok(None);
         }
@@ -147,6 +148,7 @@ pub(super) fn precautions_of(
         return Err(refused(queue, why));
     }
     check_no_blocked_group(&catalog.shared, queue)?;
+    check_no_restored_message(catalog, entry)?;
     // The queue is not served while its move waits, so it must not wait for a broken channel.
     for channel in channels_with_outputs(catalog, entry, Sequence(u64::MAX))? {
         let state = channel.status.lock().word();
@@ -178,6 +180,29 @@ fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<()
         blocker.id
     );
     Err(refused(queue, why))
+}
+
+/// Fails if the queue's handler may already have committed one of its messages to a database. A
+/// moved message gets a new id, which the inbox table would not recognize.
+fn check_no_restored_message(catalog: &Catalog, entry: &QueueEntry) -> Result<(), ApiError> {
+    let process = entry.attributes.process.as_ref();
+    let process = process.and_then(|name| catalog.processes.get(name));
+    let Some(database) = process.and_then(|it| it.attributes.grants.database.as_ref()) else {
+        return Ok(());
+    };
+    // A restore or a repair changes the store's origin, and the older messages sort first.
+    let store = &catalog.shared.store;
+    let oldest = store.earliest(&entry.name, 1, 0)?;
+    let oldest = oldest.first().map(|it| it.message.header.id);
+    let Some(id) = oldest.filter(|id| id.origin != store.next_id().origin) else {
+        return Ok(());
+    };
+    let why = format!(
+        "message {id} was put before a restore or a repair, so database \"{database}\" may have \
+         committed it, and the new home would handle it again; let such messages be handled here \
+         first"
+    );
+    Err(refused(&entry.name, why))
 }
 
 /// Returns the steps that an operator must take on this manager before a queue can safely be moved

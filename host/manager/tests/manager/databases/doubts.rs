@@ -317,6 +317,18 @@ fn a_put_that_loses_its_id_in_a_restore_does_not_reach_another_database_handler(
     assert_eq!(bank.database.table(), ["a"]);
     assert_eq!((bank.rig.depth("in"), bank.rig.depth("out")), (0, 0));
     assert_eq!(bank.dead_letter().0, "in-doubt");
+
+    let (handle, dead) = (bank.rig.handle.clone(), name(DEAD));
+    let id = bank.rig.browse(DEAD)[0].message.header.id;
+    for (ids, expected) in [(vec![], (0, 1)), (vec![id], (1, 0))] {
+        let filter = DeadLetterFilter {
+            ids,
+            ..DeadLetterFilter::default()
+        };
+        let result = bank.rig.ask(handle.dead_letters().redrive(&dead, &filter));
+        let result = result.unwrap();
+        assert_eq!((result.done, result.stayed), expected);
+    }
 }
 
 #[test]
