@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
 use std::path::Path;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use oncue_core::definition::{ProcessAttributes, limits};
@@ -25,6 +25,7 @@ use crate::merge::merge;
 use crate::pool::{
     InstancePool, PoolSlot, Pools, TABLE_ELEMENTS, host_fault, settings, worker_number,
 };
+use crate::profile::Profiler;
 use crate::repair::{self, repair};
 use crate::sink::Log;
 use crate::task::deadline::{Deadline, Ended, within};
@@ -85,6 +86,7 @@ struct Inner {
     ticker: Ticker,
     limits: SandboxLimits,
     compatibility: String,
+    profiler: OnceLock<Profiler>,
 }
 
 impl std::fmt::Debug for Sandbox {
@@ -192,7 +194,18 @@ impl Sandbox {
             ticker,
             limits,
             compatibility,
+            profiler: OnceLock::new(),
         })))
+    }
+
+    /// Profiles every instance that a task creates from now on.
+    pub(crate) fn start_profiling(&self) -> Profiler {
+        self.0.profiler.get_or_init(Profiler::default).clone()
+    }
+
+    /// Returns the profiler, if profiling has been started.
+    pub(crate) fn profiler(&self) -> Option<&Profiler> {
+        self.0.profiler.get()
     }
 
     /// Returns the resources that this sandbox can provide.

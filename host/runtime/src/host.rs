@@ -15,6 +15,7 @@ use crate::engine::{Loaded, Sandbox};
 use crate::error::PluginError;
 use crate::network::Network;
 use crate::pool::worker_count;
+use crate::profile::Profiler;
 use crate::secrets::{Secrets, TaskSecrets};
 use crate::task;
 use crate::worker::Workers;
@@ -108,6 +109,12 @@ impl WasmTaskHost {
     pub fn with_network(mut self, network: Network) -> Self {
         self.network = Arc::new(network);
         self
+    }
+
+    /// Profiles every instance that is created from now on, which makes handlers much slower.
+    #[must_use]
+    pub fn start_profiling(&self) -> Profiler {
+        self.sandbox.start_profiling()
     }
 
     /// Returns the number of tasks that have started and not yet ended.

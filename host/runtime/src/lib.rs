@@ -18,6 +18,7 @@ mod merge;
 pub mod network;
 pub mod plugin;
 pub mod pool;
+pub mod profile;
 pub mod secrets;
 pub mod watch;
 

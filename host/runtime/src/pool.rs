@@ -72,7 +72,7 @@ const GUEST_STACK: usize = 4 << 20;
 /// has used all of its own stack.
 const HOST_STACK: usize = 1536 << 10;
 /// The maximum number of frames in a backtrace, which is enough to recognise a recursion.
-const BACKTRACE_FRAMES: usize = 32;
+pub(crate) const BACKTRACE_FRAMES: usize = 32;
 
 /// Returns the maximum number of concurrent instances: the configured number, capped by the
 /// system's limit on memory mappings. Beyond that limit, the host's own allocations would fail.

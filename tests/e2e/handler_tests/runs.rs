@@ -111,6 +111,28 @@ fn a_trigger_style_handler_works_its_queue() {
 }
 
 #[test]
+fn a_profile_finds_the_hot_function_and_leaves_the_fuel_unchanged() {
+    let run = |name: &str, options: &[&str]| {
+        let run = ["run", sample(name).component, "--text", "a", "-o", "json"];
+        oncue(&[run.as_slice(), options].concat()).json()
+    };
+    // The loop of this sample makes no calls, and is inlined into the exported function.
+    let spins = run("spins", &["--profile"]);
+    assert_eq!(spins["outcome"], "out-of-fuel", "{spins}");
+    let hottest = &spins["profile"]["functions"][0];
+    let name = hottest["name"].as_str().expect("a name");
+    assert!(name.contains("handle"), "{spins}");
+    assert!(hottest["own-fuel"].as_u64() > Some(19_000_000), "{spins}");
+
+    let (plain, profiled) = (run("echo", &[]), run("echo", &["--profile"]));
+    assert!(plain["profile"].is_null(), "{plain}");
+    assert!(plain["fuel"].is_u64(), "{plain}");
+    assert_eq!(plain["fuel"], profiled["fuel"], "{profiled}");
+    let second = &profiled["profile"]["functions"][1];
+    assert!(second["own-fuel"].as_u64() > Some(0), "{profiled}");
+}
+
+#[test]
 fn a_request_is_answered() {
     let plugin = sample("request-reply").component;
     let run = [

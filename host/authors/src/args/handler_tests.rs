@@ -82,6 +82,9 @@ pub struct RunArgs {
     /// Save this run as a golden test case in this folder, with its HTTP and SQL responses
     #[arg(long, value_name = "DIR")]
     pub save: Option<PathBuf>,
+    /// Show which functions used the fuel. The handler runs slower, but uses the same fuel
+    #[arg(long)]
+    pub profile: bool,
 }
 
 /// The value of `--trigger`, which sets when the queue starts its handler.

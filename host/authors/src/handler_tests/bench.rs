@@ -19,6 +19,7 @@ use oncue_manager::contract::port::{MAX_WAIT, PutOptions, PutRequest};
 use oncue_manager::{Clock as _, Handle, ManagerConfig, ManualClock, QueueManager};
 use oncue_runtime::network::intercept::Interceptor;
 use oncue_runtime::plugin::SinglePlugin;
+use oncue_runtime::profile::Profiler;
 use oncue_runtime::{Components, Network, Sandbox, Secrets, WasmTaskHost};
 use oncue_store::Store as _;
 use oncue_store::memory::MemoryStore;
@@ -64,6 +65,8 @@ pub(super) struct Bench {
     masks: Masks,
     /// The real databases that a run may use.
     pub(super) live: Option<LiveDatabases>,
+    /// The profiler, if runs are profiled.
+    pub(super) profiler: Option<Profiler>,
 }
 
 impl Bench {
@@ -92,6 +95,7 @@ impl Bench {
             network,
             masks,
             live: None,
+            profiler: None,
             tasks: Arc::new(tasks),
         })
     }
@@ -127,6 +131,9 @@ impl Bench {
             if !running.add_discovered_queues(job) {
                 return Ok(running);
             }
+            // The profile must cover only the round that is reported.
+            drop(running);
+            drop(self.profiler.as_ref().map(Profiler::take));
         }
     }
 }

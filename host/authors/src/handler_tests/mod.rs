@@ -36,6 +36,7 @@ mod observed;
 mod one_shot;
 mod plugin;
 mod probe;
+mod profile;
 mod refusals;
 pub mod replay;
 mod report;

@@ -7,6 +7,7 @@ use std::path::Path;
 use oncue_core::definition::Raw;
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_runtime::plugin::{EmptyCall, SinglePlugin};
+use oncue_runtime::profile::Profiler;
 use oncue_runtime::{Network, Sandbox, Secrets};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::fields::FieldArgs;
@@ -19,7 +20,7 @@ use super::case::{self, CaseMessage, Fields, Input, Reply};
 use super::job::Job;
 use super::probe::InjectedFault;
 use super::responses::Mode;
-use super::{live, plugin, report};
+use super::{live, plugin, profile, report};
 use crate::args::handler_tests::RunArgs;
 
 /// The maximum size of a message body that is read from a file or stdin, in bytes.
@@ -39,6 +40,7 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
     let (manifest, secrets) = (args.manifest.as_deref(), Secrets::new(None));
     let mut bench = plugin::load(screen, &args.plugin, manifest, network, secrets)?;
     bench.live = live::databases(databases, &bench.plugin)?;
+    bench.profiler = args.profile.then(|| bench.tasks.start_profiling());
     let now = SystemClock.now();
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(Exit::Usage, "the input for the run is invalid:").with_faults(faults)
@@ -47,10 +49,18 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
     (job.sources.http, job.sources.sql) = (mode, mode);
     let running = bench.run(&mut job, InjectedFault::None)?;
     let observed = running.observe()?;
+    let profiled = bench.profiler.as_ref().map(Profiler::take);
     if screen.is_json() {
-        screen.json(&report::run_json(&bench.plugin, &observed))?;
+        let mut json = report::run_json(&bench.plugin, &observed);
+        if let Some(profiled) = &profiled {
+            json["profile"] = profile::to_json(profiled);
+        }
+        screen.json(&json)?;
     } else {
         report::run_text(screen, &bench.plugin, &observed)?;
+        if let Some(profiled) = &profiled {
+            profile::print(screen, profiled)?;
+        }
     }
     for warning in observed.hop_limit_warnings() {
         screen.say(&format!("warning: {warning}"));

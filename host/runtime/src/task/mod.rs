@@ -125,6 +125,12 @@ impl Run {
             guest.attach(network);
         }
         instance::new_store(slot.engine(), guest, &self.limits)
+            .and_then(|mut store| {
+                if let Some(profiler) = self.sandbox.profiler() {
+                    profiler.attach(&mut store)?;
+                }
+                Ok(store)
+            })
             .map_err(|error| CallEnd::HostFailed(format!("an instance cannot be created: {error}")))
     }
 

@@ -1,0 +1,264 @@
+//! Attributes a guest's fuel to its functions, for `oncue run --profile`.
+//!
+//! An epoch deadline of 0 makes wasmtime call back at every function entry and loop header. A
+//! sample is the stack at one such point, weighted by the fuel consumed until the next point. Every
+//! point is sampled at first, and fewer as the run goes on. Time plays no part, so a short call is
+//! profiled as well as a long one.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use wasmtime::{Store, StoreContextMut, UpdateDeadline, WasmBacktrace};
+
+use crate::interfaces::Guest;
+use crate::pool::BACKTRACE_FRAMES;
+
+/// The number of samples after which the distance between samples doubles.
+const SAMPLES_PER_STRIDE: u64 = 8_192;
+
+/// The fuel after which a guest must update the store's fuel counter. Compiled code keeps the
+/// counter in a register, so a loop without calls would otherwise appear to use no fuel. The value
+/// cannot grow during a call, because the register would overwrite the change.
+const FUEL_UPDATE_INTERVAL: u64 = 1_000;
+
+/// The interval of the work that an unprofiled guest does at each epoch tick.
+const TICK: Duration = Duration::from_millis(1);
+
+/// The number of callbacks between two readings of the clock, unless a sample is taken.
+const CALLBACKS_PER_CLOCK_READ: u32 = 64;
+
+/// The fuel attributed to one function.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FunctionFuel {
+    /// The demangled name, or a placeholder with the function's index.
+    pub name: String,
+    /// Whether the component has a name for the function.
+    pub is_named: bool,
+    /// The fuel consumed by the function's own instructions.
+    pub own: u64,
+    /// The fuel consumed by the function and by the functions that it called.
+    pub total: u64,
+}
+
+/// The fuel of a run, by function.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Profile {
+    /// The fuel that the profile covers. It omits the last instructions of each call.
+    pub fuel: u64,
+    /// The fuel consumed in stacks that reached [`Profile::MAX_FRAMES`]. It may be missing from the
+    /// totals of the outermost functions.
+    pub truncated_fuel: u64,
+    /// The number of stacks that were captured.
+    pub samples: u64,
+    /// The functions, in descending order of their own fuel.
+    pub functions: Vec<FunctionFuel>,
+}
+
+impl Profile {
+    /// The number of innermost frames that a sample contains.
+    pub const MAX_FRAMES: usize = BACKTRACE_FRAMES;
+}
+
+/// Collects samples from all instances of a sandbox. Clones share the same samples.
+#[derive(Clone, Debug, Default)]
+pub struct Profiler(Arc<Mutex<Samples>>);
+
+impl Profiler {
+    /// Returns the profile of the tasks that have ended, and starts a new one. Call it only while
+    /// no task is running.
+    #[must_use]
+    pub fn take(&self) -> Profile {
+        let mut samples = std::mem::take(&mut *self.0.lock());
+        let (fuel, weight) = (samples.fuel, samples.weight.max(1));
+        // The weights are estimates, so scale them to the fuel that was measured.
+        let scale = |part: u64| {
+            u64::try_from(u128::from(part) * u128::from(fuel) / u128::from(weight)).unwrap_or(fuel)
+        };
+        for function in &mut samples.functions {
+            (function.own, function.total) = (scale(function.own), scale(function.total));
+        }
+        let mut functions = samples.functions;
+        functions.retain(|function| function.total > 0);
+        functions.sort_by_key(|function| std::cmp::Reverse((function.own, function.total)));
+        Profile {
+            fuel,
+            truncated_fuel: scale(samples.truncated_weight),
+            samples: samples.count,
+            functions,
+        }
+    }
+
+    /// Replaces the epoch callback of a new store with one that also takes samples.
+    pub(crate) fn attach(&self, store: &mut Store<Guest>) -> wasmtime::Result<()> {
+        let mut sampler = Sampler {
+            profiler: self.clone(),
+            fuel_left: None,
+            fuel: 0,
+            pending: None,
+            skip: 0,
+            random: 0x9e37_79b9_7f4a_7c15,
+            callbacks: 0,
+            last_tick: Instant::now(),
+        };
+        store.fuel_async_yield_interval(Some(FUEL_UPDATE_INTERVAL))?;
+        store.set_epoch_deadline(0);
+        store.epoch_deadline_callback(move |store| sampler.on_callback(store));
+        Ok(())
+    }
+}
+
+/// Identifies a function by its index, its offset and its name. An index alone is ambiguous,
+/// because a component can contain several modules.
+type FunctionKey = (u32, Option<usize>, Option<String>);
+
+/// The sums of all samples. Stacks are not kept, so the number of functions bounds the size.
+#[derive(Debug, Default)]
+struct Samples {
+    positions: HashMap<FunctionKey, usize>,
+    functions: Vec<FunctionFuel>,
+    count: u64,
+    fuel: u64,
+    weight: u64,
+    truncated_weight: u64,
+}
+
+/// A captured stack whose fuel is not known yet.
+struct Sample {
+    /// The positions in [`Samples::functions`], innermost first.
+    stack: Vec<usize>,
+    /// The number of points that this sample represents.
+    stride: u64,
+}
+
+impl Samples {
+    /// Counts a sample, and registers the functions that appear for the first time.
+    fn begin(&mut self, backtrace: &WasmBacktrace) -> Sample {
+        let stride = 1 << (self.count / SAMPLES_PER_STRIDE).min(32);
+        self.count += 1;
+        let mut stack = Vec::with_capacity(backtrace.frames().len());
+        for (depth, frame) in backtrace.frames().iter().enumerate() {
+            let offsets = frame.module_offset().zip(frame.func_offset());
+            let start = offsets.map(|(in_module, in_function)| in_module - in_function);
+            let (index, name) = (frame.func_index(), frame.func_name());
+            let entry = self
+                .positions
+                .entry((index, start, name.map(str::to_owned)));
+            stack.push(*entry.or_insert_with(|| {
+                let shown = demangled_name(backtrace, depth);
+                self.functions.push(FunctionFuel {
+                    name: shown.unwrap_or_else(|| format!("<wasm function {index}>")),
+                    is_named: name.is_some(),
+                    own: 0,
+                    total: 0,
+                });
+                self.functions.len() - 1
+            }));
+        }
+        Sample { stack, stride }
+    }
+
+    /// Attributes `fuel` to the functions of `sample`.
+    fn add(&mut self, mut sample: Sample, fuel: u64) {
+        let weight = fuel.saturating_mul(sample.stride);
+        let innermost = sample.stack.first().copied();
+        self.weight = self.weight.saturating_add(weight);
+        if sample.stack.len() >= BACKTRACE_FRAMES {
+            self.truncated_weight = self.truncated_weight.saturating_add(weight);
+        }
+        // A recursive function counts once.
+        sample.stack.sort_unstable();
+        sample.stack.dedup();
+        for position in sample.stack {
+            let Some(function) = self.functions.get_mut(position) else {
+                continue;
+            };
+            function.total = function.total.saturating_add(weight);
+            if Some(position) == innermost {
+                function.own = function.own.saturating_add(weight);
+            }
+        }
+    }
+}
+
+/// Returns the demangled name of a frame's function. Wasmtime demangles names only when it formats
+/// a backtrace, which has a heading and then a line with `module!function` for each frame.
+fn demangled_name(backtrace: &WasmBacktrace, depth: usize) -> Option<String> {
+    let text = backtrace.to_string();
+    let (_, name) = text.lines().nth(depth + 1)?.split_once('!')?;
+    Some(name.to_owned())
+}
+
+/// The sampling state of one instance.
+struct Sampler {
+    profiler: Profiler,
+    /// The remaining fuel at the previous point.
+    fuel_left: Option<u64>,
+    /// The fuel that the instance has consumed.
+    fuel: u64,
+    pending: Option<Sample>,
+    /// The number of points to pass before the next sample.
+    skip: u64,
+    /// The state of a xorshift generator. The seed is fixed, so that profiles are repeatable.
+    random: u64,
+    callbacks: u32,
+    last_tick: Instant,
+}
+
+impl Sampler {
+    fn on_callback(
+        &mut self,
+        mut store: StoreContextMut<'_, Guest>,
+    ) -> wasmtime::Result<UpdateDeadline> {
+        let left = store.get_fuel()?;
+        self.callbacks += 1;
+        // An unchanged counter means another iteration of a loop, with the same stack.
+        if self.fuel_left != Some(left) && self.advance(left) {
+            self.sample(&WasmBacktrace::capture(&store));
+            self.callbacks = CALLBACKS_PER_CLOCK_READ;
+        }
+        if self.callbacks < CALLBACKS_PER_CLOCK_READ {
+            return Ok(UpdateDeadline::Continue(0));
+        }
+        self.callbacks = 0;
+        if self.last_tick.elapsed() < TICK {
+            return Ok(UpdateDeadline::Continue(0));
+        }
+        self.last_tick = Instant::now();
+        store.data_mut().report_memory()?;
+        store.data().gives_way();
+        Ok(UpdateDeadline::Yield(0))
+    }
+
+    /// Accounts for the fuel since the previous point, and returns whether a sample is due.
+    fn advance(&mut self, left: u64) -> bool {
+        // The counter rises when the fuel is reset for the next message.
+        let before = self.fuel_left.replace(left);
+        let used = before.map_or(0, |before| before.saturating_sub(left));
+        self.fuel = self.fuel.saturating_add(used);
+        if let Some(sample) = self.pending.take() {
+            self.profiler.0.lock().add(sample, used);
+        }
+        let is_due = self.skip == 0;
+        self.skip = self.skip.saturating_sub(1);
+        is_due
+    }
+
+    fn sample(&mut self, backtrace: &WasmBacktrace) {
+        let sample = self.profiler.0.lock().begin(backtrace);
+        // A fixed distance could always hit the same point of a loop.
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        self.skip = self.random % (2 * sample.stride - 1);
+        self.pending = Some(sample);
+    }
+}
+
+impl Drop for Sampler {
+    fn drop(&mut self) {
+        let mut samples = self.profiler.0.lock();
+        samples.fuel = samples.fuel.saturating_add(self.fuel);
+    }
+}
