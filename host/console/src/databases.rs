@@ -1,18 +1,18 @@
-//! The databases page, which lists the databases that handlers use.
+//! The databases page, which lists, pings and deletes the databases that handlers use.
 
 use askama::Template;
 use oncue_access::identity::Right;
 use oncue_manager::contract::database_command::DatabaseView;
 use oncue_server::web::{DatabasePath, Problem};
 
-use super::form::{Form, back};
+use super::form::{Form, back, confirmed};
 use super::format;
 use super::frame::Frame;
-use super::page::{PageResult, page};
+use super::page::{PageError, PageResult, page};
 use super::params::Params;
 use super::viewer::Viewer;
 
-const PATH: &str = "/databases";
+pub(super) const PATH: &str = "/databases";
 
 #[derive(Template)]
 #[template(path = "databases.html")]
@@ -20,6 +20,7 @@ struct DatabasesPage {
     frame: Frame,
     databases: Vec<DatabaseView>,
     operates: bool,
+    administers: bool,
 }
 
 impl DatabasesPage {
@@ -39,6 +40,7 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
         databases: viewer.databases().list().await?.databases,
         frame: Frame::new(&viewer, PATH, &params).await?,
         operates: viewer.may(Right::Operate),
+        administers: viewer.may(Right::Admin),
     })
 }
 
@@ -54,4 +56,21 @@ pub(super) async fn ping(
         )
     });
     Ok(back(&viewer, PATH, notice.map_err(Into::into)))
+}
+
+/// Deletes a database's definition, if the user typed its name to confirm.
+pub(super) async fn delete(
+    viewer: Viewer,
+    name: Result<DatabasePath, Problem>,
+    form: Form,
+) -> PageResult {
+    let name = name?.0;
+    let done = async {
+        confirmed(&form, name.as_str())?;
+        let force = form.is_on("force");
+        viewer.databases().delete(&name, force).await?;
+        Ok::<_, PageError>(format!("Database \"{name}\" is deleted."))
+    };
+    let done = done.await;
+    Ok(back(&viewer, PATH, done))
 }

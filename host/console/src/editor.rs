@@ -98,7 +98,7 @@ pub(super) struct Editor {
     frame: Frame,
     title: String,
     /// The URL path that "Apply" posts to. Previews post to this path plus `/preview`.
-    action: &'static str,
+    action: String,
     pub(super) intro: &'static str,
     pub(super) hidden: Vec<(&'static str, String)>,
     pub(super) fields: Vec<Field>,
@@ -112,11 +112,11 @@ pub(super) struct Editor {
 }
 
 impl Editor {
-    pub(super) fn new(frame: Frame, title: String, action: &'static str) -> Self {
+    pub(super) fn new(frame: Frame, title: String, action: impl Into<String>) -> Self {
         Self {
             frame: frame.without_refresh(),
             title,
-            action,
+            action: action.into(),
             intro: "",
             hidden: Vec::new(),
             fields: Vec::new(),

@@ -11,7 +11,8 @@
 //! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | one page each |
 //! | `search` | searches the messages of all queues |
 //! | `channels` | lists channels and senders; stops, starts and pings a channel |
-//! | `databases` | lists and pings the databases that handlers use |
+//! | `databases` | lists, pings and deletes the databases that handlers use |
+//! | `database_form` | defines or alters a database |
 //! | `targets` | probes or closes a circuit breaker |
 //! | `failures` | the failure summary that several pages show |
 //! | `editor`, `define`, `schedule_fields`, `token_form` | forms with a dry run |
@@ -36,6 +37,7 @@ mod body;
 mod channels;
 mod control_characters;
 mod csrf;
+mod database_form;
 mod databases;
 mod dead_letters;
 mod define;

@@ -11,7 +11,7 @@ use super::page::secured;
 use super::session::LOGIN;
 use super::state::ConsoleState;
 use super::{
-    assets, audit, channels, databases, dead_letters, define, find, hosts, ledger, lineage, live,
+    assets, audit, channels, database_form, databases, dead_letters, define, find, hosts, ledger, lineage, live,
     login, message, messages, overview, plugins, put_form, queue, queue_actions, queues, resend,
     rollout, schedules, search, session, targets, tasks, token_form, tokens, workers,
 };
@@ -21,6 +21,7 @@ pub(crate) fn all(state: Arc<ConsoleState>) -> Routes {
     of_queues()
         .merge(of_messages())
         .merge(of_host())
+        .merge(of_databases())
         .merge(of_access())
         .layered(|router| router.layer(Extension(state)).layer(headers))
 }
@@ -119,14 +120,26 @@ fn of_host() -> Routes {
         .form("/channels/{channel}/stop", StopChannel, channels::stop)
         .form("/channels/{channel}/start", StartChannel, channels::start)
         .form("/channels/{channel}/ping", PingChannel, channels::ping)
-        .page("/databases", ListDatabases, databases::list)
-        .form("/databases/{database}/ping", PingDatabase, databases::ping)
         .form("/targets/{target}/probe", ProbeTarget, targets::probe)
         .form("/targets/{target}/close", CloseTarget, targets::close)
         .page("/ledger", ShowLedger, ledger::show)
         .page("/workers", ListWorkers, workers::show)
         .page("/hosts", ListHosts, hosts::show)
         .page("/assets/{hash}/{name}", ReadAsset, assets::send)
+}
+
+/// Returns the routes for the databases that handlers use.
+fn of_databases() -> Routes {
+    Routes::default()
+        .page("/databases", ListDatabases, databases::list)
+        .page("/databases/define", ListDatabases, database_form::show_new)
+        .form("/databases/define/preview", LookAtDefinitions, database_form::preview_new)
+        .form("/databases/define", DefineDatabase, database_form::define)
+        .page("/databases/{database}/alter", ShowDatabase, database_form::show)
+        .form("/databases/{database}/alter/preview", LookAtDefinitions, database_form::preview)
+        .form("/databases/{database}/alter", AlterDatabase, database_form::alter)
+        .form("/databases/{database}/delete", DeleteDatabase, databases::delete)
+        .form("/databases/{database}/ping", PingDatabase, databases::ping)
 }
 
 /// Returns the routes for tokens, sessions and the audit log.

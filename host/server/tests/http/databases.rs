@@ -64,3 +64,29 @@ async fn a_password_is_refused_and_a_database_in_use_is_deleted_only_by_force() 
         .await
         .problem(404, "unknown-database");
 }
+
+#[tokio::test]
+async fn the_console_refuses_a_url_with_a_password_and_does_not_echo_it() {
+    let (host, admin) = Guarded::start().await;
+    host.json(&admin, "PUT", LEDGER, attributes()).await.is(201);
+    let url = "url=postgres://app:hunter2@127.0.0.1:1/ledger&description=kept-input";
+    let form = format!("name=reports&{url}");
+    for path in [
+        "/databases/define/preview",
+        "/databases/define",
+        "/databases/ledger/alter/preview",
+        "/databases/ledger/alter",
+    ] {
+        let page = host.form(&admin, "/databases", path, &form).await.is(422);
+        page.has("contains a password").has("kept-input").has_not("hunter2");
+    }
+    // The URL is also withheld if the form is refused for another reason first.
+    let form = format!("name=ledger&{url}");
+    let page = host.form(&admin, "/databases", "/databases/define", &form);
+    page.await.has("already in use").has_not("hunter2");
+    let all = host.call(&admin, "GET", "/v1/databases").await.json();
+    assert_eq!(all["databases"].as_array().map(Vec::len), Some(1));
+    assert_eq!(all["databases"][0]["attributes"]["url"], attributes()["url"]);
+    let audited = host.audited(&admin).await;
+    assert!(audited.iter().all(|it| !it.to_string().contains("hunter2")));
+}

@@ -6,7 +6,7 @@ use axum::http::Request;
 use oncue_access::identity::{Grants, Identity, Right, Role};
 use oncue_core::names::QueueName;
 use oncue_service::{Need, Operation};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
 use crate::guarded::{Guarded, patterns};
@@ -122,10 +122,16 @@ fn requests(operation: Operation) -> [&'static str; 2] {
         PingChannel => ["POST /v1/channels/n/ping", "POST /channels/n/ping"],
         ReleaseSender => ["POST /v1/senders/n/release", ""],
         ListDatabases => ["GET /v1/databases", "GET /databases"],
-        ShowDatabase => ["GET /v1/databases/n", ""],
-        DefineDatabase => ["PUT /v1/databases/n", ""],
-        AlterDatabase => ["PATCH /v1/databases/n", ""],
-        DeleteDatabase => ["DELETE /v1/databases/n", ""],
+        ShowDatabase => ["GET /v1/databases/d", "GET /databases/d/alter"],
+        DefineDatabase => [
+            r#"PUT /v1/databases/e {"url":"postgres://app@127.0.0.1:1/e"}"#,
+            "POST /databases/define name=e&url=postgres://app@127.0.0.1:1/e",
+        ],
+        AlterDatabase => [
+            r#"PATCH /v1/databases/d {"description":"WHO"}"#,
+            "POST /databases/d/alter description=WHO",
+        ],
+        DeleteDatabase => ["DELETE /v1/databases/d", "POST /databases/d/delete confirm=d"],
         PingDatabase => ["POST /v1/databases/n/ping", "POST /databases/n/ping"],
         ListTargets => ["GET /v1/targets", "GET /ledger"],
         ProbeTarget => ["POST /v1/targets/n/probe", "POST /targets/n/probe"],
@@ -236,6 +242,9 @@ impl Host {
             .call(&admin, "POST", "/v1/queues/a/messages")
             .await
             .is(201);
+        let database = json!({"url": "postgres://app@127.0.0.1:1/d"});
+        let defined = guarded.json(&admin, "PUT", "/v1/databases/d", database);
+        defined.await.is(201);
         let csrf = field(&guarded.page(&admin, "/queues/a").await.text, "csrf");
         Self {
             guarded,
@@ -262,10 +271,12 @@ impl Host {
         let mut words = request.split(' ');
         let [method, path, body] = [(); 3].map(|()| words.next().unwrap_or_default());
         let mut body = body.to_owned();
-        if path == "/define" {
+        let is_previewed = matches!(path, "/define" | "/databases/define" | "/databases/d/alter");
+        if is_previewed && method == "POST" {
+            let preview_path = format!("{path}/preview");
             let preview = self
                 .guarded
-                .form(&self.admin, "/queues/a", "/define/preview", &body);
+                .form(&self.admin, "/queues/a", &preview_path, &body);
             body = format!("{body}&agreed={}", field(&preview.await.text, "agreed"));
         }
         let mut content_type = "application/json";
