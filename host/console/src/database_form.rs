@@ -89,7 +89,8 @@ impl Draft {
     /// Returns the attribute fields that the user has edited.
     fn edited(&self) -> impl Iterator<Item = &Field> {
         let fields = self.editor.fields.iter();
-        fields.filter(|field| field.name != NAME && field.text().trim() != field.was.trim())
+        fields
+            .filter(|field| field.name != NAME && field.text().trim() != field.was.trim())
             .filter(|field| field.typed.is_some())
     }
 
@@ -153,7 +154,8 @@ impl Draft {
     /// Renders the form again with the error, and without any input that may contain a password.
     fn refused(mut self, error: &PageError) -> PageResult {
         for field in &mut self.editor.fields {
-            if SENSITIVE.contains(&field.name) && DatabasePatch::parse_flags(&[flag(field)]).is_err()
+            if SENSITIVE.contains(&field.name)
+                && DatabasePatch::parse_flags(&[flag(field)]).is_err()
             {
                 field.typed = None;
             }
@@ -179,7 +181,9 @@ impl Draft {
             viewer.databases().define(&name, patch).await?;
             "defined"
         };
-        Ok(format!("Database \"{name}\" is {done}. Ping it to test it."))
+        Ok(format!(
+            "Database \"{name}\" is {done}. Ping it to test it."
+        ))
     }
 
     async fn apply(mut self, viewer: &Viewer, form: &Params) -> PageResult {

@@ -11,9 +11,10 @@ use super::page::secured;
 use super::session::LOGIN;
 use super::state::ConsoleState;
 use super::{
-    assets, audit, channels, database_form, databases, dead_letters, define, find, hosts, ledger, lineage, live,
-    login, message, messages, overview, plugins, put_form, queue, queue_actions, queues, resend,
-    rollout, schedules, search, session, targets, tasks, token_form, tokens, workers,
+    assets, audit, channels, database_form, databases, dead_letters, define, find, hosts, ledger,
+    lineage, live, login, message, messages, overview, plugins, put_form, queue, queue_actions,
+    queues, resend, rollout, schedules, search, session, targets, tasks, token_form, tokens,
+    workers,
 };
 
 pub(crate) fn all(state: Arc<ConsoleState>) -> Routes {
@@ -133,12 +134,32 @@ fn of_databases() -> Routes {
     Routes::default()
         .page("/databases", ListDatabases, databases::list)
         .page("/databases/define", ListDatabases, database_form::show_new)
-        .form("/databases/define/preview", LookAtDefinitions, database_form::preview_new)
+        .form(
+            "/databases/define/preview",
+            LookAtDefinitions,
+            database_form::preview_new,
+        )
         .form("/databases/define", DefineDatabase, database_form::define)
-        .page("/databases/{database}/alter", ShowDatabase, database_form::show)
-        .form("/databases/{database}/alter/preview", LookAtDefinitions, database_form::preview)
-        .form("/databases/{database}/alter", AlterDatabase, database_form::alter)
-        .form("/databases/{database}/delete", DeleteDatabase, databases::delete)
+        .page(
+            "/databases/{database}/alter",
+            ShowDatabase,
+            database_form::show,
+        )
+        .form(
+            "/databases/{database}/alter/preview",
+            LookAtDefinitions,
+            database_form::preview,
+        )
+        .form(
+            "/databases/{database}/alter",
+            AlterDatabase,
+            database_form::alter,
+        )
+        .form(
+            "/databases/{database}/delete",
+            DeleteDatabase,
+            databases::delete,
+        )
         .form("/databases/{database}/ping", PingDatabase, databases::ping)
 }
 

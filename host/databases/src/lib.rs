@@ -38,6 +38,7 @@ use oncue_core::names::DatabaseName;
 use oncue_manager::contract::database::{
     Begin, Begun, DatabaseFuture, Databases, InboxKey, Lookup, PoolStatus,
 };
+use oncue_postgres::{ConnectError, Endpoint};
 use parking_lot::RwLock;
 
 use self::fault::Fault;
@@ -86,6 +87,14 @@ impl PostgresDatabases {
 }
 
 impl Databases for PostgresDatabases {
+    fn url_fault(&self, url: &str) -> Option<oncue_core::definition::Fault> {
+        let message = match Endpoint::parse(url).err()? {
+            ConnectError::Url(message) => message,
+            other => format!("is not usable: {other}"),
+        };
+        Some(oncue_core::definition::Fault::new("url", message))
+    }
+
     fn define(&self, name: &DatabaseName, attributes: Option<Arc<DatabaseAttributes>>) {
         let mut pools = self.pools.write();
         let Some(attributes) = attributes else {

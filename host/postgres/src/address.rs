@@ -151,7 +151,7 @@ impl Address {
             // Do not quote the parameter's name, because it may be part of a password.
             Some(_) if syntax::has_at_sign_in_query(text) => Err(syntax::misplaced_at_sign()),
             Some(key) => Err(invalid(format!(
-                "has the unknown parameter {key:?}; {FORM}"
+                "has the unknown parameter {key:?}; remove it or correct its name"
             ))),
             None => {
                 address.shown = address.show();

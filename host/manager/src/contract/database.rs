@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use oncue_core::definition::DatabaseAttributes;
+use oncue_core::definition::{DatabaseAttributes, Fault};
 use oncue_core::message::MessageId;
 use oncue_core::names::{DatabaseName, ProcessName, QueueName};
 use oncue_core::sql::{Rows, SqlAction, SqlError};
@@ -120,6 +120,12 @@ pub struct PoolStatus {
 /// transactions' connections. The futures of these three methods are polled by the scheduler, so
 /// they must work without an async runtime, and must end within a bounded time.
 pub trait Databases: Send + Sync + 'static {
+    /// Returns why no connection could ever be made with this URL, if that is the case. This must
+    /// not block. An implementation that does not use the URL accepts all.
+    fn url_fault(&self, _url: &str) -> Option<Fault> {
+        None
+    }
+
     /// Sets a database's definition, or removes it for `None`. Open transactions are not affected.
     /// This must not block.
     fn define(&self, name: &DatabaseName, attributes: Option<Arc<DatabaseAttributes>>);

@@ -78,7 +78,9 @@ async fn the_console_refuses_a_url_with_a_password_and_does_not_echo_it() {
         "/databases/ledger/alter",
     ] {
         let page = host.form(&admin, "/databases", path, &form).await.is(422);
-        page.has("contains a password").has("kept-input").has_not("hunter2");
+        page.has("contains a password")
+            .has("kept-input")
+            .has_not("hunter2");
     }
     // The URL is also withheld if the form is refused for another reason first.
     let form = format!("name=ledger&{url}");
@@ -86,7 +88,10 @@ async fn the_console_refuses_a_url_with_a_password_and_does_not_echo_it() {
     page.await.has("already in use").has_not("hunter2");
     let all = host.call(&admin, "GET", "/v1/databases").await.json();
     assert_eq!(all["databases"].as_array().map(Vec::len), Some(1));
-    assert_eq!(all["databases"][0]["attributes"]["url"], attributes()["url"]);
+    assert_eq!(
+        all["databases"][0]["attributes"]["url"],
+        attributes()["url"]
+    );
     let audited = host.audited(&admin).await;
     assert!(audited.iter().all(|it| !it.to_string().contains("hunter2")));
 }

@@ -131,7 +131,10 @@ fn requests(operation: Operation) -> [&'static str; 2] {
             r#"PATCH /v1/databases/d {"description":"WHO"}"#,
             "POST /databases/d/alter description=WHO",
         ],
-        DeleteDatabase => ["DELETE /v1/databases/d", "POST /databases/d/delete confirm=d"],
+        DeleteDatabase => [
+            "DELETE /v1/databases/d",
+            "POST /databases/d/delete confirm=d",
+        ],
         PingDatabase => ["POST /v1/databases/n/ping", "POST /databases/n/ping"],
         ListTargets => ["GET /v1/targets", "GET /ledger"],
         ProbeTarget => ["POST /v1/targets/n/probe", "POST /targets/n/probe"],

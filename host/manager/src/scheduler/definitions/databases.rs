@@ -99,6 +99,7 @@ pub(crate) fn check_databases<'a>(
     let mut faults = Vec::new();
     for (name, definition) in planned {
         let mut found = definition.check();
+        found.extend(url_fault(shared, name, definition));
         if names.insert(name.clone()) && names.len() > MAX_DATABASES {
             found.push(Fault {
                 path: Vec::new(),
@@ -108,6 +109,21 @@ pub(crate) fn check_databases<'a>(
         faults.extend(found.into_iter().map(|fault| (name, fault)));
     }
     faults
+}
+
+/// Returns why the PostgreSQL client refuses a new URL. A URL that is already stored is not
+/// checked, so that an existing definition can still be altered or applied again.
+fn url_fault(
+    shared: &ManagerState,
+    name: &DatabaseName,
+    definition: &DatabaseDefinition,
+) -> Option<Fault> {
+    let url = definition.resolve().url;
+    let stored = shared.database_definitions.get(name);
+    if url.is_empty() || stored.is_some_and(|stored| stored.url == url) {
+        return None;
+    }
+    shared.databases.pools.as_ref()?.url_fault(&url)
 }
 
 /// Adds validated database definitions to a write.
