@@ -2,6 +2,8 @@
 
 import re
 from collections.abc import Mapping, Sequence
+from datetime import date, datetime, timedelta
+from decimal import Decimal
 from typing import Any
 
 from ._errors import ProgrammingError
@@ -10,11 +12,34 @@ Parameters = Sequence[Any] | Mapping[str, Any]
 PLACEHOLDER = re.compile(r"%(?:\(([^)]*)\))?(.?)", re.DOTALL)
 
 
+def _type_of(value: object) -> str | None:
+    """Returns the SQL type of a number or a time. Without a cast, PostgreSQL would give it the type
+    of the other operand, and so round `cents / Decimal(3)` or drop a datetime's time or offset."""
+    match value:
+        case bool():
+            return "bool"
+        case int() if -(2**63) <= value < 2**63:
+            return "int4" if -(2**31) <= value < 2**31 else "int8"
+        # As a float8, a float would make a sum with a numeric column inexact.
+        case int() | float() | Decimal():
+            return "numeric"
+        case datetime():
+            return "timestamp" if value.utcoffset() is None else "timestamptz"
+        case date():
+            return "date"
+        case timedelta():
+            return "interval"
+    return None
+
+
 def number(statement: str, parameters: Parameters) -> tuple[str, list[Any]]:
     """Returns the statement with numbered placeholders, and the values in that order."""
-    if isinstance(parameters, (str, bytes)):
+    # A set has no order, so its values would reach the wrong placeholders.
+    if isinstance(parameters, (str, bytes)) or not isinstance(parameters, (Sequence, Mapping)):
         raise ProgrammingError("the parameters must be a tuple, a list or a dictionary")
     numbers: dict[str | int, int] = {}
+    values: Mapping[Any, Any]
+    values = parameters if isinstance(parameters, Mapping) else dict(enumerate(parameters))
 
     def replace(found: re.Match[str]) -> str:
         name, kind = found.groups()
@@ -24,7 +49,10 @@ def number(statement: str, parameters: Parameters) -> tuple[str, list[Any]]:
             raise ProgrammingError(f"{found[0]!r} is not a placeholder; write a percent sign as %%")
         if (name is not None) != isinstance(parameters, Mapping):
             raise ProgrammingError("use %s with a sequence, and %(name)s with a dictionary")
-        return f"${numbers.setdefault(len(numbers) if name is None else name, len(numbers) + 1)}"
+        key = len(numbers) if name is None else name
+        placeholder = f"${numbers.setdefault(key, len(numbers) + 1)}"
+        sql_type = _type_of(values.get(key))
+        return f"({placeholder}::{sql_type})" if sql_type else placeholder
 
     numbered = PLACEHOLDER.sub(replace, statement)
     if isinstance(parameters, Mapping):

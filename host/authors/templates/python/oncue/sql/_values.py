@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -54,7 +54,8 @@ def _scalar(value: object) -> pg.Scalar:
         case datetime() if value.utcoffset() is None:
             return pg.Scalar_Timestamp(value.isoformat())
         case datetime():
-            return pg.Scalar_Timestamptz(value.isoformat())
+            # A column without a time zone ignores the offset.
+            return pg.Scalar_Timestamptz(value.astimezone(UTC).isoformat())
         case date():
             return pg.Scalar_Date(value.isoformat())
         case time() if value.utcoffset() is None:
