@@ -15,6 +15,10 @@ export interface TypeParsers {
   getTypeParser(oid: number, format?: "text"): (text: string) => unknown;
 }
 
+// pg reads numeric[] as floats, which rounds the result of array_agg(amount). Read it as text[].
+const [NUMERIC_ARRAY, TEXT_ARRAY]: number[] = [1231, 1009];
+parsers.setTypeParser(NUMERIC_ARRAY, parsers.getTypeParser(TEXT_ARRAY));
+
 /** The parsers that all clients use unless they have their own. */
 export const types = { ...parsers };
 
