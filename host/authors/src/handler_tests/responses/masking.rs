@@ -94,14 +94,11 @@ impl Masks {
         }
     }
 
-    /// Masks a body. JSON keeps its formatting unless it has a credential's field.
+    /// Masks a body. JSON keeps its formatting.
     pub(super) fn body(&self, text: &str) -> String {
         let text = self.secrets(text);
         match serde_json::from_str::<Value>(&text) {
-            Ok(mut json) => match redact_fields(&mut json) {
-                true => json.to_string(),
-                false => text,
-            },
+            Ok(_) => redact_fields(&text),
             Err(_) if text.trim_end().contains([' ', '\n', '<']) => text,
             Err(_) => self.form(&text),
         }
@@ -124,24 +121,29 @@ pub(super) fn is_credential(name: &str) -> bool {
     name == "sig" || CREDENTIAL_ENDINGS.iter().any(|end| name.ends_with(end))
 }
 
-/// Redacts the credentials in a JSON value, and returns whether it had any.
-fn redact_fields(json: &mut Value) -> bool {
-    let mut found = false;
-    match json {
-        Value::Array(items) => items.iter_mut().for_each(|it| found |= redact_fields(it)),
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                // An empty token often marks the last page of a listing.
-                if is_credential(name) && value.as_str().is_some_and(|text| !text.is_empty()) {
-                    *value = REDACTED.into();
-                    found = true;
-                }
-                found |= redact_fields(value);
-            }
+/// Redacts the credentials in valid JSON. The rest of the text is copied, because writing it again
+/// would round numbers, and requests with different amounts could then compare as equal.
+fn redact_fields(json: &str) -> String {
+    let (mut masked, mut rest, mut follows_credential) = (String::new(), json, false);
+    while let Some(start) = rest.find('"') {
+        let (between, from_quote) = rest.split_at(start);
+        let mut strings = serde_json::Deserializer::from_str(from_quote).into_iter::<String>();
+        let Some(Ok(text)) = strings.next() else {
+            break;
+        };
+        let (quoted, after) = from_quote.split_at(strings.byte_offset());
+        masked.push_str(between);
+        // An empty token often marks the last page of a listing.
+        if follows_credential && between.trim() == ":" && !text.is_empty() {
+            masked.extend(["\"", REDACTED, "\""]);
+        } else {
+            masked.push_str(quoted);
         }
-        _ => {}
+        follows_credential = is_credential(&text);
+        rest = after;
     }
-    found
+    masked.push_str(rest);
+    masked
 }
 
 /// Replaces message ids, which depend on the order of a run's puts.
@@ -170,7 +172,11 @@ mod tests {
             ("id=1&client_secret=x", "id=1&client_secret=redacted"),
             (
                 r#"[{"accessToken": "x"}]"#,
-                r#"[{"accessToken":"redacted"}]"#,
+                r#"[{"accessToken": "redacted"}]"#,
+            ),
+            (
+                r#"{"a":["token","b"],"token":"\"","sum":12345678901234567.80}"#,
+                r#"{"a":["token","b"],"token":"redacted","sum":12345678901234567.80}"#,
             ),
             (r#"{"token_type": "x"}"#, r#"{"token_type": "x"}"#),
         ] {
