@@ -49,7 +49,7 @@ def number(statement: str, parameters: Parameters) -> tuple[str, list[Any]]:
             raise ProgrammingError(f"{found[0]!r} is not a placeholder; write a percent sign as %%")
         if (name is not None) != isinstance(parameters, Mapping):
             raise ProgrammingError("use %s with a sequence, and %(name)s with a dictionary")
-        key = len(numbers) if name is None else name
+        key: Any = len(numbers) if name is None else name
         placeholder = f"${numbers.setdefault(key, len(numbers) + 1)}"
         sql_type = _type_of(values.get(key))
         return f"({placeholder}::{sql_type})" if sql_type else placeholder
