@@ -96,6 +96,8 @@ fn results_and_errors_are_described(scene: &Scene) {
         scene.try_step(json!({ "sql": sql, "parameters": parameters }))["error"].take()
     };
     assert_eq!(with("SELECT $1::integer", json!(["text:x"])), "22P02");
+    // A float must not silently become the divisor of an integer division.
+    assert_eq!(with("SELECT 10 / $1", json!(["float:4"])), "22P02");
     assert_eq!(with("SELECT $1::text", json!(["text:\0"])), "22021");
     // A wrong number of parameters is the handler's mistake, although its class is 08.
     assert_eq!(with("SELECT $1, $2", json!([null])), "08P01");

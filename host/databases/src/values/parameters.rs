@@ -27,8 +27,9 @@ fn text(scalar: &Scalar) -> Option<Cow<'_, str>> {
         Scalar::Integer(value) => value.to_string().into(),
         Scalar::Float(value) if *value == f64::INFINITY => "Infinity".into(),
         Scalar::Float(value) if *value == f64::NEG_INFINITY => "-Infinity".into(),
-        // A whole number is written without a fraction, so an integer column accepts it too.
-        Scalar::Float(value) => value.to_string().into(),
+        // A whole number keeps its ".0". If the server infers an integer, as in `cents / $1`, it
+        // then reports an error instead of truncating the result.
+        Scalar::Float(value) => format!("{value:?}").into(),
         Scalar::Bytes(bytes) => {
             let mut hex = String::from("\\x");
             for byte in bytes.iter() {
