@@ -32,7 +32,7 @@ pub(crate) enum Mode {
     Record,
     /// Each request must match one recorded exchange.
     Play,
-    /// Like `Play`, but a body or parameter that differs is replaced by a wildcard.
+    /// Like `Play`, but whatever differs in a body or parameter is replaced by a wildcard.
     Loosen,
     /// Like `Play`, but an exchange may be used again, because an injected fault repeats work.
     Repeat,
@@ -151,7 +151,7 @@ impl<E: Exchange> Tape<E> {
             let pairs = entry.exchange.arguments_mut().iter_mut();
             for (recorded, actual) in pairs.zip(request.arguments()) {
                 if !matches(recorded, actual) {
-                    *recorded = ANY.into();
+                    *recorded = loosen(recorded, actual).into();
                 }
             }
             return Some(entry.exchange.clone());
@@ -209,6 +209,41 @@ fn describe(exchange: &impl Exchange) -> String {
     }
 }
 
+/// Returns a pattern that matches both values. Only the words that differ become wildcards, so that
+/// an amount beside a random id is still checked.
+fn loosen(recorded: &Value, actual: &Value) -> String {
+    let (Some(recorded), Some(actual)) = (recorded.as_str(), actual.as_str()) else {
+        return ANY.to_owned();
+    };
+    let (old, new) = (words(recorded), words(actual));
+    let pairs = || old.iter().zip(&new);
+    if old.len() == new.len() && !recorded.contains(ANY) {
+        let kept = pairs().map(|(old, new)| if old == new { *old } else { ANY });
+        return kept.collect();
+    }
+    let head = pairs().take_while(|(old, new)| old == new).count();
+    let from_end = old[head..].iter().rev().zip(new[head..].iter().rev());
+    let tail = from_end.take_while(|(old, new)| old == new).count();
+    [&old[..head], &[ANY], &old[old.len() - tail..]]
+        .concat()
+        .concat()
+}
+
+/// Splits text into words and the punctuation between them. An id, a timestamp or a Base64 value is
+/// one word.
+fn words(text: &str) -> Vec<&str> {
+    let in_word = |it: char| it.is_alphanumeric() || "-_.:+/%".contains(it);
+    let mut words = Vec::new();
+    let mut rest = text;
+    while let Some(first) = rest.chars().next() {
+        let end = rest.find(|it| in_word(it) != in_word(first));
+        let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
+        words.push(word);
+        rest = after;
+    }
+    words
+}
+
 fn matches_all(recorded: &[Value], actual: &[Value]) -> bool {
     recorded.len() == actual.len() && recorded.iter().zip(actual).all(|(a, b)| matches(a, b))
 }
@@ -237,6 +272,19 @@ fn matches_text(pattern: &str, text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_what_varies_between_two_runs_becomes_a_wildcard() {
+        for (first, second, pattern) in [
+            ("id=a-1&cents=5", "id=b-2&cents=5", "id={{any}}&cents=5"),
+            (r#"["x",5,"y"]"#, r#"["p",5,"q"]"#, r#"["{{any}}",5,"{{any}}"]"#),
+            ("5 a b end", "5 c end", "5 {{any}} end"),
+            ("a", "b", "{{any}}"),
+        ] {
+            assert_eq!(loosen(&first.into(), &second.into()), pattern);
+            assert!(matches_text(pattern, first) && matches_text(pattern, second));
+        }
+    }
 
     #[test]
     fn a_wildcard_matches_any_text_and_the_rest_must_be_equal() {
