@@ -434,7 +434,8 @@ fn an_operator_wins_until_reset() {
 #[test]
 fn a_whole_group_can_be_reset() {
     let mut wanted = ProcessPatch::default();
-    for name in ["put", "get", "browse", "http", "environment", "secrets"] {
+    let names = "put get browse http sockets database databases-at-least-once environment secrets";
+    for name in names.split(' ') {
         assert!(wanted.reset(&format!("grants.{name}")), "{name}");
     }
     assert_eq!(process(r#"{"grants": null}"#), wanted);

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::backout::{self, Case, Culprit, Decision, Trouble};
 use oncue_core::canary::canary;
-use oncue_core::message::MessageId;
+use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::Settle;
+use oncue_core::unit_of_work::{OwnerId, Settle};
 use oncue_store::MessageState;
 
 use super::catalog::Catalog;
@@ -115,25 +115,8 @@ impl Suspects {
         doubts: &mut BTreeMap<MessageId, Doubt>,
     ) -> Result<(), ApiError> {
         let shared = &catalog.shared;
-        let (owner, mut taken) = (shared.new_owner(), Vec::new());
-        for mark @ Mark { queue, id, .. } in in_flight {
-            if canary("suspects-forgotten") {
-                break;
-            }
-            if catalog.queues.get(queue).is_none() {
-                continue;
-            }
-            let mut is_unsettled = is_free(shared, queue, *id)?;
-            if canary("settled-message-suspected") {
-                is_unsettled = true;
-            }
-            if !is_unsettled || (shared.member().is_some() && is_used_up(shared, mark)?) {
-                continue;
-            }
-            if let Some(message) = shared.store.take_any(owner, queue, *id)? {
-                taken.push((queue, message));
-            }
-        }
+        let owner = shared.new_owner();
+        let taken = take_unsettled(catalog, owner, in_flight)?;
         let attempts: Vec<_> = taken.iter().map(|(_, message)| message.attempts).collect();
         if attempts.iter().any(|one| one.interrupted_count > 0) {
             self.turn = SuspectTurn::Unlimited;
@@ -180,6 +163,34 @@ impl Suspects {
         shared.store.commit(settlement(owner, settles)).await?;
         Ok(())
     }
+}
+
+/// Takes the messages in `in_flight` whose outcome was not committed before the crash.
+fn take_unsettled<'a>(
+    catalog: &Catalog,
+    owner: OwnerId,
+    in_flight: &'a [Mark],
+) -> Result<Vec<(&'a QueueName, Message)>, ApiError> {
+    let (shared, mut taken) = (&catalog.shared, Vec::new());
+    for mark @ Mark { queue, id, .. } in in_flight {
+        if canary("suspects-forgotten") {
+            break;
+        }
+        if catalog.queues.get(queue).is_none() {
+            continue;
+        }
+        let mut is_unsettled = is_free(shared, queue, *id)?;
+        if canary("settled-message-suspected") {
+            is_unsettled = true;
+        }
+        if !is_unsettled || (shared.member().is_some() && is_used_up(shared, mark)?) {
+            continue;
+        }
+        if let Some(message) = shared.store.take_any(owner, queue, *id)? {
+            taken.push((queue, message));
+        }
+    }
+    Ok(taken)
 }
 
 /// Returns whether a message that the crash recovery file lists was really still being handled at

@@ -1,8 +1,8 @@
 //! Merges the core modules of a dynamically linked component into one, before it is compiled.
 //!
-//! Python and JavaScript components consist of a dozen shared libraries. Instantiating them resolves
-//! thousands of imports and fills a table of thousands of functions, for every message. In a single
-//! module, those imports are direct calls, and wasmtime fills the table lazily.
+//! Python and JavaScript components consist of a dozen shared libraries. Instantiating them
+//! resolves thousands of imports and fills a table of thousands of functions, for every message. In
+//! a single module, those imports are direct calls, and wasmtime fills the table lazily.
 //!
 //! This is only an optimisation. A component with any construct that is not handled here is
 //! compiled unchanged, and the result is validated and sandboxed like any other component.

@@ -109,21 +109,7 @@ pub fn run(
             }
         }
     }
-    if !changes.is_empty() {
-        let changes = changes.join(", ");
-        report.notes.push(match args.manifest {
-            Some(_) => format!("taken from the manifest: {changes}"),
-            None => format!(
-                "the replay uses recorded values instead of the manifest's: {changes}; \
-             see --manifest"
-            ),
-        });
-    }
-    if !args.state.is_empty() {
-        report
-            .notes
-            .push("the host's state may differ from --state".to_owned());
-    }
+    report.notes.extend(input_notes(args, &changes));
     report.show(screen)?;
     let tries_a_fix = args.plugin.is_some() || args.manifest.is_some();
     let usual = if tries_a_fix {
@@ -135,6 +121,19 @@ pub fn run(
         true => Ok(()),
         false => Err(Failure::new(Exit::Failed, "")),
     }
+}
+
+/// Returns notes on how the replay's inputs differ from the manifest or from the host's state.
+fn input_notes(args: &ReplayArgs, changes: &[&str]) -> impl Iterator<Item = String> + use<> {
+    let changes = changes.join(", ");
+    let manifest = (!changes.is_empty()).then(|| match args.manifest {
+        Some(_) => format!("taken from the manifest: {changes}"),
+        None => format!(
+            "the replay uses recorded values instead of the manifest's: {changes}; see --manifest"
+        ),
+    });
+    let state = (!args.state.is_empty()).then_some("the host's state may differ from --state");
+    manifest.into_iter().chain(state.map(str::to_owned))
 }
 
 /// Checks that a recorded failure was really fixed by the new plugin version or manifest. `tried`

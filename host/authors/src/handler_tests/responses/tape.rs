@@ -277,7 +277,11 @@ mod tests {
     fn only_what_varies_between_two_runs_becomes_a_wildcard() {
         for (first, second, pattern) in [
             ("id=a-1&cents=5", "id=b-2&cents=5", "id={{any}}&cents=5"),
-            (r#"["x",5,"y"]"#, r#"["p",5,"q"]"#, r#"["{{any}}",5,"{{any}}"]"#),
+            (
+                r#"["x",5,"y"]"#,
+                r#"["p",5,"q"]"#,
+                r#"["{{any}}",5,"{{any}}"]"#,
+            ),
             ("5 a b end", "5 c end", "5 {{any}} end"),
             ("a", "b", "{{any}}"),
         ] {

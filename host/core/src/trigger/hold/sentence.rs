@@ -142,21 +142,17 @@ impl HoldReason {
                 shown_fuel(*wanted),
                 shown_fuel(*free)
             ),
-            Self::NoTaskSlot { slots } => {
-                write!(
-                    f,
-                    "insufficient resources: all {slots} task slots are taken"
-                )
-            }
+            Self::NoTaskSlot { slots } => write!(
+                f,
+                "insufficient resources: all {slots} task slots are taken"
+            ),
             Self::NoProcess(None) => {
                 f.write_str("the queue names no process; set its process attribute")
             }
-            Self::NoProcess(Some(process)) => {
-                write!(
-                    f,
-                    "the process \"{process}\" is not defined; define it or install its plugin"
-                )
-            }
+            Self::NoProcess(Some(process)) => write!(
+                f,
+                "the process \"{process}\" is not defined; define it or install its plugin"
+            ),
             Self::ComponentMissing(name) => write!(
                 f,
                 "the component \"{name}\" is missing; put it into the plugins directory"
