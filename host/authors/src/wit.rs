@@ -24,6 +24,7 @@ macro_rules! files {
 pub(crate) const FILES: &[(&str, &str)] = files![
     "host/docs/handlers" => [
         "README.md",
+        "databases.md",
         "http.md",
         "javascript.md",
         "kits.md",

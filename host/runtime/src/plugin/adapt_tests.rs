@@ -178,7 +178,7 @@ fn modules_by_hand_need_no_other_tool() {
         text,
         "a.wat",
         Some("nobodys"),
-        Err("it has imports, message-handler,"),
+        Err("it has imports, extensions, message-handler,"),
     );
     check_file(text, "a.wasm", None, Err("is not WebAssembly"));
     check_file(b"(module (", "a.wat", None, Err("a.wat:1:"));

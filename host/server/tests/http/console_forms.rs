@@ -77,7 +77,7 @@ async fn a_form_with_faults_comes_back_as_it_was_typed() {
             "name=a&max-tasks=0&hop-limit=%3Cx",
             "aria-invalid=\"true\" value=\"&#60;x\"",
         ),
-        ("name=a&new=1", "is taken"),
+        ("name=a&new=1", "is already in use"),
         ("name=a+b&new=1&description=kept", "value=\"kept\""),
         (
             "name=a&part=schedule&cron=@daily&zone=Mars",

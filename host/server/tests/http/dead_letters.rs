@@ -48,7 +48,7 @@ async fn dead_letters_go_back() {
     ] {
         let answer = server.json("POST", &redrive, none).await.is(200).json();
         assert_eq!(
-            answer,
+            without_start_time(answer),
             json!({ "redriven": 0, "stayed": 0, "compiling": [] })
         );
     }
@@ -59,10 +59,16 @@ async fn dead_letters_go_back() {
     let mine = json!({ "ids": [id], "from": "q", "reason": "consumer", "detail": "n" });
     let answer = server.json("POST", &redrive, mine).await.is(200).json();
     assert_eq!(
-        answer,
+        without_start_time(answer),
         json!({ "redriven": 1, "stayed": 0, "compiling": [] })
     );
     assert_eq!(server.ids("q").await, [id]);
+}
+
+fn without_start_time(mut answer: serde_json::Value) -> serde_json::Value {
+    let started = answer.as_object_mut().expect("an object").remove("started");
+    assert!(started.is_some_and(|it| it.is_u64()), "{answer}");
+    answer
 }
 
 #[tokio::test]

@@ -80,7 +80,7 @@ fn lengths_in_stored_data_are_not_believed() {
             cases.refused("damaged", MIB, || log::append_to_resealed(&files));
         }
         for (length, words) in [
-            (255_u32 << 20, "cut short"),
+            (255_u32 << 20, "truncated"),
             (257 << 20, "impossible length"),
         ] {
             let file = [&backups::sealed(b"")[..], &length.to_be_bytes(), &[0; 100]].concat();
