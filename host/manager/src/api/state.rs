@@ -16,7 +16,7 @@ use oncue_store::CommitError;
 use super::handle::State;
 use crate::contract::error::ApiError;
 use crate::contract::state_value::{self, Expiry, has_expired};
-use crate::queues::state_expiry::NAMESPACE;
+use crate::queues::state_expiry::{NAMESPACE, guard};
 use crate::tasks::state::{BUCKET, MAX_KEY, MAX_VALUE, SEPARATOR};
 
 /// The size limit of a page of state keys, in bytes. A page ends early once the values read for it
@@ -203,6 +203,7 @@ impl State<'_> {
             });
         }
         let deadline = value.as_deref().and_then(state_value::deadline);
+        unit.records.extend(deadline.map(|_| guard()));
         let rows = shared.expiry_rows((namespace, stored_key.as_str()), deadline, Some(old))?;
         let rows = rows.into_iter().map(|row| (NAMESPACE, row));
         for (namespace, (key, value)) in rows.chain([(namespace, (stored_key, value))]) {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::StoreError;
 use parking_lot::RwLock;
 
@@ -23,6 +24,21 @@ pub(crate) const MARK: char = '\u{1e}';
 
 /// The prefix of the rows that list plugins. They sort after the index rows.
 const PLUGIN_ROW: &str = "\u{1e}plugin/";
+
+/// The name of a process row that older versions cannot parse. It makes them refuse the store,
+/// because they would give handlers the header of an expiring value as part of the value.
+pub(crate) const GUARD_ROW: &str = "oncue/state-expiry";
+
+/// Returns the change that writes [`GUARD_ROW`]. It must commit together with an expiring value.
+#[cold]
+pub(crate) fn guard() -> RecordChange {
+    let reason = b"\"a plugin's state has keys that expire\"";
+    RecordChange {
+        kind: RecordKind::Process,
+        name: GUARD_ROW.to_owned(),
+        value: Some(Bytes::from_static(reason)),
+    }
+}
 
 /// Returns the key of an index row. Rows sort by deadline.
 fn index_key(deadline: Timestamp, plugin: &str, key: &str) -> String {

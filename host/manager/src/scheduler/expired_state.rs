@@ -6,18 +6,13 @@
 use std::task::Poll;
 
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{RecordKind, Revision, StateRead, StateWrite, Unit};
+use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
 use oncue_store::{Commit, StoreError};
 
 use super::context::Context;
-use super::rows::row;
 use crate::contract::state_value::has_expired;
 use crate::queues::ManagerState;
 use crate::queues::state_expiry::{NAMESPACE, parse_index_key};
-
-/// The name of a process row that older versions cannot parse. It makes them refuse the store,
-/// because they would give handlers the header of an expiring value as part of the value.
-pub(super) const GUARD_ROW: &str = "oncue/state-expiry";
 
 /// The maximum number of keys in one batch.
 const BATCH_KEYS: usize = 256;
@@ -30,8 +25,6 @@ const BATCH_BYTES: usize = 4 << 20;
 #[derive(Default)]
 pub(crate) struct ExpiredState {
     writing: Option<Commit>,
-    /// Whether the store has [`GUARD_ROW`].
-    pub(super) is_guarded: bool,
 }
 
 impl ExpiredState {
@@ -44,16 +37,11 @@ impl ExpiredState {
         if host.store_stopped || host.draining {
             return;
         }
-        let mut unit = batch(shared, now).unwrap_or_else(|error| {
+        let unit = batch(shared, now).unwrap_or_else(|error| {
             tracing::warn!(%error, "expired state cannot be read");
             Unit::default()
         });
-        if !self.is_guarded {
-            let reason = "a plugin's state has keys that expire";
-            unit.records
-                .push(row(RecordKind::Process, GUARD_ROW, &reason));
-        }
-        if !(unit.writes.is_empty() && unit.records.is_empty()) {
+        if !unit.writes.is_empty() {
             self.writing = Some(shared.store.commit(unit));
             shared.inbox.wake_loop();
         }
@@ -68,7 +56,6 @@ impl ExpiredState {
         if let Poll::Ready(written) = cx.shared.inbox.poll(commit) {
             self.writing = None;
             if written.is_ok() {
-                self.is_guarded = true;
                 self.sweep(cx, now);
             }
         }

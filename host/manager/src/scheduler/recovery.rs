@@ -14,7 +14,6 @@ use oncue_store::Recovered;
 
 use super::databases::hold_recovered;
 use super::definitions::databases::recover_databases;
-use super::expired_state::GUARD_ROW;
 use super::inheritance::Inheritance;
 use super::interrupted_tasks::record_interrupted_tasks;
 use super::main_loop::Manager;
@@ -24,6 +23,7 @@ use crate::contract::error::ApiError;
 use crate::queues::QueueState;
 use crate::queues::databases::intent;
 use crate::queues::in_flight::Mark;
+use crate::queues::state_expiry::GUARD_ROW;
 
 /// The maximum number of distinct parsed queue rows that are cached during recovery.
 const MAX_KNOWN_ROWS: usize = 1000;
@@ -98,7 +98,7 @@ impl Manager {
                     self.recover_queue(name.clone(), row, control, counts);
                     self.schedules.recover(&self.cx.catalog, &name, last);
                 }
-                RecordKind::Process if name == GUARD_ROW => self.expired_state.is_guarded = true,
+                RecordKind::Process if name == GUARD_ROW => {}
                 RecordKind::Process => {
                     let row: ProcessRow = read(*kind, name, bytes)?;
                     let name = valid(ProcessName::new(name))?;

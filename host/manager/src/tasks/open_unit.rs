@@ -259,9 +259,13 @@ impl OpenUnit {
             key,
             revision,
         };
+        let mut records = Vec::new();
         let write = |(key, value): (String, _)| StateWrite {
             namespace: match key.starts_with(state_expiry::MARK) {
-                true => state_expiry::NAMESPACE.to_owned(),
+                true => {
+                    records.resize_with(1, state_expiry::guard);
+                    state_expiry::NAMESPACE.to_owned()
+                }
                 false => namespace(),
             },
             key,
@@ -279,7 +283,7 @@ impl OpenUnit {
                 .into_iter()
                 .map(write)
                 .collect(),
-            records: Vec::new(),
+            records,
             task: None,
             keep_tasks: None,
             adopted: None,

@@ -106,6 +106,27 @@ fn expired_keys_are_deleted_after_a_restart_and_renewed_ones_are_kept() {
 }
 
 #[test]
+fn the_row_that_older_versions_refuse_commits_with_the_first_expiring_value() {
+    let is_guarded_after = |write: &dyn Fn(&Rig, &TaskSession)| {
+        let (rig, task) = running();
+        write(&rig, &task);
+        at_once(task.commit()).unwrap();
+        // The scheduler has not run since the write.
+        let records = rig.memory.restarted(true).recovered().records;
+        records.iter().any(|(_, name, _)| name == INDEX)
+    };
+    assert!(is_guarded_after(&|_, task| set_expiring(task, "k", "1", 5)));
+    for ttl in [None, Some(5)] {
+        let is_guarded = is_guarded_after(&|rig, _| {
+            let value = Bytes::new();
+            let new = NewValue { value, ttl };
+            at_once(rig.handle.state().set(&plugin(), "k", new, None)).unwrap();
+        });
+        assert_eq!(is_guarded, ttl.is_some());
+    }
+}
+
+#[test]
 fn a_failed_call_leaves_no_expiry_behind() {
     let (rig, task) = running();
     set_expiring(&task, "k", "1", 1_000);
