@@ -234,8 +234,8 @@ mod tests {
     #[test]
     fn every_float_survives_json() {
         for value in [0.1 + 0.2, -0.0, 1e300, f64::NAN, f64::NEG_INFINITY] {
-            let json = serde_json::to_string(&Scalar::Float(value)).unwrap();
-            let Scalar::Float(read) = serde_json::from_str(&json).unwrap() else {
+            let json = serde_json::to_string(&Scalar::Float(value)).expect("valid");
+            let Scalar::Float(read) = serde_json::from_str(&json).expect("valid") else {
                 panic!("{json} is not a float");
             };
             assert_eq!(read.to_bits(), value.to_bits(), "{json}");

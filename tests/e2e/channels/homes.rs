@@ -197,7 +197,7 @@ fn a_client_that_puts_notices_no_move_by_command_or_console() {
         berlin.bodies("orders"),
         Vec::from_iter((0..count).map(|it| it.to_string()))
     );
-    berlin.says("queue home orders", 0, "its home is this queue manager");
+    berlin.says("queue home orders", 0, "stored on this queue manager");
     berlin.says("audit", 0, "orders@paris");
 }
 

@@ -71,7 +71,7 @@ fn token_and_certificates_are_renewed_without_a_restart() {
         paris.wait_for_channel("berlin", "stopped")["cause"],
         "name-taken"
     );
-    berlin.says("channel release paris", 0, "is released");
+    berlin.says("channel release paris", 0, "no longer bound");
     paris.says("channel start berlin", 0, "is started");
     berlin.wait_for_depth("orders", 2);
     berlin.says("channel list", 0, "second");

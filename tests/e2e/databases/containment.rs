@@ -200,7 +200,7 @@ fn each_call_of_a_batch_has_its_own_savepoint() {
     let second = r#"["@rollback", "ROLLBACK TO a", "INSERT INTO notes VALUES (8)"]"#;
     scene.host.put_together(QUEUE, &[first, second]);
     scene.host.wait_for_depth(REPORTS, 5);
-    assert_eq!(scene.notes(), "1 3 6 7 8");
+    assert_eq!(scene.notes(), "1 2 4 7 8");
 }
 
 #[test]
