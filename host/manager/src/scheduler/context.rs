@@ -6,6 +6,7 @@ use std::sync::Arc;
 use oncue_core::alarm::{Alarm, Change};
 use oncue_core::fairness::Fairness;
 use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::RecordKind;
 
@@ -107,10 +108,8 @@ impl Context {
     pub(super) fn write_control(&mut self, queue: &QueueName) {
         if !self.catalog.frozen.contains(queue)
             && let Some(entry) = self.catalog.queues.get_mut(queue)
-            && let Some(record) = entry.gate.take_control_change()
         {
-            let change = row(RecordKind::Control, queue.as_str(), &record);
-            self.commits.write(vec![change]);
+            write_control_of(entry, &mut self.commits);
         }
     }
 
@@ -139,5 +138,13 @@ impl Context {
             name: name.to_owned(),
             time: now,
         });
+    }
+}
+
+/// Saves whether the trigger of `entry` is on or off, if that has changed.
+#[inline]
+pub(super) fn write_control_of(entry: &mut QueueEntry, commits: &mut Commits) {
+    if let Some(record) = entry.gate.take_control_change() {
+        commits.write(vec![row(RecordKind::Control, entry.name.as_str(), &record)]);
     }
 }

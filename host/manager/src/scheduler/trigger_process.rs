@@ -14,6 +14,7 @@ use oncue_core::trigger::process::{Ask, Report};
 use oncue_core::trigger::{End, HoldReason, Step, TaskId, Trace, Verdict};
 use oncue_store::Store;
 
+use super::context::write_control_of;
 use super::databases::check_grants;
 use super::homes::holds::home_hold;
 use super::machines::placing::Choice;
@@ -73,7 +74,9 @@ impl Manager {
             session.abandon();
         }
         tracing::debug!(%queue, %trace, "asked");
-        self.cx.write_control(queue);
+        if self.machines.is_in_use {
+            self.cx.write_control(queue);
+        }
         self.record_outcome(queue, report.end, trace, begun, now);
     }
 
@@ -135,6 +138,11 @@ impl Manager {
         });
         let wakes = wakes_on_messages(&report.end, entry.attributes.trigger);
         shared.set_wakes_on_messages(queue_state, wakes);
+        // Saving here avoids another lookup of the queue. With workers, the caller saves instead,
+        // because placement may change the trigger's state again.
+        if !self.machines.is_in_use {
+            write_control_of(entry, &mut self.cx.commits);
+        }
         Some(report)
     }
 
