@@ -42,6 +42,9 @@ const SHOWN: &[&str] = &[
     "grants.browse",
     "grants.http",
     "grants.sockets",
+    "grants.database",
+    "grants.databases-at-least-once",
+    "grants.sockets",
     "grants.environment",
 ];
 
@@ -270,7 +273,8 @@ fn report_table(report: &CheckReport) -> Table {
     }
     fact("queues", report.queues.join(", "));
     for (name, value) in &report.attributes {
-        if SHOWN.contains(&name.as_str()) && value != "[]" && value != "{}" {
+        let is_unset = value == "[]" || value == "{}" || (value.is_empty() && name != "output");
+        if SHOWN.contains(&name.as_str()) && !is_unset {
             fact(name, value.clone());
         }
     }

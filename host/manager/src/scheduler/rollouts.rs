@@ -64,7 +64,7 @@ impl Entry {
     fn view(&self) -> RolloutView {
         let mut status = self.rollout.status.lock();
         let waits_for = match (&self.obstacle, status.judge()) {
-            (Some(obstacle), _) => format!("a person: {obstacle}"),
+            (Some(obstacle), _) => format!("an operator, because {obstacle}"),
             (None, Verdict::Wait(what)) => what,
             (None, Verdict::Promote) => "nothing: it is being promoted".to_owned(),
             (None, Verdict::TakeBack(_)) => "its rollback to finish".to_owned(),

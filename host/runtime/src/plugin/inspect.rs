@@ -256,7 +256,7 @@ impl Inspection {
                 let grants = entries.filter(|(name, _)| name.starts_with(GRANTS));
                 let shown = grants.map(|(name, raw)| (name.to_owned(), raw.to_string()));
                 self.grants = shown
-                    .filter(|(_, value)| value != "[]" && value != "{}")
+                    .filter(|(_, value)| !matches!(value.as_str(), "" | "[]" | "{}"))
                     .collect();
                 let mut definitions = (**definitions).clone();
                 ungrant(&mut definitions.process);
