@@ -44,7 +44,6 @@ const SHOWN: &[&str] = &[
     "grants.sockets",
     "grants.database",
     "grants.databases-at-least-once",
-    "grants.sockets",
     "grants.environment",
 ];
 

@@ -117,7 +117,12 @@ fn a_profile_finds_the_hot_function_and_leaves_the_fuel_unchanged() {
         oncue(&[run.as_slice(), options].concat()).json()
     };
     // The loop of this sample makes no calls, and is inlined into the exported function.
-    let spins = run("spins", &["--profile"]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let manifest = folder.path().join("spins.toml");
+    let patient = "[process]\nfuel = \"20 M\"\ndeadline = \"4m\"\n[queue.spins]\n";
+    std::fs::write(&manifest, patient).expect("written");
+    let manifest = manifest.to_str().expect("UTF-8");
+    let spins = run("spins", &["--profile", "--manifest", manifest]);
     assert_eq!(spins["outcome"], "out-of-fuel", "{spins}");
     let hottest = &spins["profile"]["functions"][0];
     let name = hottest["name"].as_str().expect("a name");

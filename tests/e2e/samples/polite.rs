@@ -267,7 +267,7 @@ pub(super) fn book_payments() {
         br#"{"id":"p1","from":"a","to":"b","amount":"1"}"#,
     );
     until("the queue to wait for its database", || {
-        host.reason("payments") == "database-unavailable"
+        host.reason("payments") == "start-failed"
     });
     assert_eq!(host.message("payments", &id)["backout-count"], 0);
 }
