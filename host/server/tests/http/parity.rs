@@ -348,8 +348,8 @@ fn check(operation: Operation, caller: &Identity, entries: [Option<Value>; 2]) {
         assert_eq!(entry["identity"] == *caller.name, is_audited, "{context}");
     }
     // Some forms name their queue in the body, which is not read if the caller is refused early.
-    let is_unnamed =
-        is_refused && !requests(operation)[1].contains("/a") && console["object"].is_null();
+    let path = requests(operation)[1].split(' ').nth(1).unwrap_or_default();
+    let is_unnamed = is_refused && !path.contains("/a") && console["object"].is_null();
     for name in ["object", "message", "messages", "copy", "result"] {
         assert!(
             api[name] == console[name] || (name == "object" && is_unnamed),
