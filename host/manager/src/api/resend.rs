@@ -1,5 +1,5 @@
-//! Resends a message by putting an edited copy. If the original is a dead letter, it is marked as
-//! resent or removed in the same unit of work, so that a redrive does not deliver it a second time.
+//! Resends a message by putting an edited copy. The same unit of work can remove the original or
+//! mark a dead letter as resent, so that a redrive does not deliver it a second time.
 
 use bytes::Bytes;
 use oncue_core::code::Code;

@@ -1,6 +1,6 @@
 //! Detects queues that have a trigger but no runnable process, before their first message arrives.
-//! Such a queue gets a warning when it is defined, a line in the output of `explain`, and an alarm
-//! if the queue has a schedule.
+//! Such a queue gets a line in the output of `explain`, and an alarm if it has a schedule. Defining
+//! it gives a warning, unless it has only the default trigger or its component is being compiled.
 
 use oncue_core::definition::{Origin, TriggerType};
 use oncue_core::queue_table::QueueEntry;

@@ -1,5 +1,5 @@
-//! The registry of connected workers. Connections update it and the scheduler reads it, and neither
-//! waits for the other.
+//! The registry of connected workers. Connections update it and the scheduler reads it, under a
+//! lock that is held only briefly.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -144,8 +144,8 @@ impl<'a> Source<'a> {
         let copy = copy.map_err(|error| match error {
             OpenError::InUse { .. } => {
                 let message = format!(
-                    "a host is running on \"{}\"; omit --data-dir to back it up while it runs, \
-                     or stop it if its database is lost",
+                    "a host is running on \"{}\"; omit --data-dir to back it up while it runs. If \
+                     the shared store's database is lost, stop the host first",
                     data.display()
                 );
                 Failure::coded(Code::StoreInUse, message)

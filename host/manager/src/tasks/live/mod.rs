@@ -1,5 +1,5 @@
-//! The live session, whose operations act on the real store. Everything that its handler does goes
-//! into a unit of work, which is then committed or backed out.
+//! The live session, whose operations act on the real store. Its handler's queue and state changes
+//! go into a unit of work, which is then committed or backed out. Requests are committed at once.
 
 pub(super) mod call;
 mod drain;

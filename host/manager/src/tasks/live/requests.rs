@@ -106,7 +106,7 @@ impl LiveSession {
     /// id. While the task waits, another task may use its concurrency slot.
     ///
     /// # Errors
-    /// The errors of a put; [`PortError::NoReply`] after `wait` milliseconds;
+    /// The errors of a put; [`PortError::NoReply`] after `wait` milliseconds, at most a minute;
     /// [`PortError::Cancelled`] if the replying handler cannot start while this task runs, or its
     /// queue is moving.
     pub(super) async fn request_live(

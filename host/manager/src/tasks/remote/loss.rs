@@ -1,6 +1,7 @@
 //! Treats the loss of a worker like a crash. The worker's messages return to their queues without a
-//! failed attempt, but are marked as suspected of causing the crash. A suspected message is retried
-//! on its own, and gets a failed attempt if the worker that began handling it is lost too.
+//! failed attempt. If the worker may have crashed, those that it had received become suspects. A
+//! suspect is retried on its own, and gets a failed attempt if the worker that began handling it is
+//! lost too.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
