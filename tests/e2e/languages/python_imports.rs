@@ -20,7 +20,8 @@ fn import(lines: &str) -> Result<(), String> {
     let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
     write("app.py", &app);
     let output = Command::new("python3")
-        .args(["-c", IMPORT])
+        // -S hides the packages that happen to be installed on this machine.
+        .args(["-S", "-c", IMPORT])
         .env("PYTHONPATH", place.path())
         .current_dir(&folder)
         .output()
