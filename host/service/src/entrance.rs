@@ -13,9 +13,9 @@ use oncue_access::throttle::IdentityThrottle;
 use oncue_core::code::Code;
 use oncue_core::names::WorkerName;
 use oncue_manager::contract::error::ApiError;
-use oncue_manager::contract::exchange::Entrance;
 use oncue_manager::contract::task::ComponentVersion;
 use oncue_manager::contract::worker::MAX_WORKERS;
+use oncue_manager::contract::worker_protocol::Entrance;
 use parking_lot::Mutex;
 
 use crate::service::Service;

@@ -13,8 +13,8 @@ use oncue_core::trace::TraceContext;
 use oncue_store::StoreStatus;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-use super::exchange::Joined;
 use super::lease_locks::LeaseLocks;
+use super::worker_protocol::Joined;
 use crate::contract::command::{Answer, Command, PauseTarget};
 use crate::contract::definition_set::{DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;

@@ -11,7 +11,6 @@ mod channels;
 mod databases;
 mod dead_letter_counts;
 mod dead_letters;
-mod exchange;
 mod failures;
 mod handle;
 mod homes;
@@ -38,6 +37,7 @@ mod search;
 mod state;
 mod targets;
 mod tasks;
+mod worker_protocol;
 mod workers;
 
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};

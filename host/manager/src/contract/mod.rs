@@ -9,7 +9,6 @@ pub mod database;
 pub mod database_command;
 pub mod definition_set;
 pub mod error;
-pub mod exchange;
 pub mod failures;
 pub mod home;
 pub mod hosts;
@@ -34,5 +33,6 @@ pub(crate) mod trace_headers;
 pub mod transfer;
 pub(crate) mod waiting;
 pub mod worker;
+pub mod worker_protocol;
 
 pub use oncue_store::{clock, cluster, random};

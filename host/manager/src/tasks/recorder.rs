@@ -8,10 +8,10 @@ use oncue_core::message::Body;
 use oncue_core::sql::SqlResult;
 use oncue_core::time::Millis;
 
-use crate::contract::exchange::frames::Inputs;
 use crate::contract::recording::{
     Answer, Blob, BodyEnd, Call, Entry, GuestClock, HttpResponse, Readings,
 };
+use crate::contract::worker_protocol::frames::Inputs;
 
 /// The maximum total size of the calls and results in one recording, in bytes.
 pub(super) const MAX_BYTES: usize = 1 << 20;

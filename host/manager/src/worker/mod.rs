@@ -12,10 +12,10 @@ use tokio::sync::{Notify, watch};
 
 use self::term::Term;
 use crate::contract::clock::Clock;
-use crate::contract::exchange::{Join, PROTOCOL, Request, Response};
 use crate::contract::link::{self, LinkError, Reply};
 use crate::contract::random::Random;
 use crate::contract::worker::{Offer, Orders};
+use crate::contract::worker_protocol::{Join, PROTOCOL, Request, Response};
 use crate::queues::channel::Channels;
 use crate::queues::in_flight::InFlight;
 use crate::queues::{ManagerState, StateParts};

@@ -11,11 +11,11 @@ use std::time::Duration;
 use oncue_core::time::Millis;
 
 use super::Worker;
-use crate::contract::exchange::frames::{Down, Order, Up};
-use crate::contract::exchange::stream::{FIRST_SEGMENT_BYTES, SEGMENT_BYTES, Violation};
-use crate::contract::exchange::{Poll, Request, Response, Segment, longest_hold};
 use crate::contract::link::LinkError;
 use crate::contract::task::TaskId;
+use crate::contract::worker_protocol::frames::{Down, Order, Up};
+use crate::contract::worker_protocol::stream::{FIRST_SEGMENT_BYTES, SEGMENT_BYTES, Violation};
+use crate::contract::worker_protocol::{Poll, Request, Response, Segment, longest_hold};
 use crate::tasks::TaskSession;
 use crate::tasks::proxy::{Inbox, ProxySession, Uplink};
 

@@ -7,7 +7,7 @@ use axum::body::BodyDataStream;
 use axum::http::request::Parts;
 use oncue_access::quota::{Holder, Pool};
 use oncue_manager::contract::channel::MAX_REQUEST_BYTES;
-use oncue_manager::contract::exchange::MAX_EXCHANGE_BYTES;
+use oncue_manager::contract::worker_protocol::MAX_EXCHANGE_BYTES;
 use oncue_service::Operation;
 
 use super::body::{Payload, named_length};

@@ -8,9 +8,9 @@ use oncue_access::tokens;
 use oncue_access::tokens::Tokens;
 use oncue_core::names::WorkerName;
 use oncue_manager::ManagerConfig;
-use oncue_manager::contract::exchange::{Join, PROTOCOL, Poll, Request, Response, Segment};
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::worker::{MAX_WORKERS, Offer};
+use oncue_manager::contract::worker_protocol::{Join, PROTOCOL, Poll, Request, Response, Segment};
 use oncue_server::ServerOptions;
 use oncue_service::WorkerAssets;
 

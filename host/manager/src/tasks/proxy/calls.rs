@@ -12,11 +12,11 @@ use oncue_core::time::Millis;
 use oncue_store::{Browsed, MessageState, Page};
 
 use super::{ProxySession, unpack};
-use crate::contract::exchange::frames::{Operation, Step, Value};
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::contract::waiting::until;
+use crate::contract::worker_protocol::frames::{Operation, Step, Value};
 use crate::tasks::handler::Handler;
 use crate::tasks::mode::Mode;
 use crate::tasks::state::KeyPage;

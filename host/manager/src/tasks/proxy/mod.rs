@@ -17,8 +17,10 @@ use self::speculation::Speculation;
 use super::rollout::Rollout;
 use super::round_trips::RoundTrips;
 use super::task::Task;
-use crate::contract::exchange::frames::{Answer, Order, Parcel, Start, Step, Up, Value, Window};
 use crate::contract::task::{Delivered, TaskId, TaskSpec};
+use crate::contract::worker_protocol::frames::{
+    Answer, Order, Parcel, Start, Step, Up, Value, Window,
+};
 use crate::queues::{ManagerState, QueueState};
 
 mod calls;

@@ -9,9 +9,9 @@ use oncue_core::rollout::Side;
 
 use super::speculation::Speculation;
 use super::{ProxySession, unpack};
-use crate::contract::exchange::frames::{Observed, Operation, Step};
 use crate::contract::task::{CallReport, Delivered};
 use crate::contract::waiting::until;
+use crate::contract::worker_protocol::frames::{Observed, Operation, Step};
 use crate::tasks::handler::Handler;
 use crate::tasks::live::polling::yield_now;
 use crate::tasks::task::Task;

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use oncue_core::names::QueueName;
 
 use super::ProxySession;
-use crate::contract::exchange::frames::{
-    FRAME_OVERHEAD, Ids, Operation, StateKey, Step, Value, WINDOW_BYTES,
-};
 use crate::contract::port::PortError;
 use crate::contract::state_value::{Expiry, expiry};
 use crate::contract::waiting::until;
+use crate::contract::worker_protocol::frames::{
+    FRAME_OVERHEAD, Ids, Operation, StateKey, Step, Value, WINDOW_BYTES,
+};
 use crate::tasks::task::Task;
 
 /// The maximum number of cached state keys. The next constant limits the size of one key with its

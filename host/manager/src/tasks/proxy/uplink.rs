@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::contract::clock::Clock;
-use crate::contract::exchange::frames::Up;
-use crate::contract::exchange::stream::Stream;
+use crate::contract::worker_protocol::frames::Up;
+use crate::contract::worker_protocol::stream::Stream;
 
 /// How long a frame may be delayed in order to batch it with later frames, in milliseconds. A frame
 /// that a handler is waiting on is not delayed.

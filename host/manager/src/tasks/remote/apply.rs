@@ -10,9 +10,9 @@ use oncue_core::outcome::{CallEnd, Failure, Outcome};
 
 use super::window::GROWTH;
 use super::{MAX_TEXT, RemoteTask, shorten};
-use crate::contract::exchange::frames::{Answer, Observed, Operation, Order, Step, Value};
 use crate::contract::port::{Got, PortError};
 use crate::contract::task::{CallReport, Delivered};
+use crate::contract::worker_protocol::frames::{Answer, Observed, Operation, Order, Step, Value};
 use crate::tasks::mode::Mode as _;
 
 /// The maximum number of a handler's HTTP requests whose order is tracked for replay. A recording

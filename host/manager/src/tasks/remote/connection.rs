@@ -13,12 +13,14 @@ use tokio::sync::Notify;
 use super::active_clock::ActiveClock;
 use super::mailbox::Mailbox;
 use crate::contract::clock::Clock;
-use crate::contract::exchange::frames::{Down, FRAME_OVERHEAD, Step, Up, WINDOW_BYTES};
-use crate::contract::exchange::stream::{Stream, Violation};
-use crate::contract::exchange::{Entrance, MAX_EXCHANGE_BYTES, Poll, Response, longest_hold};
 use crate::contract::task::TaskId;
 use crate::contract::waiting::{FutureSet, until};
 use crate::contract::worker::WorkerRights;
+use crate::contract::worker_protocol::frames::{Down, FRAME_OVERHEAD, Step, Up, WINDOW_BYTES};
+use crate::contract::worker_protocol::stream::{Stream, Violation};
+use crate::contract::worker_protocol::{
+    Entrance, MAX_EXCHANGE_BYTES, Poll, Response, longest_hold,
+};
 use crate::queues::{ManagerState, Phase};
 use crate::tasks::host::{StartError, TaskHost};
 use crate::tasks::seats::WorkerSeat;

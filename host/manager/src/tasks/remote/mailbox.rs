@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::contract::exchange::frames::Step;
-use crate::contract::exchange::stream::Violation;
 use crate::contract::waiting::until;
+use crate::contract::worker_protocol::frames::Step;
+use crate::contract::worker_protocol::stream::Violation;
 
 /// How many bytes a remote task may have waiting at the host on top of the size limit of a unit of
 /// work. The allowance covers predicted results, logs and a replay recording.

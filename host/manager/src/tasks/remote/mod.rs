@@ -21,9 +21,9 @@ use self::window::Prefetch;
 use super::live::session::LiveSession;
 use super::mode::Mode as _;
 use super::session::TaskSession;
-use crate::contract::exchange::frames::{Down, Order, Start, Step};
-use crate::contract::exchange::stream::Violation;
 use crate::contract::task::{TaskCost, TaskId};
+use crate::contract::worker_protocol::frames::{Down, Order, Start, Step};
+use crate::contract::worker_protocol::stream::Violation;
 
 mod active_clock;
 mod apply;

@@ -12,11 +12,11 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::rollout::Side;
 
 use super::RemoteTask;
-use crate::contract::exchange::frames::{Ids, Order, Parcel, WINDOW_BYTES, Window};
-use crate::contract::exchange::stream::SEGMENT_BYTES;
 use crate::contract::port::PortError;
 use crate::contract::put::property_bytes;
 use crate::contract::task::{CallReport, Delivered};
+use crate::contract::worker_protocol::frames::{Ids, Order, Parcel, WINDOW_BYTES, Window};
+use crate::contract::worker_protocol::stream::SEGMENT_BYTES;
 use crate::tasks::handler::Handler;
 use crate::tasks::live::call::{begin_call, undo_call};
 use crate::tasks::progress::bare_report;

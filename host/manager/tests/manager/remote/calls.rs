@@ -4,11 +4,11 @@ use bytes::Bytes;
 use oncue_core::definition::Style;
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_core::rollout::{Side, Tally};
-use oncue_manager::contract::exchange::MAX_EXCHANGE_BYTES;
 use oncue_manager::contract::plugin::PluginState;
 use oncue_manager::contract::port::{GetOptions, Got, PutOptions};
 use oncue_manager::contract::recording::{self, Answer, Blob, BodyEnd, GuestClock, HttpResponse};
 use oncue_manager::contract::rollout::NextVersion;
+use oncue_manager::contract::worker_protocol::MAX_EXCHANGE_BYTES;
 
 use super::world::{Call, REMOTE, TIMEOUT, World, echo};
 use crate::values::{Pairs, name, plain, ready, request, text, trapped, update};

@@ -3,13 +3,13 @@
 use oncue_core::code::Code;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ApiError;
-use oncue_manager::contract::exchange::frames::{Down, Operation, Order, Step, Up, Value};
-use oncue_manager::contract::exchange::stream::Stream;
-use oncue_manager::contract::exchange::{
-    Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response, Segment,
-};
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::worker::WorkerRights;
+use oncue_manager::contract::worker_protocol::frames::{Down, Operation, Order, Step, Up, Value};
+use oncue_manager::contract::worker_protocol::stream::Stream;
+use oncue_manager::contract::worker_protocol::{
+    Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response, Segment,
+};
 
 use super::world::{FIRST_TASK, TIMEOUT, World, echo, offer};
 use crate::values::{at_once, plain, report};

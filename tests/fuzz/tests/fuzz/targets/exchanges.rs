@@ -7,13 +7,13 @@ use std::sync::Arc;
 use oncue_core::admission::Resources;
 use oncue_core::message::MessageId;
 use oncue_manager::Handle;
-use oncue_manager::contract::exchange::frames::{Down, Order, Step, Up};
-use oncue_manager::contract::exchange::stream::Stream;
-use oncue_manager::contract::exchange::{Join, PROTOCOL, Poll, Request, Response, Segment};
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::status::HostEvent;
 use oncue_manager::contract::task::TaskId;
 use oncue_manager::contract::worker::{Offer, WorkerRights};
+use oncue_manager::contract::worker_protocol::frames::{Down, Order, Step, Up};
+use oncue_manager::contract::worker_protocol::stream::Stream;
+use oncue_manager::contract::worker_protocol::{Join, PROTOCOL, Poll, Request, Response, Segment};
 use serde_json::{Deserializer, Value, json};
 
 use super::guest::{NAME, check_bounds, furnish};

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::handle::{Workers, stopping};
 use crate::contract::error::ApiError;
-use crate::contract::exchange::{
+use crate::contract::worker_protocol::{
     Entrance, Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response,
 };
 use crate::contract::link;
