@@ -75,7 +75,7 @@ fn only_the_runtime_names_wasmtime() {
 }
 
 /// Protocol front ends. They reach the queue manager only through the service layer.
-const FRONT_ENDS: [&str; 2] = ["host/server/src", "host/console/src"];
+const FRONT_ENDS: [&str; 3] = ["host/server/src", "host/console/src", "host/amqp/src"];
 
 #[test]
 fn no_front_end_can_reach_the_managers_handle() {
@@ -150,6 +150,10 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "server",
         ],
     ),
+    (
+        "amqp",
+        &["core", "api-types", "manager", "net", "access", "service"],
+    ),
     ("terminal", &["core"]),
     (
         "authors",
@@ -175,6 +179,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "console",
             "net",
             "server",
+            "amqp",
             "terminal",
             "databases",
         ],

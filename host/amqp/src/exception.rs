@@ -1,0 +1,96 @@
+//! Reply codes, and the errors that close a channel or a connection.
+
+use std::fmt;
+
+use crate::codec::{MethodId, ShortStr, truncated};
+
+/// The reply codes of AMQP 0-9-1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u16)]
+pub enum ReplyCode {
+    ContentTooLarge = 311,
+    NoRoute = 312,
+    NoConsumers = 313,
+    ConnectionForced = 320,
+    InvalidPath = 402,
+    AccessRefused = 403,
+    NotFound = 404,
+    ResourceLocked = 405,
+    PreconditionFailed = 406,
+    FrameError = 501,
+    SyntaxError = 502,
+    CommandInvalid = 503,
+    ChannelError = 504,
+    UnexpectedFrame = 505,
+    ResourceError = 506,
+    NotAllowed = 530,
+    NotImplemented = 540,
+    InternalError = 541,
+}
+
+impl ReplyCode {
+    /// Returns the name with which a reply text starts.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ContentTooLarge => "CONTENT_TOO_LARGE",
+            Self::NoRoute => "NO_ROUTE",
+            Self::NoConsumers => "NO_CONSUMERS",
+            Self::ConnectionForced => "CONNECTION_FORCED",
+            Self::InvalidPath => "INVALID_PATH",
+            Self::AccessRefused => "ACCESS_REFUSED",
+            Self::NotFound => "NOT_FOUND",
+            Self::ResourceLocked => "RESOURCE_LOCKED",
+            Self::PreconditionFailed => "PRECONDITION_FAILED",
+            Self::FrameError => "FRAME_ERROR",
+            Self::SyntaxError => "SYNTAX_ERROR",
+            Self::CommandInvalid => "COMMAND_INVALID",
+            Self::ChannelError => "CHANNEL_ERROR",
+            Self::UnexpectedFrame => "UNEXPECTED_FRAME",
+            Self::ResourceError => "RESOURCE_ERROR",
+            Self::NotAllowed => "NOT_ALLOWED",
+            Self::NotImplemented => "NOT_IMPLEMENTED",
+            Self::InternalError => "INTERNAL_ERROR",
+        }
+    }
+
+    /// Returns whether the code closes the whole connection. The others close one channel.
+    pub fn closes_connection(self) -> bool {
+        matches!(self as u16, 320 | 402 | 500..)
+    }
+}
+
+/// An error that is reported to the client by closing a channel or the connection.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} - {detail}", code.name())]
+pub struct Exception {
+    pub code: ReplyCode,
+    /// The reply text, without the code's name.
+    pub detail: String,
+    /// The method that caused the error, or [`MethodId::NONE`].
+    pub method: MethodId,
+}
+
+impl Exception {
+    /// Creates an exception that names no method.
+    pub fn new(code: ReplyCode, detail: impl fmt::Display) -> Self {
+        Self {
+            code,
+            detail: detail.to_string(),
+            method: MethodId::NONE,
+        }
+    }
+
+    /// Names the method that caused the error, unless one is already named.
+    #[must_use]
+    pub fn during(mut self, method: MethodId) -> Self {
+        if self.method == MethodId::NONE {
+            self.method = method;
+        }
+        self
+    }
+
+    /// Returns the reply text, shortened to the 255 bytes that the protocol allows.
+    pub fn reply_text(&self) -> ShortStr {
+        truncated(&self.to_string()).into()
+    }
+}

@@ -1,0 +1,117 @@
+//! The methods and messages that a channel receives, and the memory that they occupy.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use tokio::sync::{Notify, mpsc};
+
+use crate::codec::Method;
+use crate::codec::methods::BasicPublish;
+
+/// What a channel receives, in the order in which the client sent it.
+pub enum Event {
+    /// Any method other than `basic.publish`, `channel.open`, `channel.close`, `channel.close-ok`
+    /// and those of the class `connection`. It may be one that only servers should send.
+    Method(Method),
+    Publish(Publish),
+    /// The channel must end. This is the last event.
+    End(End),
+}
+
+/// A `basic.publish` with its content.
+pub struct Publish {
+    pub method: BasicPublish,
+    /// The property flags and properties as the client encoded them. They are not validated.
+    pub properties: Bytes,
+    pub body: Bytes,
+    /// Keep this until the message is stored or refused.
+    pub held: Held,
+}
+
+/// Why a channel ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The channel or its connection was closed with a handshake, by either side.
+    Closed,
+    /// The client disconnected or went silent without closing the connection.
+    Lost,
+    /// This host is stopping or no longer owns the store, which is not the client's fault.
+    HostStopping,
+}
+
+/// The queue of events for one channel.
+pub struct Inbox {
+    events: mpsc::UnboundedReceiver<(Event, Option<Held>)>,
+}
+
+impl Inbox {
+    /// Creates an inbox. Its size is bounded by the [`Held`] that accompanies each method.
+    pub fn new(events: mpsc::UnboundedReceiver<(Event, Option<Held>)>) -> Self {
+        Self { events }
+    }
+
+    /// Waits for the next event. It is safe to cancel.
+    pub async fn recv(&mut self) -> Event {
+        let received = self.events.recv().await;
+        received.map_or(Event::End(End::Lost), |(event, _held)| event)
+    }
+
+    /// Returns the next event if one is waiting.
+    pub fn try_recv(&mut self) -> Option<Event> {
+        self.events.try_recv().ok().map(|(event, _held)| event)
+    }
+}
+
+/// Counts the bytes that a connection has read and its channels have not finished with. The
+/// connection stops reading while there are too many.
+#[derive(Default)]
+pub struct Backlog {
+    bytes: AtomicUsize,
+    /// The connection is notified when `bytes` falls below this number.
+    wake_below: AtomicUsize,
+    fell: Notify,
+}
+
+impl Backlog {
+    /// Counts `bytes` until the result is dropped.
+    pub fn hold(self: &Arc<Self>, bytes: usize) -> Held {
+        self.bytes.fetch_add(bytes, Ordering::SeqCst);
+        Held {
+            backlog: Arc::clone(self),
+            bytes,
+        }
+    }
+
+    /// Returns the number of bytes that are held.
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::SeqCst)
+    }
+
+    /// Resolves when fewer than `limit` bytes are held. Only one task may wait at a time.
+    pub async fn below(&self, limit: usize) {
+        self.wake_below.store(limit, Ordering::SeqCst);
+        while self.bytes() >= limit {
+            self.fell.notified().await;
+        }
+    }
+}
+
+/// Counts a method or message in its connection's [`Backlog`] until it is dropped.
+///
+/// Do not keep it while waiting for the client, as a transaction does. The connection might stop
+/// reading before the awaited method arrives.
+pub struct Held {
+    backlog: Arc<Backlog>,
+    bytes: usize,
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        let before = self.backlog.bytes.fetch_sub(self.bytes, Ordering::SeqCst);
+        let limit = self.backlog.wake_below.load(Ordering::SeqCst);
+        if before >= limit && before - self.bytes < limit {
+            self.backlog.fell.notify_one();
+        }
+    }
+}

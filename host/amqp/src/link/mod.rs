@@ -1,0 +1,52 @@
+//! The interface between a connection and its channels.
+//!
+//! Each open channel is a task that runs [`crate::channel::run`]. The connection's task reads the
+//! socket, assembles messages and fills each channel's [`Inbox`]. Channels encode their frames into
+//! the connection's one output buffer through an [`Outbox`], and the connection's task writes it.
+//! The connection handles `channel.open`, `channel.close` and their replies.
+
+mod inbox;
+mod outbox;
+
+use std::sync::Arc;
+
+use oncue_service::Session;
+use tokio::sync::watch;
+
+pub use self::inbox::{Backlog, End, Event, Held, Inbox, Publish};
+pub use self::outbox::{Blocked, Outbox, Output};
+
+/// One channel's side of its connection.
+pub struct Link {
+    /// The channel's number.
+    pub number: u16,
+    pub inbox: Inbox,
+    pub outbox: Outbox,
+    pub client: Arc<Client>,
+}
+
+/// The authenticated client of a connection.
+pub struct Client {
+    /// The connection's id, as operators see it.
+    pub id: u64,
+    /// The client's access to the service. Its rights never change, because the connection is closed
+    /// if its token is altered or revoked.
+    pub session: Session,
+    /// The name that a message's `user-id` must match: the token's name, or `guest`.
+    pub user: String,
+    /// The name of the virtual host, for reply texts.
+    pub virtual_host: String,
+    /// Whether the client accepts `basic.cancel` from the server.
+    pub accepts_cancel: bool,
+    /// Becomes true when the connection can no longer send to the client.
+    pub is_gone: watch::Sender<bool>,
+}
+
+impl Client {
+    /// Resolves when the connection is lost or the server has closed it. A channel that waits
+    /// without reading its inbox, such as for room on a queue, must also wait for this.
+    pub async fn gone(&self) {
+        // The sender lives in `self`, so the wait cannot fail.
+        let _ = self.is_gone.subscribe().wait_for(|it| *it).await;
+    }
+}
