@@ -480,11 +480,13 @@ fn tests_do_not_sleep() {
 }
 
 #[test]
-fn the_time_limits_of_ci_fit_its_ninety_minutes() {
+fn the_deadline_of_ci_fits_its_ninety_minutes() {
     let script = std::fs::read_to_string(root().join(".ci/run")).expect(".ci/run");
-    let steps = script.lines().filter(|line| line.starts_with("step "));
-    let limits = steps.map(|line| line.split(' ').nth(2)?.parse::<u32>().ok());
-    let minutes = limits.sum::<Option<u32>>().expect("each step has a limit");
+    let minutes = script.lines().find_map(|line| {
+        let minutes = line.strip_prefix("deadline=$((")?.strip_suffix(" * 60))")?;
+        minutes.parse::<u32>().ok()
+    });
+    let minutes = minutes.expect("the run has a deadline");
     assert!((1..90).contains(&minutes), "{minutes} minutes");
 }
 
