@@ -89,6 +89,11 @@ codes! {
     QueueNotEmpty = "queue-not-empty", Conflict;
     /// A task, a lease or an external consumer is using the queue.
     QueueInUse = "queue-in-use", Conflict;
+    /// The queue is exclusive to another connection, or is not exclusive although the client
+    /// declared it so.
+    QueueLocked = "queue-locked", Conflict;
+    /// The queue exists with other flags or arguments than the client declared.
+    InequivalentDeclaration = "inequivalent-declaration", Conflict;
     /// Puts to the queue are disabled by its definition.
     PutDisabled = "put-disabled", Refused;
     /// Gets from the queue are disabled by its definition.

@@ -14,6 +14,7 @@ pub mod cause;
 pub mod channel;
 pub mod code;
 pub mod cursor;
+pub mod declared;
 pub mod definition;
 pub mod escape;
 pub mod failing;

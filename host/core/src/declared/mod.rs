@@ -1,0 +1,224 @@
+//! Queues that clients declare, as AMQP applications do.
+//!
+//! A declared queue is an ordinary queue with a [`Declaration`], which never changes. The
+//! declaration gives the queue RabbitMQ's rules for its lifetime, its length limit and its dead
+//! letters. These rules are the only ones under which a message is deleted at a limit.
+
+mod arguments;
+mod length;
+#[cfg(test)]
+mod tests;
+
+use serde::{Deserialize, Serialize};
+
+pub use arguments::{ArgumentValue, Arguments, DeclarationError, Overflow, QueueKind};
+pub use length::Length;
+
+use crate::definition::limits::MAX_DEPTH;
+use crate::definition::{Change, Delivery, QueueAttributes, QueuePatch};
+use crate::message::MAX_PRIORITY;
+
+/// The prefix of the queue names that only the server may choose.
+pub const SERVER_PREFIX: &str = "amq.";
+
+/// The number of times that a quorum queue redelivers a message, unless it is declared otherwise.
+const DEFAULT_DELIVERY_LIMIT: u32 = 20;
+
+/// The flags and arguments with which a client declared a queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub struct Declaration {
+    /// Whether the queue survives a restart. An exclusive queue never does.
+    pub durable: bool,
+    /// Whether only the declaring connection may use the queue, which is deleted when it closes.
+    pub exclusive: bool,
+    /// Whether the queue is deleted when its last consumer leaves.
+    pub auto_delete: bool,
+    pub arguments: Arguments,
+}
+
+/// Why a message left a declared queue without being acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeathReason {
+    /// A consumer rejected the message without requeueing it.
+    Rejected,
+    /// The message's time to live ended.
+    Expired,
+    /// The queue was at its length limit.
+    MaxLength,
+    /// The message was returned more often than the delivery limit allows.
+    DeliveryLimit,
+}
+
+impl DeathReason {
+    /// All reasons, in declaration order.
+    pub const ALL: [Self; 4] = [
+        Self::Rejected,
+        Self::Expired,
+        Self::MaxLength,
+        Self::DeliveryLimit,
+    ];
+
+    /// Returns the reason as the `x-death` header spells it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Rejected => "rejected",
+            Self::Expired => "expired",
+            Self::MaxLength => "maxlen",
+            Self::DeliveryLimit => "delivery_limit",
+        }
+    }
+}
+
+/// The first difference between a queue and a later declaration of it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("received {received} but current is {current}")]
+pub struct Inequivalence {
+    /// The name of the flag or argument.
+    pub argument: &'static str,
+    received: String,
+    current: String,
+}
+
+impl Declaration {
+    /// Validates a client's flags and arguments. Arguments that mean nothing to RabbitMQ either are
+    /// accepted and dropped.
+    ///
+    /// # Errors
+    /// Returns the first argument that is invalid or not supported.
+    pub fn new<'a>(
+        durable: bool,
+        exclusive: bool,
+        auto_delete: bool,
+        arguments: impl IntoIterator<Item = (&'a str, ArgumentValue<'a>)>,
+    ) -> Result<Self, DeclarationError> {
+        let arguments = Arguments::parse(arguments)?;
+        if arguments.kind == QueueKind::Quorum {
+            let flags = [
+                ("auto-delete", auto_delete),
+                ("exclusive-owner", exclusive),
+                ("non-durable", !durable),
+            ];
+            if let Some((flag, _)) = flags.into_iter().find(|(_, is_set)| *is_set) {
+                return Err(DeclarationError::QuorumFlag(flag));
+            }
+        }
+        Ok(Self {
+            durable: durable && !exclusive,
+            exclusive,
+            auto_delete,
+            arguments,
+        })
+    }
+
+    /// Returns whether the queue deletes itself sooner or later.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        !self.durable || self.auto_delete || self.arguments.expires.is_some()
+    }
+
+    /// Returns how often a message may be returned to the queue before it becomes a dead letter.
+    #[must_use]
+    pub fn delivery_limit(&self) -> Option<u32> {
+        match (self.arguments.kind, self.arguments.delivery_limit) {
+            (QueueKind::Classic, _) => None,
+            (QueueKind::Quorum, None) => Some(DEFAULT_DELIVERY_LIMIT),
+            // A negative limit means that there is none.
+            (QueueKind::Quorum, Some(limit)) => u32::try_from(limit).ok(),
+        }
+    }
+
+    /// Maps a publisher's priority onto 0 to [`MAX_PRIORITY`], keeping the order. Only the priority
+    /// 0 maps to 0, so that any explicit priority overtakes messages without one.
+    #[must_use]
+    pub fn priority(&self, published: u8) -> u8 {
+        let max = self.arguments.max_priority.unwrap_or(0);
+        let priority = published.min(max);
+        if max <= MAX_PRIORITY {
+            return priority;
+        }
+        let scaled = (u32::from(priority) * u32::from(MAX_PRIORITY)).div_ceil(u32::from(max));
+        u8::try_from(scaled).unwrap_or(MAX_PRIORITY)
+    }
+
+    /// Returns the `max-depth` of the queue, which stops producers other than publishers at a
+    /// length limit that rejects.
+    #[must_use]
+    pub fn max_depth(&self) -> u64 {
+        match self.arguments.max_length {
+            Some(max) if self.arguments.rejects_publishes() => max.clamp(1, MAX_DEPTH),
+            _ => MAX_DEPTH,
+        }
+    }
+
+    /// Returns the attributes with which the queue is created.
+    #[must_use]
+    pub fn attributes(&self) -> QueuePatch {
+        let arguments = &self.arguments;
+        let is_fifo = arguments.max_priority.unwrap_or(0) == 0;
+        // On such a queue, messages are meant to wait until they expire or are pushed out.
+        let may_wait = arguments.message_ttl.is_some()
+            || (arguments.is_limited() && !arguments.rejects_publishes());
+        QueuePatch {
+            max_depth: Some(Change::Set(self.max_depth())),
+            delivery: is_fifo.then_some(Change::Set(Delivery::Fifo)),
+            default_expiry: (arguments.message_ttl).map(|ttl| Change::Set(Some(ttl.max(1)))),
+            alarm_oldest: may_wait.then_some(Change::Set(None)),
+            ..QueuePatch::default()
+        }
+    }
+
+    /// Checks that declaring this queue again as `received` would change nothing. The caller checks
+    /// who owns an exclusive queue.
+    ///
+    /// # Errors
+    /// Returns the first difference.
+    pub fn check_equivalent(&self, received: &Self) -> Result<(), Inequivalence> {
+        let mut pairs = self.shown().into_iter().zip(received.shown());
+        let Some(((argument, current), (_, received))) =
+            pairs.find(|(ours, theirs)| ours != theirs)
+        else {
+            return Ok(());
+        };
+        let quoted =
+            |value: Option<String>| value.map_or("none".to_owned(), |it| format!("'{it}'"));
+        Err(Inequivalence {
+            argument,
+            received: quoted(received),
+            current: quoted(current),
+        })
+    }
+
+    /// Checks that this declaration asks nothing of a queue that an operator or a manifest defined
+    /// beyond what its `attributes` already provide.
+    ///
+    /// # Errors
+    /// Returns the first flag or argument that would change the queue.
+    pub fn check_provided_by(&self, attributes: &QueueAttributes) -> Result<(), Inequivalence> {
+        let has_priorities = attributes.delivery == Delivery::Priority;
+        let asked = &self.arguments;
+        let provided = Self {
+            durable: true,
+            arguments: Arguments {
+                message_ttl: asked.message_ttl.and(attributes.default_expiry),
+                max_priority: asked.max_priority.filter(|_| has_priorities),
+                ..Arguments::default()
+            },
+            ..Self::default()
+        };
+        provided.check_equivalent(self)
+    }
+
+    /// Returns each flag and argument under its AMQP name, with its value if it has one.
+    #[must_use]
+    pub fn shown(&self) -> Vec<(&'static str, Option<String>)> {
+        let mut shown = vec![
+            ("durable", Some(self.durable.to_string())),
+            ("exclusive", Some(self.exclusive.to_string())),
+            ("auto_delete", Some(self.auto_delete.to_string())),
+        ];
+        shown.extend(self.arguments.shown());
+        shown
+    }
+}
