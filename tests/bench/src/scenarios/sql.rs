@@ -28,11 +28,12 @@ const PUTS_PER_UNIT: usize = 500;
 /// The interval at which the queue's depth is polled. Polling takes processor time from the host.
 const POLL: Duration = Duration::from_millis(20);
 
-const TABLES: [&str; 3] = [
+const TABLES: [&str; 4] = [
     "CREATE TABLE public.accounts AS SELECT generate_series(0, 99999) AS id, 0::bigint AS balance",
     "ALTER TABLE public.accounts ADD PRIMARY KEY (id)",
     "CREATE TABLE public.inbox (queue text, message text, put_time bigint, value bytea,
         keep_until timestamptz NOT NULL, PRIMARY KEY (queue, message, put_time))",
+    "CREATE INDEX ON public.inbox (keep_until)",
 ];
 
 const UPDATE: &str = "UPDATE accounts SET balance = balance + 1 WHERE id = $1";
@@ -151,7 +152,7 @@ fn measure_handler(
     client.json("POST", trigger, &json!({ "on": true }))?;
     client.until(|client| {
         std::thread::sleep(POLL);
-        Ok(client.number("/v1/queues/runs-sql", "depth")? == 0)
+        Ok(client.number("/v1/queues/runs-sql.out", "depth")? == messages as u64)
     })?;
     let rate = messages as f64 / begun.elapsed().as_secs_f64();
     let booked = total(session)? - before;
