@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use serde_json::Value;
 
 /// The timeout for a response, and for a polled condition.
-const WAIT_MAX: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The interval at which a condition is polled.
 const LOOK: Duration = Duration::from_millis(2);
@@ -40,11 +40,22 @@ impl Host {
     }
 
     pub(crate) fn start_with(home: &Path, flags: &[&str]) -> anyhow::Result<Self> {
+        let mut oncue = Command::new(std::env::current_exe()?);
+        oncue.arg("oncue");
+        Self::start_program(oncue, home, flags)
+    }
+
+    /// Starts a host with `oncue`, a command that accepts the command line of the `oncue` binary.
+    pub(crate) fn start_program(
+        mut oncue: Command,
+        home: &Path,
+        flags: &[&str],
+    ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(home.join("plugins"))?;
         let log = home.join("host.log");
         let begun = Instant::now();
-        let mut process = Command::new(std::env::current_exe()?)
-            .args(["oncue", "serve", "--listen", "127.0.0.1:0", "--log", "warn"])
+        let mut process = oncue
+            .args(["serve", "--listen", "127.0.0.1:0", "--log", "warn"])
             .args(["--data-dir", "data", "--plugins-dir", "plugins"])
             .args(flags)
             .current_dir(home)

@@ -40,6 +40,8 @@ mod raw_log;
 mod run;
 mod scenarios;
 mod server;
+#[cfg(feature = "peers")]
+mod templates;
 mod watched;
 
 use std::process::ExitCode;

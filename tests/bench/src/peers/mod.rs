@@ -4,6 +4,7 @@
 //! To handle a message, a contender durably puts a copy and durably acknowledges the original. This
 //! module installs nothing; the script `install-peers` does that.
 
+mod celery;
 mod nats;
 mod oncue;
 mod postgres;
@@ -23,6 +24,7 @@ use tokio::task::JoinSet;
 
 use crate::callers::{Called, Caller, Load, closed};
 
+pub(crate) use celery::Celery;
 pub(crate) use nats::{Nats, Sync};
 pub(crate) use oncue::{InProcess, OverHttp};
 pub(crate) use postgres::Postgres;

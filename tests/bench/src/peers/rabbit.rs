@@ -44,15 +44,15 @@ const OUT: &str = "out";
 const CONSUMERS: usize = 4;
 
 /// The AMQP delivery mode in which a message is written to disk before it is confirmed.
-const PERSISTENT: u8 = 2;
+pub(super) const PERSISTENT: u8 = 2;
 
 /// A running RabbitMQ server, shared by the contenders for both queue types.
 pub(crate) struct Node {
     // Fields drop in order, and the server must stop before the epmd daemon that it uses.
-    _server: Server,
+    pub(super) server: Server,
     _names: Server,
-    url: String,
-    version: String,
+    pub(super) url: String,
+    pub(super) version: String,
 }
 
 /// The RabbitMQ contender for one queue type.
@@ -96,14 +96,14 @@ impl Node {
         let mut names = parts.filter_map(|part| part.ok()?.file_name().into_string().ok());
         let version = names.find(|name| name.starts_with("rabbit-"));
         Ok(Some(Arc::new(Self {
-            _server: server,
+            server,
             _names: names_server,
             url: format!("amqp://guest:guest@127.0.0.1:{port}/%2f"),
             version: version.unwrap_or_else(|| "of unknown version".to_owned()),
         })))
     }
 
-    async fn connect(&self) -> anyhow::Result<Connection> {
+    pub(super) async fn connect(&self) -> anyhow::Result<Connection> {
         let connected = Connection::connect(&self.url, ConnectionProperties::default()).await;
         connected.context("connect to RabbitMQ")
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
-use crate::server::{Process, START_TIME};
+use crate::server::{Process, START_TIME, processor_seconds};
 
 /// The interval at which a starting server is polled.
 const LOOK: Duration = Duration::from_millis(20);
@@ -78,21 +78,48 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts `command` and waits until its port accepts connections.
+    /// Starts `command`, with its output in the file `server.log` in `home`.
     ///
     /// `end` is the signal that makes this server exit immediately.
-    pub(super) fn start(
+    pub(super) fn spawn(
         mut command: Command,
+        home: &Path,
+        end: &'static str,
+    ) -> anyhow::Result<Self> {
+        let file = File::create(home.join("server.log"))?;
+        command.stdout(file.try_clone()?).stderr(file);
+        let child = command.spawn();
+        let process = Process(child.with_context(|| format!("start {command:?}"))?);
+        Ok(Self { process, end })
+    }
+
+    /// Returns the CPU time that the running processes of the server's group have used, in seconds.
+    pub(super) fn spent(&self) -> anyhow::Result<f64> {
+        let (group, mut seconds) = (self.process.id().to_string(), 0.0);
+        for entry in std::fs::read_dir("/proc")?.flatten() {
+            let Ok(process) = entry.file_name().to_string_lossy().parse::<u32>() else {
+                continue;
+            };
+            let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
+            // Skip the process name, which is in parentheses and may contain any character.
+            let fields = stat.rsplit(')').next().unwrap_or_default();
+            if fields.split_whitespace().nth(2) == Some(group.as_str()) {
+                seconds += processor_seconds(process);
+            }
+        }
+        Ok(seconds)
+    }
+
+    /// Starts `command` like [`Self::spawn`], and waits until its port accepts connections.
+    pub(super) fn start(
+        command: Command,
         home: &Path,
         port: u16,
         end: &'static str,
     ) -> anyhow::Result<Self> {
         let log = home.join("server.log");
-        let file = File::create(&log)?;
-        command.stdout(file.try_clone()?).stderr(file);
         let name = format!("{command:?}");
-        let process = Process(command.spawn().with_context(|| format!("start {name}"))?);
-        let mut server = Self { process, end };
+        let mut server = Self::spawn(command, home, end)?;
         let begun = Instant::now();
         while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err() {
             let ended = server.process.0.try_wait()?;

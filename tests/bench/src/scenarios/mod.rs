@@ -1,11 +1,15 @@
 //! The benchmark scenarios, one per file. [`SCENARIOS`] lists them.
 
 mod backlog;
+#[cfg(feature = "peers")]
+mod bloat;
 mod classic;
 mod cold;
 mod cores;
 mod floor;
 mod idle;
+#[cfg(feature = "peers")]
+mod languages;
 mod latency;
 mod mixed;
 mod peers;
@@ -40,12 +44,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     #[cfg(feature = "peers")]
     shared::SCENARIO,
     #[cfg(feature = "peers")]
+    bloat::SCENARIO,
+    #[cfg(feature = "peers")]
     sql::SCENARIO,
     trigger::SCENARIO,
     latency::SCENARIO,
     puts::SCENARIO,
     classic::SCENARIO,
     peers::SCENARIO,
+    #[cfg(feature = "peers")]
+    languages::SCENARIO,
     idle::SCENARIO,
     backlog::SCENARIO,
     reload::SCENARIO,

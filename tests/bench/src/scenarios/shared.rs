@@ -91,7 +91,7 @@ fn kinds_of_bodies() -> [(&'static str, Bodies); 2] {
     [("", Bodies::random()), ("-json", Bodies::json())]
 }
 
-fn own(copy: &Path, url: &str) -> anyhow::Result<EmbeddedStore> {
+pub(super) fn own(copy: &Path, url: &str) -> anyhow::Result<EmbeddedStore> {
     let database = oncue_postgres::Postgres::new(url, LEASE)?;
     database.prepare()?;
     let (clock, random) = (Arc::new(SystemClock), Random::default());
