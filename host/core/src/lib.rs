@@ -8,6 +8,7 @@
 
 pub mod admission;
 pub mod alarm;
+pub mod amqp;
 pub mod backout;
 pub mod canary;
 pub mod cause;

@@ -1,12 +1,14 @@
 //! A message, which consists of a header, attempt counts and a body. Its sequence number both
 //! identifies it and gives its position in arrival order.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::amqp::Publication;
 use crate::names::QueueName;
 use crate::outcome::Outcome;
 use crate::time::Timestamp;
@@ -131,6 +133,29 @@ pub struct Header {
     pub put_by: Option<String>,
     /// Length of the body in bytes.
     pub size: u64,
+    /// The exchange, routing key and AMQP properties, if the message was published to an exchange.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub amqp: Option<Publication>,
+}
+
+impl Header {
+    /// Returns the properties that handlers and HTTP clients see. See
+    /// [`crate::amqp::text_properties`].
+    #[inline]
+    #[must_use]
+    pub fn text_properties(&self) -> Cow<'_, [(String, String)]> {
+        crate::amqp::text_properties(self)
+    }
+
+    /// Returns the size of the properties, including the AMQP properties, in bytes.
+    #[inline]
+    #[must_use]
+    pub fn property_bytes(&self) -> u64 {
+        let properties = self.properties.iter();
+        let text: usize = properties.map(|(name, it)| name.len() + it.len()).sum();
+        let amqp = self.amqp.as_ref().map_or(0, |it| it.as_stored().len());
+        (text + amqp) as u64
+    }
 }
 
 /// A message's delivery history. Unlike the header, it changes with each attempt.

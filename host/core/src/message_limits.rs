@@ -27,15 +27,11 @@ pub const MAX_RECORD_LOG: usize = 64 << 10;
 /// header fields are too small to matter.
 #[must_use]
 pub fn metadata_bytes(message: &Message) -> u64 {
-    let properties = message.header.properties.iter();
-    let properties: usize = properties
-        .map(|(name, value)| name.len() + value.len())
-        .sum();
     let record = message.dead_letter.as_deref().map_or(0, |record| {
         let texts = [&record.backtrace, &record.log_tail].into_iter().flatten();
         record.detail.len() + texts.map(String::len).sum::<usize>()
     });
-    (properties + record) as u64
+    message.header.property_bytes() + record as u64
 }
 
 /// Returns how many of `messages` can go into one list before their metadata reaches

@@ -10,6 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
 
+use crate::amqp::names as amqp;
 use crate::code::Code;
 
 /// The longest name, in bytes (every allowed character is one byte).
@@ -64,16 +65,26 @@ impl NameError {
 }
 
 fn check_name(kind: &'static str, text: &str) -> Result<(), NameError> {
-    let is_short = (1..=MAX_NAME_LENGTH).contains(&text.len());
-    if is_short && text != "." && text != ".." && text.bytes().all(is_name_byte) {
+    if is_plain_name(text) {
         return Ok(());
     }
-    check_remote_name(kind, text)
+    check_queue_name(kind, text)
 }
 
-/// Validates a `QUEUE@MANAGER` name. Only queue names may have this form.
+/// Returns whether `text` is valid for every kind of name.
+#[inline]
+pub(crate) fn is_plain_name(text: &str) -> bool {
+    let is_short = (1..=MAX_NAME_LENGTH).contains(&text.len());
+    is_short && text != "." && text != ".." && text.bytes().all(is_name_byte)
+}
+
+/// Validates the two forms that only queue names may have: an encoded AMQP name, and
+/// `QUEUE@MANAGER`. A queue's default target has the queue's name, so it may be encoded too.
 #[cold]
-fn check_remote_name(kind: &'static str, text: &str) -> Result<(), NameError> {
+fn check_queue_name(kind: &'static str, text: &str) -> Result<(), NameError> {
+    if matches!(kind, "queue" | "target") && amqp::is_encoded(text) {
+        return Ok(());
+    }
     match text.split_once('@') {
         Some((queue, manager)) if kind == "queue" && !queue.is_empty() && !manager.is_empty() => {
             check_name(kind, queue).and_then(|()| check_name("queue manager", manager))
@@ -111,7 +122,7 @@ pub(crate) fn is_name_character(character: char) -> bool {
     u8::try_from(character).is_ok_and(is_name_byte)
 }
 
-fn is_name_byte(byte: u8) -> bool {
+pub(crate) fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')
 }
 
@@ -202,7 +213,8 @@ macro_rules! name_type {
 }
 
 name_type!(
-    /// The name of a queue. `orders@berlin` names the queue `orders` at the manager `berlin`.
+    /// The name of a queue. `orders@berlin` names the queue `orders` at the manager `berlin`. A
+    /// queue can also have an [encoded AMQP name](crate::amqp::names).
     QueueName,
     "queue"
 );
@@ -265,6 +277,48 @@ impl QueueName {
     #[must_use]
     pub fn replies() -> Self {
         Self(SmolStr::new_static(REPLIES))
+    }
+
+    /// Converts the name that an AMQP client uses for a queue. The result is never remote.
+    ///
+    /// # Errors
+    /// Fails if the name is empty or has more than 255 bytes.
+    pub fn from_amqp(name: &str) -> Result<Self, NameError> {
+        match name.len() {
+            1..=amqp::MAX_AMQP_NAME => Ok(Self(SmolStr::new(amqp::encode(name)))),
+            _ => Err(name_error("queue", name)),
+        }
+    }
+
+    /// Converts a reply-to property, or a routing key for the default exchange. Unlike
+    /// [`Self::from_amqp`], this also accepts the form that [`Self::to_amqp`] gives a remote name.
+    #[must_use]
+    pub fn from_amqp_address(address: &str) -> Option<Self> {
+        let remote = address.strip_prefix(amqp::REMOTE);
+        let remote = remote.and_then(|name| Self::new(name).ok().filter(Self::is_remote));
+        remote.or_else(|| Self::from_amqp(address).ok())
+    }
+
+    /// Returns the name by which AMQP clients know the queue. It can contain any character.
+    #[must_use]
+    pub fn to_amqp(&self) -> Cow<'_, str> {
+        match self.is_remote() {
+            true => format!("{}{self}", amqp::REMOTE).into(),
+            false => amqp::decode(&self.0),
+        }
+    }
+
+    /// Returns whether the name is the encoding of an AMQP name that oncue would not allow.
+    #[must_use]
+    pub fn is_encoded(&self) -> bool {
+        self.0.contains(amqp::ESCAPE)
+    }
+
+    /// Returns whether the host generated the name for an AMQP client. Such a name is random, so
+    /// only that client and the receivers of its messages know it.
+    #[must_use]
+    pub fn is_server_named(&self) -> bool {
+        self.0.starts_with(amqp::SERVER_NAMED) || self.0.starts_with(amqp::DIRECT_REPLY)
     }
 
     /// Returns a copy of the name that does not share its allocation.

@@ -307,6 +307,7 @@ mod tests {
             expires: None,
             hop_count: 0,
             put_by: None,
+            amqp: None,
             size: 0,
         };
         Put {

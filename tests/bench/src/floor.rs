@@ -36,6 +36,7 @@ pub(crate) fn message(length: usize) -> Arc<Delivered> {
         expires: None,
         hop_count: 0,
         put_by: None,
+        amqp: None,
         size: length as u64,
     };
     Arc::new(Delivered {

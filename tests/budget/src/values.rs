@@ -75,6 +75,7 @@ pub(crate) fn put(store: &impl Driven, queue: &QueueName, body: &Bytes, persiste
             expires: None,
             hop_count: 0,
             put_by: None,
+            amqp: None,
             size: body.len() as u64,
         },
         body: body.clone(),

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::raw::shown_text;
+use crate::amqp::names::{ESCAPE, MAX_AMQP_NAME, has_valid_escapes, symbols};
 use crate::names::{MAX_NAME_LENGTH, QueueName, RESERVED_PREFIX, is_name_character};
 
 /// A queue name pattern, in which each `*` matches any sequence of characters, including none.
@@ -12,6 +13,9 @@ use crate::names::{MAX_NAME_LENGTH, QueueName, RESERVED_PREFIX, is_name_characte
 ///
 /// A remote name such as `orders@berlin` matches only the pattern `*`, or a pattern that itself
 /// contains `@`.
+///
+/// An escape such as `~40` in an [encoded AMQP name](crate::amqp::names) counts as one character.
+/// The pattern `*40*` therefore does not match `celery~40host`, but `celery~40*` does.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pattern(String);
 
@@ -23,9 +27,17 @@ impl Pattern {
     /// Returns a description of the problem and its fix. The caller puts the attribute's name in
     /// front of it to form a sentence.
     pub fn new(text: &str) -> Result<Self, String> {
-        let known = |character| is_name_character(character) || character == '*';
-        let fits =
-            |part: &str| (1..=MAX_NAME_LENGTH).contains(&part.len()) && part.chars().all(known);
+        let known = |character| is_name_character(character) || ['*', ESCAPE].contains(&character);
+        let fits = |part: &str| {
+            let is_encoded = part.contains(ESCAPE);
+            let max = match is_encoded {
+                true => 3 * MAX_AMQP_NAME,
+                false => MAX_NAME_LENGTH,
+            };
+            (1..=max).contains(&part.len())
+                && part.chars().all(known)
+                && (has_valid_escapes(part) || QueueName::new(part).is_ok())
+        };
         if !text.splitn(2, '@').all(fits) {
             return Err(format!(
                 "is {}; use 1 to {MAX_NAME_LENGTH} of A-Z a-z 0-9 . _ - and *",
@@ -51,18 +63,26 @@ impl Pattern {
         // A name has at most one `@`, so if the pattern contains it, no `*` can have matched it.
         pattern == name
             || pattern == b"*"
-            || (matches_wildcards(pattern, name) && (!queue.is_remote() || pattern.contains(&b'@')))
+            || (self.matches_name(queue) && (!queue.is_remote() || pattern.contains(&b'@')))
+    }
+
+    fn matches_name(&self, queue: &QueueName) -> bool {
+        if !queue.is_encoded() {
+            return matches_wildcards(self.0.as_bytes(), queue.as_str().as_bytes());
+        }
+        let [pattern, name] = [self.as_str(), queue.as_str()].map(|it| Vec::from_iter(symbols(it)));
+        matches_wildcards(&pattern, &name)
     }
 }
 
 /// Matches a wildcard pattern, backtracking only to the last `*`. It takes O(pattern × text) time.
-fn matches_wildcards(mut pattern: &[u8], mut text: &[u8]) -> bool {
+fn matches_wildcards<T: PartialEq + From<u8>>(mut pattern: &[T], mut text: &[T]) -> bool {
     // The remaining pattern and text from which to retry when the last `*` takes one more
     // character.
-    let mut last_star: Option<(&[u8], &[u8])> = None;
+    let mut last_star: Option<(&[T], &[T])> = None;
     loop {
         match (pattern.split_first(), text.split_first()) {
-            (Some((b'*', rest)), _) => {
+            (Some((star, rest)), _) if *star == T::from(b'*') => {
                 last_star = Some((rest, text));
                 pattern = rest;
             }

@@ -3,6 +3,7 @@
 //!
 //! This module imports no other module of the crate.
 
+pub mod amqp;
 pub mod channel;
 pub mod command;
 pub mod database;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use oncue_core::amqp::Publication;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
@@ -81,6 +82,9 @@ pub struct PutOptions {
     /// The flag is set when the put was forwarded by a queue manager on which puts are disabled.
     #[serde(skip)]
     pub is_repeat_only: bool,
+    /// The exchange, routing key and AMQP properties, if the message is published to an exchange.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub amqp: Option<Publication>,
 }
 
 /// The reason why a handler's operation failed. The first six variants are returned to the handler.

@@ -82,6 +82,7 @@ pub fn build(
         hop_count: 0,
         put_by,
         size: body.len() as u64,
+        amqp: options.amqp,
     };
     let due = options
         .delay

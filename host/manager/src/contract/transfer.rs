@@ -5,6 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use oncue_core::amqp::Publication;
 use oncue_core::channel::envelope::Envelope;
 use oncue_core::channel::{Position, ReceiverPosition};
 use oncue_core::definition::limits::MAX_BATCH;
@@ -126,6 +127,9 @@ pub struct Carried {
     /// The message's dead-letter record, and the age of that record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<(Box<DeadLetter>, Millis)>,
+    /// The exchange, routing key and AMQP properties of a published message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub amqp: Option<Publication>,
 }
 
 /// An idempotency key that is transferred when its queue moves to another manager.
@@ -177,6 +181,7 @@ impl Carried {
             key: envelope.key.clone(),
             is_stray: envelope.is_stray,
             dead_letter: None,
+            amqp: header.amqp,
         }
     }
 
@@ -198,6 +203,7 @@ impl Carried {
             content_type: self.content_type.clone(),
             properties: self.properties.clone(),
             idempotency_key: self.key.clone(),
+            amqp: self.amqp.clone(),
             ..PutOptions::default()
         }
     }

@@ -26,6 +26,7 @@ mod share_refusals;
 mod state;
 pub(crate) mod state_expiry;
 mod tenure;
+mod versions;
 pub(crate) mod wake;
 
 use std::collections::HashMap;

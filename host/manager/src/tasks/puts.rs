@@ -325,6 +325,7 @@ impl Task {
             idempotency_key: None,
             restarts_hops: false,
             is_repeat_only: false,
+            amqp: header.amqp.as_ref().map(crate::contract::amqp::forwarded),
         };
         PutRequest {
             queue: queue.clone(),

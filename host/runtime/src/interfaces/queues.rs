@@ -212,6 +212,7 @@ fn put_request(
             idempotency_key: options.idempotency_key,
             restarts_hops: false,
             is_repeat_only: false,
+            amqp: None,
         },
     })
 }

@@ -236,6 +236,7 @@ mod tests {
             expires: Some(Timestamp(61_000)),
             hop_count: 1,
             put_by: Some("process/p".to_owned()),
+            amqp: None,
             size: 2,
         };
         Message {

@@ -288,6 +288,7 @@ mod tests {
             idempotency_key: text(),
             restarts_hops: false,
             is_repeat_only: false,
+            amqp: None,
         };
         let read = from_headers(&to_headers(&options)).expect("options");
         assert_eq!(format!("{read:?}"), format!("{options:?}"));

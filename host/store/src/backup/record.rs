@@ -1,6 +1,7 @@
 //! The records of a backup. Their serialized names must never change, and a new field needs a
 //! default.
 
+use oncue_core::amqp::Publication;
 use oncue_core::message::{Attempts, DeadLetter, Header, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -113,6 +114,8 @@ pub struct MessageRecord {
     #[serde(default, skip_serializing_if = "is_default")]
     put_by: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
+    amqp: Option<Publication>,
+    #[serde(default, skip_serializing_if = "is_default")]
     backout_count: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     interrupted_count: u32,
@@ -152,6 +155,7 @@ impl MessageRecord {
             expires: header.expires,
             hop_count: header.hop_count,
             put_by: header.put_by,
+            amqp: header.amqp,
             backout_count: attempts.backout_count,
             interrupted_count: attempts.interrupted_count,
             deferred_since: attempts.deferred_since,
@@ -205,6 +209,7 @@ impl MessageRecord {
             expires: self.expires,
             hop_count: self.hop_count,
             put_by: self.put_by,
+            amqp: self.amqp,
             persistent: true,
         };
         Put {

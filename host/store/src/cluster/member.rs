@@ -22,6 +22,9 @@ use crate::random::Random;
 /// The default duration of the owner's lease.
 pub const LEASE: Duration = Duration::from_secs(5);
 
+/// The status note of a host that understands exchanges, declared queues and AMQP properties.
+const AMQP_NOTE: &str = "amqp";
+
 const BEATS_PER_LEASE: u32 = 5;
 
 /// The number of heartbeats that an owner may miss before it stops starting new work.
@@ -127,6 +130,7 @@ impl Member {
                 nonce,
                 identity: identity.clone(),
                 trouble: Some(starting.clone()),
+                notes: [(AMQP_NOTE.to_owned(), "1".to_owned())].into(),
                 ..HostReport::default()
             },
             caught_up: clock.stopwatch(),
@@ -278,6 +282,15 @@ impl Member {
     #[must_use]
     pub fn roster(&self) -> Option<Arc<Roster>> {
         self.host_state.lock().roster.clone()
+    }
+
+    /// Returns a running host whose version is too old for exchanges and AMQP, if there is one.
+    #[must_use]
+    pub fn host_without_amqp(&self) -> Option<Identity> {
+        let roster = self.roster()?;
+        let mut alive = roster.hosts.iter().filter(|row| roster.is_alive(row));
+        let old = alive.find(|row| !row.report.notes.contains_key(AMQP_NOTE))?;
+        Some(old.report.identity.clone())
     }
 
     /// Returns the error of the last [`Self::refresh`], if it failed.

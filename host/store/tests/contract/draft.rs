@@ -32,6 +32,7 @@ impl<'r> Draft<'r> {
             expires: None,
             hop_count: 0,
             put_by: None,
+            amqp: None,
             size: 0,
         };
         let put = Put {

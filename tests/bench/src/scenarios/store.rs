@@ -160,6 +160,7 @@ fn unit(store: &dyn Store, bodies: &Bodies, (from, to): Step) -> anyhow::Result<
             expires: None,
             hop_count: 0,
             put_by: None,
+            amqp: None,
             size: 0,
         };
         unit.puts = vec![Put {

@@ -222,6 +222,7 @@ impl Run {
             expires: (life < 30).then(|| self.now.after(life)),
             hop_count: 0,
             put_by: None,
+            amqp: None,
             size: 3,
         };
         let due = (delay < 10).then(|| self.now.after(delay));

@@ -124,6 +124,8 @@ struct HeaderJson {
     expires: Option<Timestamp>,
     hop_count: u8,
     put_by: Option<String>,
+    #[serde(skip)]
+    amqp: Option<oncue_core::amqp::Publication>,
     size: u64,
 }
 

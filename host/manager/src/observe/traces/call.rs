@@ -328,6 +328,7 @@ mod tests {
             expires: None,
             hop_count: 0,
             put_by: None,
+            amqp: None,
             size: 0,
         }
     }

@@ -67,6 +67,7 @@ fn of_message(message: &Delivered) -> Vec<Variable> {
         hop_count,
         put_by,
         size,
+        amqp: _,
     } = header;
     let persistence = if *persistent {
         "persistent"

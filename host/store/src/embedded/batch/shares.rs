@@ -63,12 +63,6 @@ fn unsigned(count: i64) -> u64 {
     u64::try_from(count).unwrap_or(0)
 }
 
-fn property_bytes(header: &Header) -> u64 {
-    let properties = header.properties.iter();
-    let lengths = properties.map(|(name, value)| name.len() + value.len());
-    lengths.sum::<usize>() as u64
-}
-
 impl Usage {
     /// Records the state of the disk. `room` is the free space beyond the `reserve`, and `used` is
     /// the space that the store occupies, all in bytes.
@@ -92,8 +86,8 @@ impl Usage {
     /// the message enters.
     #[inline]
     pub(crate) fn add(&mut self, queue: QueueNo, header: &Header) {
-        if !header.properties.is_empty() {
-            let bytes = property_bytes(header);
+        if !header.properties.is_empty() || header.amqp.is_some() {
+            let bytes = header.property_bytes();
             *self.properties.entry(queue).or_default() += bytes;
             self.all_properties += bytes;
         }
@@ -103,8 +97,8 @@ impl Usage {
     /// This reverses [`Self::add`].
     #[inline]
     pub(crate) fn remove(&mut self, queue: QueueNo, header: &Header) {
-        if !header.properties.is_empty() {
-            let bytes = property_bytes(header);
+        if !header.properties.is_empty() || header.amqp.is_some() {
+            let bytes = header.property_bytes();
             let own = self.properties.remove(&queue).unwrap_or(0);
             if own > bytes {
                 self.properties.insert(queue, own - bytes);

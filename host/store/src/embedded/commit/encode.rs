@@ -94,6 +94,7 @@ mod tests {
             expires: None,
             hop_count: 0,
             put_by: None,
+            amqp: None,
             size: body.len() as u64,
         }
     }

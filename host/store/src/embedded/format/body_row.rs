@@ -6,11 +6,12 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use oncue_core::amqp::Publication;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::{Header, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::codec::{Record, Row, corrupt, seal};
 use super::evolution;
@@ -84,7 +85,7 @@ impl BodyRow {
                 .map_err(|_| wrong())?
                 .into_header()
                 .ok_or_else(wrong)?,
-            false => postcard::from_bytes(header).map_err(|_| wrong())?,
+            false => evolution::decode(header).map_err(|_| wrong())?,
         };
         let (queue, parts) = (u32::from_le_bytes(*queue), u32::from_le_bytes(*parts));
         let row = Self {
@@ -157,6 +158,26 @@ struct HeaderRow<'a> {
     #[serde(borrow)]
     put_by: Option<&'a str>,
     size: u64,
+    /// The stored form of a [`Publication`]. Without one, the row ends after `size`.
+    #[serde(
+        borrow,
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "as_bytes"
+    )]
+    amqp: Option<&'a [u8]>,
+}
+
+/// Writes the bytes with one copy. A slice would be written one byte at a time.
+fn as_bytes<S: Serializer>(bytes: &Option<&[u8]>, to: S) -> Result<S::Ok, S::Error> {
+    struct Whole<'a>(&'a [u8]);
+
+    impl Serialize for Whole<'_> {
+        fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            to.serialize_bytes(self.0)
+        }
+    }
+
+    bytes.map(Whole).serialize(to)
 }
 
 impl<'a> HeaderRow<'a> {
@@ -177,10 +198,11 @@ impl<'a> HeaderRow<'a> {
             hop_count: header.hop_count,
             put_by: header.put_by.as_deref(),
             size: header.size,
+            amqp: header.amqp.as_ref().map(Publication::as_stored),
         }
     }
 
-    /// Converts the stored form to a header. Returns `None` if the reply-to queue name is invalid.
+    /// Converts the stored form to a header. Returns `None` if a name in it is invalid.
     fn into_header(self) -> Option<Header> {
         Some(Header {
             id: MessageId {
@@ -200,6 +222,10 @@ impl<'a> HeaderRow<'a> {
             hop_count: self.hop_count,
             put_by: self.put_by.map(str::to_owned),
             size: self.size,
+            amqp: match self.amqp {
+                Some(stored) => Some(Publication::from_stored(stored)?),
+                None => None,
+            },
         })
     }
 }
@@ -228,6 +254,7 @@ mod tests {
             expires: Some(Timestamp(12)),
             hop_count: 2,
             put_by: Some("process/p".to_owned()),
+            amqp: None,
             size: 4,
         };
         let key = layout::body(9);

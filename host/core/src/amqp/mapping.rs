@@ -1,0 +1,206 @@
+//! Shows a message that came from one protocol to the consumers of another.
+//!
+//! Both directions are computed when the message is read, so nothing is stored twice.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
+use super::cursor::{MAX_SHORT, put_short};
+use super::properties::Properties;
+use super::publication::Publication;
+use super::table::TableRef;
+use super::value::write_string;
+use crate::message::Header;
+use crate::names::QueueName;
+
+const EXCHANGE: &str = "amqp-exchange";
+const ROUTING_KEY: &str = "amqp-routing-key";
+const CONTENT_ENCODING: &str = "amqp-content-encoding";
+const MESSAGE_ID: &str = "amqp-message-id";
+const TIMESTAMP: &str = "amqp-timestamp";
+const TYPE: &str = "amqp-type";
+const USER_ID: &str = "amqp-user-id";
+const APP_ID: &str = "amqp-app-id";
+
+/// The prefix of a correlation id that is not UTF-8. Its bytes follow in hexadecimal.
+const BINARY: &str = "amqp-hex:";
+
+/// The maximum number of headers that are shown as text. It is the limit on a put's properties.
+const MAX_SHOWN: usize = 256;
+
+/// Returns whether a text property stands for an exchange, a routing key or a basic property,
+/// instead of a header.
+#[must_use]
+pub fn is_derived_property(name: &str) -> bool {
+    const ALL: [&str; 8] = [
+        EXCHANGE,
+        ROUTING_KEY,
+        CONTENT_ENCODING,
+        MESSAGE_ID,
+        TIMESTAMP,
+        TYPE,
+        USER_ID,
+        APP_ID,
+    ];
+    ALL.contains(&name)
+}
+
+/// Returns the properties that handlers and HTTP clients see. For a published message these include
+/// its scalar AMQP headers, its exchange and routing key, and the basic properties that have no
+/// field in [`Header`].
+#[inline]
+#[must_use]
+pub fn text_properties(header: &Header) -> Cow<'_, [(String, String)]> {
+    match &header.amqp {
+        None => Cow::Borrowed(&header.properties),
+        Some(publication) => Cow::Owned(merged(&header.properties, publication)),
+    }
+}
+
+#[cold]
+fn merged(own: &[(String, String)], publication: &Publication) -> Vec<(String, String)> {
+    let mut all = own.to_vec();
+    if !publication.exchange().is_empty() {
+        // A handler may have copied these two from the message that it was handling.
+        all.retain(|(name, _)| name != EXCHANGE && name != ROUTING_KEY);
+        all.push((EXCHANGE.to_owned(), publication.exchange().to_owned()));
+        all.push((ROUTING_KEY.to_owned(), publication.routing_key().to_owned()));
+    }
+    let properties = publication.properties();
+    let text = |bytes: Option<&[u8]>| Some(str::from_utf8(bytes?).ok()?.to_owned());
+    let basic = [
+        (CONTENT_ENCODING, text(properties.content_encoding)),
+        (MESSAGE_ID, text(properties.message_id)),
+        (TIMESTAMP, properties.timestamp.map(|it| it.to_string())),
+        (TYPE, text(properties.kind)),
+        (USER_ID, text(properties.user_id)),
+        (APP_ID, text(properties.app_id)),
+    ];
+    let basic = basic.into_iter().filter_map(|(name, it)| Some((name, it?)));
+    let headers = properties.headers.unwrap_or_default().entries();
+    let headers = headers.filter_map(|(name, value)| {
+        let name = str::from_utf8(name).ok().filter(|name| is_shown(name))?;
+        Some((name, value.text()?))
+    });
+    let is_new = |(name, _): &(&str, String)| own.iter().all(|(it, _)| it != name);
+    let added = basic.chain(headers.take(MAX_SHOWN)).filter(is_new);
+    all.extend(added.map(|(name, value)| (name.to_owned(), value)));
+    all
+}
+
+/// Returns whether a header may be shown as a property. Names that the manager sets are left out,
+/// so that a client cannot forge them.
+fn is_shown(name: &str) -> bool {
+    !name.is_empty() && !name.starts_with("oncue-") && !is_derived_property(name)
+}
+
+/// Returns a correlation id as text. [`Publication::of`] restores the bytes of an id that is not
+/// UTF-8, so a handler's reply matches its request.
+#[must_use]
+pub fn correlation_text(id: &[u8]) -> String {
+    match str::from_utf8(id) {
+        Ok(text) => text.to_owned(),
+        Err(_) => id.iter().fold(BINARY.to_owned(), |mut text, byte| {
+            let _ = write!(text, "{byte:02x}");
+            text
+        }),
+    }
+}
+
+fn correlation_bytes(text: &str) -> Cow<'_, [u8]> {
+    let decoded = text.strip_prefix(BINARY).and_then(|digits| {
+        let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
+        digits.as_bytes().chunks(2).map(byte).collect()
+    });
+    let decoded = decoded.filter(|bytes: &Vec<u8>| correlation_text(bytes) == text);
+    decoded.map_or(Cow::Borrowed(text.as_bytes()), Cow::Owned)
+}
+
+impl Publication {
+    /// Returns the exchange, routing key and properties that an AMQP consumer of `queue` receives.
+    /// A message that was published over AMQP keeps its own. For any other message they are derived
+    /// from the header, whose times must be wall-clock times.
+    #[must_use]
+    pub fn of(header: &Header, queue: &QueueName) -> Self {
+        match &header.amqp {
+            Some(own) if own.has_properties() => own.clone(),
+            Some(own) => derived(header, own.exchange(), own.routing_key()),
+            None => derived(header, "", &queue.local().to_amqp()),
+        }
+    }
+}
+
+fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {
+    let named = |wanted: &str| {
+        let (_, value) = header.properties.iter().find(|(name, _)| name == wanted)?;
+        Some(value.as_str())
+    };
+    let mut table = Vec::new();
+    for (name, value) in &header.properties {
+        if !is_derived_property(name) {
+            put_header(&mut table, name, value.as_bytes());
+        }
+    }
+    if let Some(group) = &header.group {
+        put_header(&mut table, "oncue-group", group.as_bytes());
+    }
+    if let Some(number) = header.group_sequence.map(|it| it.to_string()) {
+        put_header(&mut table, "oncue-group-sequence", number.as_bytes());
+    }
+    let id = header.id.to_string();
+    let correlation_id = header.correlation_id.as_deref().map(correlation_bytes);
+    let reply_to = header.reply_to.as_ref().map(QueueName::to_amqp);
+    let expiration = header
+        .expires
+        .map(|end| end.since(header.put_time).to_string());
+    let timestamp = named(TIMESTAMP).and_then(|seconds| seconds.parse().ok());
+    let mut short = Overflow(&mut table);
+    let properties = Properties {
+        content_type: short.text("oncue-content-type", header.content_type.as_deref()),
+        content_encoding: short.text(CONTENT_ENCODING, named(CONTENT_ENCODING)),
+        delivery_mode: Some(1 + u8::from(header.persistent)),
+        priority: Some(header.priority).filter(|priority| *priority > 0),
+        correlation_id: short.bytes("oncue-correlation-id", correlation_id.as_deref()),
+        reply_to: short.text("oncue-reply-to", reply_to.as_deref()),
+        expiration: expiration.as_deref().map(str::as_bytes),
+        message_id: short.text(MESSAGE_ID, named(MESSAGE_ID).or(Some(&id))),
+        timestamp: timestamp.or(Some(header.put_time.0 / 1000)),
+        kind: short.text(TYPE, named(TYPE)),
+        app_id: short.text(APP_ID, named(APP_ID)),
+        // Consumers trust `user-id`, so only the authenticated publisher itself can set it.
+        ..Properties::default()
+    };
+    let headers = (!table.is_empty()).then_some(TableRef(&table));
+    let encoded = Properties {
+        headers,
+        ..properties
+    }
+    .encode();
+    Publication::join(exchange, routing_key, &encoded).expect("AMQP names have at most 255 bytes")
+}
+
+/// Appends a string header, unless its name is too long for a field table.
+fn put_header(table: &mut Vec<u8>, name: &str, value: &[u8]) {
+    if name.len() <= MAX_SHORT {
+        put_short(table, name.as_bytes());
+        write_string(table, b'S', value);
+    }
+}
+
+/// The headers table, which receives the values that are too long for a basic property.
+struct Overflow<'t>(&'t mut Vec<u8>);
+
+impl Overflow<'_> {
+    /// Returns the value if it fits a short string, and otherwise adds it as the header `name`.
+    fn bytes<'v>(&mut self, name: &str, value: Option<&'v [u8]>) -> Option<&'v [u8]> {
+        if value?.len() <= MAX_SHORT {
+            return value;
+        }
+        put_header(self.0, name, value?);
+        None
+    }
+
+    fn text<'v>(&mut self, name: &str, value: Option<&'v str>) -> Option<&'v [u8]> {
+        self.bytes(name, value.map(str::as_bytes))
+    }
+}

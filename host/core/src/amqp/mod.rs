@@ -1,0 +1,20 @@
+//! The parts of AMQP 0-9-1 that a stored message or a definition can contain: field tables, basic
+//! properties and names.
+//!
+//! This module knows nothing about frames, methods or connections. `host/docs/design/amqp-data.md`
+//! describes the mapping between these types and oncue's own fields.
+
+mod cursor;
+mod mapping;
+pub mod names;
+mod properties;
+mod publication;
+mod table;
+mod value;
+
+pub use cursor::Malformed;
+pub use mapping::{correlation_text, is_derived_property, text_properties};
+pub use properties::Properties;
+pub use publication::{MAX_ENCODED_PROPERTIES, Publication};
+pub use table::{RawValue, TableRef};
+pub use value::{FieldTable, FieldValue};

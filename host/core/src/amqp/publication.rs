@@ -1,0 +1,230 @@
+//! What a message keeps from its publish: the exchange, the routing key and the AMQP properties.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+use serde::de::{Error, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::cursor::{Cursor, Malformed};
+use super::properties::Properties;
+use super::table::TableRef;
+use super::value::FieldValue;
+
+/// The maximum size of the properties that a client may publish, in bytes. It is RabbitMQ's
+/// default frame size, and properties must fit into one frame.
+pub const MAX_ENCODED_PROPERTIES: usize = 128 << 10;
+
+/// The ASCII characters that are escaped in the text form.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'"').add(b'\\');
+
+/// The exchange and routing key of a published message, and its AMQP properties exactly as the
+/// client encoded them. Clones share one allocation.
+///
+/// The stored form is the exchange and the routing key, each after a one-byte length, and then the
+/// properties. A message that was not published over AMQP has no properties here.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Publication(Arc<[u8]>);
+
+impl Publication {
+    /// Validates and copies the parts of an AMQP publish. `properties` starts with the flags.
+    ///
+    /// # Errors
+    /// Fails if the properties are malformed or too large, or a name has more than 255 bytes.
+    pub fn new(exchange: &str, routing_key: &str, properties: &[u8]) -> Result<Self, Malformed> {
+        if properties.len() > MAX_ENCODED_PROPERTIES {
+            return Err(Malformed::TooLarge(properties.len()));
+        }
+        Properties::parse(properties)?;
+        Self::join(exchange, routing_key, properties)
+    }
+
+    /// Records the exchange and routing key of a publish that has no AMQP properties, because it
+    /// comes from HTTP or a handler.
+    ///
+    /// # Errors
+    /// Fails if a name has more than 255 bytes.
+    pub fn routed(exchange: &str, routing_key: &str) -> Result<Self, Malformed> {
+        Self::join(exchange, routing_key, &[])
+    }
+
+    pub(super) fn join(exchange: &str, key: &str, properties: &[u8]) -> Result<Self, Malformed> {
+        let length = |name: &str| match u8::try_from(name.len()) {
+            Ok(length) => Ok([length]),
+            Err(_) => Err(Malformed::LongName(name.len())),
+        };
+        let parts: [&[u8]; 5] = [
+            &length(exchange)?,
+            exchange.as_bytes(),
+            &length(key)?,
+            key.as_bytes(),
+            properties,
+        ];
+        Ok(Self(parts.concat().into()))
+    }
+
+    /// Copies the stored form. The properties are not validated again, so use this only for data
+    /// that has a checksum. Returns `None` if the names are truncated or not UTF-8.
+    #[must_use]
+    pub fn from_stored(stored: &[u8]) -> Option<Self> {
+        let mut rest = Cursor(stored);
+        for _ in 0..2 {
+            str::from_utf8(rest.short().ok()?).ok()?;
+        }
+        Some(Self(stored.into()))
+    }
+
+    /// Returns the stored form.
+    #[must_use]
+    pub fn as_stored(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn parts(&self) -> [&[u8]; 3] {
+        let mut rest = Cursor(&self.0);
+        let exchange = rest.short().unwrap_or_default();
+        let routing_key = rest.short().unwrap_or_default();
+        [exchange, routing_key, rest.0]
+    }
+
+    /// Returns the exchange's AMQP name, which is empty for the default exchange.
+    #[must_use]
+    pub fn exchange(&self) -> &str {
+        str::from_utf8(self.parts()[0]).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn routing_key(&self) -> &str {
+        str::from_utf8(self.parts()[1]).unwrap_or_default()
+    }
+
+    /// Returns the encoded properties, starting with their flags. The result is empty if the
+    /// message was not published over AMQP.
+    #[must_use]
+    pub fn encoded(&self) -> &[u8] {
+        self.parts()[2]
+    }
+
+    /// Returns [`Self::encoded`] without copying it.
+    #[must_use]
+    pub fn encoded_bytes(&self) -> Bytes {
+        let start = self.0.len() - self.encoded().len();
+        Bytes::from_owner(Arc::clone(&self.0)).slice(start..)
+    }
+
+    /// Returns whether the message has AMQP properties of its own.
+    #[must_use]
+    pub fn has_properties(&self) -> bool {
+        !self.encoded().is_empty()
+    }
+
+    #[must_use]
+    pub fn properties(&self) -> Properties<'_> {
+        Properties::split(self.encoded()).unwrap_or_default()
+    }
+
+    /// Returns the first header that has this name.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<FieldValue> {
+        self.properties().headers?.get(name)
+    }
+
+    /// Returns a copy with another exchange and routing key.
+    ///
+    /// # Errors
+    /// Fails if a name has more than 255 bytes.
+    pub fn with_route(&self, exchange: &str, routing_key: &str) -> Result<Self, Malformed> {
+        Self::join(exchange, routing_key, self.encoded())
+    }
+
+    /// Returns a copy with other properties.
+    #[must_use]
+    pub fn with_properties(&self, properties: &Properties<'_>) -> Self {
+        let names = &self.0[..self.0.len() - self.encoded().len()];
+        Self([names, &properties.encode()].concat().into())
+    }
+
+    /// Returns a copy in which each named header is set, or is removed if its value is `None`. All
+    /// other headers keep their exact encoding. Names must have at most 255 bytes.
+    ///
+    /// If the message may lack AMQP properties, call this on the result of [`Self::of`].
+    #[must_use]
+    pub fn with_headers(&self, changes: &[(&str, Option<FieldValue>)]) -> Self {
+        let properties = self.properties();
+        let entries = properties.headers.unwrap_or_default().edited(changes);
+        let has_table = properties.headers.is_some() || !entries.is_empty();
+        self.with_properties(&Properties {
+            headers: has_table.then_some(TableRef(&entries)),
+            ..properties
+        })
+    }
+
+    /// Parses the text form, which is the percent-encoded stored form.
+    ///
+    /// # Errors
+    /// Fails if the names or the properties are malformed.
+    pub fn from_text(text: &str) -> Result<Self, Malformed> {
+        Self::validated(&percent_decode_str(text).collect::<Vec<u8>>())
+    }
+
+    /// Returns the text form, which JSON documents contain.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        percent_encode(&self.0, ESCAPED).to_string()
+    }
+
+    fn validated(stored: &[u8]) -> Result<Self, Malformed> {
+        let publication = Self::from_stored(stored).ok_or(Malformed::Truncated)?;
+        if publication.has_properties() {
+            Properties::parse(publication.encoded())?;
+        }
+        Ok(publication)
+    }
+}
+
+/// Omits the properties, because headers can contain secrets.
+impl fmt::Debug for Publication {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("Publication")
+            .field("exchange", &self.exchange())
+            .field("routing_key", &self.routing_key())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Serialize for Publication {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match to.is_human_readable() {
+            true => to.serialize_str(&self.to_text()),
+            false => to.serialize_bytes(&self.0),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Publication {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(EitherForm)
+    }
+}
+
+/// Accepts the text form or the stored form.
+struct EitherForm;
+
+impl Visitor<'_> for EitherForm {
+    type Value = Publication;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an encoded exchange, routing key and AMQP properties")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Publication, E> {
+        Publication::from_text(text).map_err(E::custom)
+    }
+
+    fn visit_bytes<E: Error>(self, stored: &[u8]) -> Result<Publication, E> {
+        Publication::validated(stored).map_err(E::custom)
+    }
+}
