@@ -314,7 +314,7 @@ fn a_success_is_inconclusive_if_the_failed_version_succeeds_too() {
     let manifest = "[process]\ndeadline = \"17s\"\n[process.grants]\nput = [\"echo.out\"]\n";
     desk.write("longer.toml", manifest);
     let fix = ["late.json", "--manifest", "longer.toml"];
-    says(&desk.replay(&fix, "inconclusive")["notes"], "succeeds too");
+    says(&desk.replay(&fix, "inconclusive")["notes"], "also succeeds");
     desk.run(&[&["replay"], &fix[..]].concat(), 1);
 }
 

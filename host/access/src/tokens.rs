@@ -48,8 +48,8 @@ const WRITABLE_BY_OTHERS: u32 = 0o022;
 const HEAD: &str = "# The tokens of this host, written by \"oncue token\". Only their hashes are \
                     stored.\n# While this file exists, every request needs a token.\n";
 
-const UNCONFIRMED: &str = "is revoked here, but not all other hosts have confirmed the revocation; \
-                           see \"oncue hosts\" and this host's log. If this host is stopped or \
+const UNCONFIRMED: &str = "is revoked on this host, but may still work on other hosts that have \
+ not confirmed the revocation; see \"oncue hosts\" and this host's log. If this host is stopped or \
                            cannot reach the database, revoke the token on a running host";
 
 /// An error from reading or changing the tokens file.
@@ -376,7 +376,7 @@ pub fn check_new_name(name: &str) -> Result<(), &'static str> {
         || lower.starts_with(RESERVED_PREFIX)
     {
         return Err(
-            "has a name that the host uses itself (local, host, plugins-directory, oncue.*); \
+            "has a reserved name (local, host, plugins-directory, oncue.*); \
                     choose another",
         );
     }

@@ -269,7 +269,8 @@ impl HomeChange<'_> {
                 "cannot change while the queue moves; wait until it has finished moving".to_owned()
             }
             (None, Some(after)) if self.depth > 0 => format!(
-                "would strand {} here; use \"oncue queue move {queue} --to {after}\"",
+                "would leave {} behind on this queue manager, where nothing would handle them; use \
+                 \"oncue queue move {queue} --to {after}\"",
                 number_of(self.depth, "message")
             ),
             (None, Some(after)) if self.could_move => format!(
@@ -277,11 +278,13 @@ impl HomeChange<'_> {
                  it unchanged, or use \"oncue queue move {queue} --to {after}\""
             ),
             (Some(before), None) if self.is_connected => format!(
-                "is currently \"{before}\", where messages would be stranded; leave it unchanged, \
+                "is currently \"{before}\", and the messages that are stored there would be left \
+                 behind; leave it unchanged, \
                  or run \"oncue queue move {queue} --to {own}\" there"
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
-                "is \"{before}\", and puts that wait for that channel would be overtaken; try \
+                "is \"{before}\", and new puts would overtake the puts that are still waiting for \
+                 the channel to that queue manager; try \
                  again when they have been delivered and no handler that may put to the queue is \
                  running"
             ),

@@ -55,7 +55,7 @@ impl NameError {
             Reason::Empty => format!("is empty; {cure}"),
             Reason::TooLong(length) => format!("has {length} bytes; {cure}"),
             Reason::Dots => {
-                format!("is a directory name, not a name; {cure}, more than one or two dots")
+                format!("is not allowed, because . and .. name directories; {cure}")
             }
             Reason::Character(character, position) => {
                 format!("has {character:?} at position {position}; {cure}")
@@ -411,8 +411,8 @@ mod tests {
             check(text, Ok(()));
         }
         check("", Err("is empty"));
-        check(".", Err("is a directory name"));
-        check("..", Err("is a directory name"));
+        check(".", Err("name directories"));
+        check("..", Err("name directories"));
         check("a b", Err("has ' ' at position 2"));
         check("a/b", Err("has '/' at position 2"));
         check("größe", Err("has 'ö' at position 3"));

@@ -198,7 +198,7 @@ impl Tally {
     pub fn verdict(&self, policy: &Policy) -> Verdict {
         let regressions = || {
             let messages = number_of(self.regressions, "message");
-            format!("it failed {messages} that the current version then handled")
+            format!("it failed on {messages} that the current version then handled")
         };
         if self.regressions >= u64::from(policy.failures) && self.is_clearly_worse() {
             return Verdict::TakeBack(format!("{} ({})", regressions(), self.evidence()));

@@ -97,7 +97,10 @@ fn commits(loss: Option<String>) -> Found {
             format!(
                 "the database has lost acknowledged commits, so no host serves requests: {what}"
             ),
-            Some("bring back the server that has them, or start a host once with --accept-loss"),
+            Some(
+                "restart the database server that has those commits, or start a host once with \
+             --accept-loss",
+            ),
         ),
         None => ("no host has reported lost commits".to_owned(), None),
     }

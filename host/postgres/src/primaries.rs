@@ -97,7 +97,7 @@ impl Ranking {
             if let Some((newer, _)) = answers.iter().find(|(_, it)| it.supersedes(answer)) {
                 superseded[*server] = true;
                 survey.conflict = Some(format!(
-                    "database {} accepts writes, although {} has superseded it",
+                    "database {} still accepts writes, although {} has replaced it as the primary",
                     servers[*server].name, servers[*newer].name
                 ));
             }

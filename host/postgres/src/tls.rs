@@ -217,8 +217,9 @@ fn find_roots(mode: Mode, file: Option<&str>, home: Option<PathBuf>) -> io::Resu
     };
     if let Some(list) = default("root.crl") {
         return Err(invalid(format!(
-            "would make libpq use the revocation list \"{}\", but oncue does not check revocation \
-             lists; run the host as a user without that file",
+            "asks for certificate checks, and PostgreSQL clients would also apply the revocation \
+             list \"{}\", which oncue does not support; run the host as a user who does not have \
+             that file",
             list.display()
         )));
     }

@@ -102,9 +102,9 @@ impl Session {
             return Ok(());
         }
         let text = format!(
-            "an earlier put to queue \"{queue}\" has this idempotency key; this token has too \
-             often reused a key for another message, so it needs the right browse to learn whether \
-             the two puts are the same; give each message its own key"
+            "an earlier put to queue \"{queue}\" has this idempotency key. This token has reused \
+             keys for different messages too often, so without the right browse it is no longer \
+             told whether the two messages match; give each message its own key"
         );
         Err(ApiError::new(Code::NotPermitted, text))
     }

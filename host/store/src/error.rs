@@ -77,7 +77,10 @@ pub enum CommitError {
     Conflict(String),
     /// The task that submitted the unit of work no longer holds one of the messages that the unit
     /// removes or updates.
-    #[error("the unit of work no longer holds its messages [state-conflict]")]
+    #[error(
+        "the messages of this unit of work were released or removed in the meantime \
+     [state-conflict]"
+    )]
     Fenced,
     /// The queue cannot be deleted because it still has messages.
     #[error("queue \"{0}\" is not empty; clear it first [queue-not-empty]")]
@@ -90,7 +93,8 @@ pub enum CommitError {
     Undone,
     /// Too many units of work are already waiting to be written. The unit was discarded.
     #[error(
-        "the store is busy: {units} units of work with {bytes} bytes wait to be written, and the \
+        "the store is busy: {units} units of work with {bytes} bytes are waiting to be written, \
+         and the \
          limit for puts is {units_max} units or {bytes_max} bytes; put it again later [store-busy]"
     )]
     Busy {
@@ -117,8 +121,8 @@ pub enum CommitError {
     Full,
     /// A put would make a queue exceed its share of the disk or of memory. Nothing was written.
     #[error(
-        "queue \"{queue}\" has used up its share of the {resource}, and the rest is kept for other \
-         queues; drain it [store-full]"
+        "queue \"{queue}\" has used up its share of the {resource}, and the rest is reserved for \
+         other queues; drain the queue [store-full]"
     )]
     ShareFull {
         queue: QueueName,

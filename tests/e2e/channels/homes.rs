@@ -175,7 +175,7 @@ fn a_client_that_puts_notices_no_move_by_command_or_console() {
                 0,
                 "has its home at \"paris\"",
             );
-            berlin.says("apply -f all.toml", 2, "would be stranded");
+            berlin.says("apply -f all.toml", 2, "would be left behind");
             let page = String::from_utf8(paris.get("/queues/orders").body).unwrap();
             assert!(page.contains("<option>berlin</option>"));
             let csrf = page.split("name=\"csrf\" value=\"").nth(1).unwrap();

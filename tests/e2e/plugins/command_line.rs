@@ -72,7 +72,7 @@ fn the_check_says_what_a_component_exports_and_what_differs() {
     let other = [
         "oncue:handler/types@0.9.0",
         "oncue:handler@0.1",
-        "its version is 0.9.0, and this host knows 0.1",
+        "the component uses version 0.9.0, but this host supports 0.1",
     ];
     check(&home.plugins().join("other.wasm"), 4, &other);
     home.write("core.wasm", fixture("core-module.wasm"));

@@ -12,7 +12,7 @@ fn a_rollback_pins_the_version_before_until_the_file_changes() {
     let (home, host) = host_with_version_1();
     let (code, _, error) = oncue(&host, &["plugin", "rollback", "p"]);
     assert_ne!(code, 0);
-    assert!(error.contains("no good version before"), "{error}");
+    assert!(error.contains("no working version older than"), "{error}");
     home.write("p.wasm", version(2));
     serves(&host, "p", &version(2));
     let (code, said, error) = oncue(&host, &["plugin", "rollback", "p"]);

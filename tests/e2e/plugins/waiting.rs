@@ -113,7 +113,7 @@ fn a_redrive_that_waits_for_a_plugin_ends_when_its_client_leaves() {
         &format!("POST /v1/queues/{DEAD_LETTERS}/redrive?from=p"),
     );
     until("the redrive to wait", || {
-        host.log().contains("a redrive waits")
+        host.log().contains("the redrive is waiting")
     });
     drop(client);
     until("the redrive to be audited as failed", || {

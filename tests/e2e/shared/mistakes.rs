@@ -21,7 +21,7 @@ fn a_host_of_another_store_is_refused_before_it_shares_tokens_or_plugins() {
         .try_start(&["--store", &url], &[])
         .err()
         .expect("refused");
-    assert!(log.contains("a copy of another store"), "{log}");
+    assert!(log.contains("a copy of a different store"), "{log}");
     let shared = database.psql("SELECT count(*) FROM oncue.documents WHERE length(body) > 0");
     assert_eq!(shared.trim(), "0");
     hosts::owner([&join(&home, &url, "a", &["--accept-loss"])]);

@@ -34,7 +34,7 @@ fn tokens_hold_on_all_hosts_and_no_old_file_brings_a_revoked_one_back() {
     let old = fs::read(homes[1].data().join("tokens.toml")).unwrap();
     let (code, _, said) = revoke(&homes[1], "late");
     assert!(
-        code != 0 && said.contains("not all other hosts have confirmed"),
+        code != 0 && said.contains("have not confirmed the revocation"),
         "{said}"
     );
     a.freeze();
@@ -80,7 +80,7 @@ fn the_first_token_of_a_name_holds_and_its_session_survives_a_handover() {
         .expect(200);
     assert_eq!(status(&b, &second), 401);
     assert!(
-        b.log().contains("another token of that name"),
+        b.log().contains("a different token of that name"),
         "{}",
         b.log()
     );
@@ -136,7 +136,7 @@ fn a_revocation_fails_until_every_running_host_has_confirmed_it() {
     let is_unconfirmed = || {
         revoke(&homes[1], "gone")
             .2
-            .contains("not all other hosts have confirmed")
+            .contains("have not confirmed the revocation")
     };
     assert!(is_unconfirmed() && is_unconfirmed());
     a.signal("CONT");

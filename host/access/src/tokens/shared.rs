@@ -261,8 +261,9 @@ impl Local {
             .filter(|it| !has(all, it) && !revoked.contains(&hash_suffix(it)))
         {
             tracing::warn!(
-                "token \"{}\" of this host is not in effect, because the shared store has \
-                 another token of that name or too many tokens; create a new one",
+                "token \"{}\" of this host is not in effect, because the shared store already has \
+                 a different token of that name, or has reached its limit of tokens; create a new \
+                 token",
                 token.name
             );
         }

@@ -111,10 +111,7 @@ fn names_of_the_host_are_refused_for_new_tokens_and_kept_for_old_ones() {
         "oncue.schedule",
     ] {
         let error = create(&path, new(name, Role::Admin)).expect_err(name);
-        assert!(
-            error.to_string().contains("the host uses itself"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("reserved name"), "{error}");
     }
     create(&path, new("hostel", Role::Admin)).expect("created");
     let text = std::fs::read_to_string(&path).expect("the file");

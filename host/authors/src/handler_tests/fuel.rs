@@ -103,7 +103,11 @@ fn judge(rig: &Rig<'_>, seen: &Observed, fuel: u64) -> Vec<String> {
     }
     let new = missing(&seen.expected().puts, &rig.golden.puts);
     if rig.is_exact() && !new.is_empty() {
-        lines.push("with too little fuel, the handler put unexpected messages:".to_owned());
+        lines.push(
+            "when it was given too little fuel, the handler put unexpected \
+         messages:"
+                .to_owned(),
+        );
         lines.extend(rig.differs(seen));
     }
     if !lines.is_empty() {

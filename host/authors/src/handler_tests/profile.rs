@@ -76,8 +76,8 @@ fn notes(profile: &Profile) -> Vec<String> {
     }
     if profile.truncated_fuel > 0 {
         notes.push(format!(
-            "{:.1}% of the fuel was used at a depth of {} calls or more, so the totals of outer \
-             functions may be too low; own fuel is not affected",
+            "{:.1}% of the fuel was used at a depth of {} calls or more, so the totals that \
+             include called functions may be too low; each function's own fuel is still correct",
             100.0 * share(profile, profile.truncated_fuel),
             Profile::MAX_FRAMES
         ));

@@ -55,7 +55,9 @@ fn refused_put(
         }
         if !new.is_empty() {
             return Ok(Some(
-                "the handler put another message instead of the refused one".to_owned(),
+                "after a put was refused, the handler put a different message in its \
+                 place"
+                    .to_owned(),
             ));
         }
         let mut lines = vec![
@@ -140,7 +142,9 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
             .map(|put| format!("put twice: {}", shown(put)))
             .collect()),
         _ => Ok(Some(
-            "the result differs when the messages are split into smaller units of work".to_owned(),
+            "the handler's result changes when the same messages are committed in smaller \
+             batches"
+                .to_owned(),
         )),
     }
 }

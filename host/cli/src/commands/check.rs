@@ -156,8 +156,10 @@ fn unanswered(context: &Context, failure: &Failure) -> Verdict {
         let hosts = context.client.ask(Request::get(&["hosts"]));
         if let Some(why) = hosts.unwrap_or_default()["database-error"].as_str() {
             let alarm = Alarm::DatabaseUnreachable.as_str();
-            verdict.text =
-                format!("no host owns the store, as the database is unreachable: {why} [{alarm}]");
+            verdict.text = format!(
+                "no host owns the store, because the database is unreachable: {why} \
+                 [{alarm}]"
+            );
         }
     }
     verdict

@@ -113,7 +113,7 @@ fn ping(context: &Context, name: &str) -> Result<(), Failure> {
     let ping: DatabasePing = decode(&answer)?;
     let inbox = match ping.inbox {
         true => "its inbox table is usable",
-        false => "no process needs its inbox table yet",
+        false => "no process commits to this database yet, so its inbox table was not checked",
     };
     let sentence = format!(
         "database \"{name}\" responded in {} ms, with version {}; {inbox}",

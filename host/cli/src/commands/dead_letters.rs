@@ -340,9 +340,9 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     stayed(
         context,
         result.stayed,
-        "their original queue was deleted or is being cleared, they are in flight, or they must \
-         be selected with --reason not-permitted, or by id because they may repeat a database \
-         transaction",
+        "their original queue was deleted or is being cleared, or they are in flight. Messages \
+         that were not permitted need --reason not-permitted, and messages that may repeat a \
+         database transaction must be selected by id",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));

@@ -76,7 +76,7 @@ fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<
     }
     let can_succeed = |it: &HostView| it.can_take_over && !view.drained_hosts.contains(&it.name);
     let obstacle = match hosts.owner.is_none() || hosts.hosts.iter().any(can_succeed) {
-        true => "the host has not handed the store over yet",
+        true => "the host has not yet handed the store over to another host",
         false => "the host owns the store, and every other host is drained or unable to take over",
     };
     Ok(Some(obstacle.to_owned()))

@@ -77,7 +77,8 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
         return Err(Failure::coded(Code::MoveRefused, message));
     }
     let text = format!(
-        "queue \"{name}\" has its home at \"{to}\"; update your definitions files to match"
+        "queue \"{name}\" is now stored at queue manager \"{to}\"; update your definitions files \
+         to match"
     );
     done(context, &json, &text)
 }

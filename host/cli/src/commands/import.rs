@@ -55,7 +55,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     if let Err(mut failure) = ended {
         if imported > 0 {
             failure.faults.push(format!(
-                "{said} before the error; repeating the import skips them"
+                "{said} before the error; if you repeat the import, those messages are skipped"
             ));
         }
         return Err(failure);

@@ -217,7 +217,7 @@ fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
         .client
         .ask(Request::post(&["plugins", name, "rollback"]))?;
     let digest = short_digest(&decode::<RolledBack>(&answer)?.digest);
-    let sentence = format!("plugin \"{name}\" serves version {digest} until its file changes");
+    let sentence = format!("plugin \"{name}\" uses version {digest} until its file changes");
     done(context, &answer, &sentence)
 }
 

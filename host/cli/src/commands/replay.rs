@@ -40,7 +40,7 @@ pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
     let recording = replay::parse(&text).map_err(wrong)?;
     if let Some(other) = args.message.filter(|id| !recording.failed_on.contains(id)) {
         return Err(wrong(format!(
-            "does not record a failure on message {other}; omit --message"
+            "has no recorded failure for message {other}; omit --message"
         )));
     }
     if let Some(file) = &args.save {

@@ -229,28 +229,29 @@ impl Progress {
         let (here, there) = (self.confirmed.number, theirs.last.number);
         let fact = match cause {
             StopCause::SenderRestored => {
-                "this store's identity has changed: it was restored or repaired"
+                "the sending queue manager's store was restored or repaired"
             }
             StopCause::ReceiverRestored => {
-                "the receiving store's identity has changed: it was restored, recreated or \
-                 repaired, so any earlier batch may have been lost"
+                "the receiver's store was restored, recreated or repaired, so it may have lost \
+                 messages that it had already accepted"
             }
             StopCause::OtherSender => {
-                "a different store has sent messages under this name: this store is new, or two \
-                 queue managers share a name"
+                "the receiver has already accepted messages from a different store with this queue \
+                 manager's name: either this store is new, or two queue managers have the same name"
             }
             StopCause::Gap => {
-                "there is a gap: the receiver runs on an older copy of its data, or this queue \
-                 manager was renamed"
+                "the receiver is missing batches that it had confirmed: either it runs on an older \
+                 copy of its data, or this queue manager was renamed"
             }
             _ => {
-                "the receiver has batches that this store does not know: this is an older copy \
-                 of the data, or a copy runs elsewhere"
+                "the receiver has batches that this queue manager has no record of sending: either \
+                 this store is an older copy, or a copy of it is running elsewhere"
             }
         };
         let lost = match there < here {
             true => format!(
-                "batches {} to {here} may be lost there (everything sent after the time that \
+                "batches {} to {here} may be lost at the receiver (everything sent after the time \
+                 that \
                  \"oncue channel list\" shows at the receiver), and ",
                 there + 1
             ),
@@ -261,8 +262,9 @@ impl Progress {
             false => "a batch in doubt",
         };
         format!(
-            "because {fact} (last batch {here} here, {there} at \"{peer}\"); {lost}{doubled} may \
-             arrive twice if sent; choose with \"oncue channel reset {peer}\""
+            "because {fact} (the last batch is number {here} here and number {there} at \
+             \"{peer}\"); {lost}{doubled} may arrive twice if they are sent again. To resend them \
+             or set them aside, run \"oncue channel reset {peer}\""
         )
     }
 }

@@ -173,8 +173,8 @@ impl QueueDefinition {
             || attributes.schedule.is_some()
             || attributes.receives_alarms;
         if attributes.usage == Usage::Transmission && has_other_use {
-            let message = "is \"transmission\", which only a channel serves; use a queue of your \
-                           own without process, schedule or alarms";
+            let message = "is \"transmission\", which is reserved for a channel's queue; such a \
+             queue cannot be a system queue, or have a process, a schedule or alarms";
             faults.push(Fault::new("usage", message));
         }
         faults

@@ -216,7 +216,8 @@ impl ProcessAttributes {
             faults.push(Fault::new("deadline", message));
         }
         if self.is_host_only() && self.runs_on.iter().any(|label| label.as_str() == WORKER) {
-            let message = "has both host and worker, and no machine is both; leave it empty to run \
+            let message = "requires both labels host and worker, but no machine has both; leave it \
+             empty to run \
                 on any machine";
             faults.push(Fault::new("runs-on", message));
         }

@@ -188,7 +188,8 @@ impl QueueAttributes {
         }
         if self.trigger == TriggerType::Depth && self.trigger_depth > self.max_depth {
             let message = format!(
-                "is {}, never reached with max-depth {}; lower it or raise max-depth",
+                "is {}, which the queue can never reach with max-depth {}; lower it or raise \
+                 max-depth",
                 self.trigger_depth, self.max_depth
             );
             faults.push(Fault::new("trigger-depth", message));
@@ -199,7 +200,8 @@ impl QueueAttributes {
             && matches!(self.trigger, TriggerType::First | TriggerType::Every)
         {
             let message = format!(
-                "is {}, which only trigger \"depth\" uses, not \"{}\"; set it to \"never\"",
+                "is {}, but it applies only to trigger \"depth\", and the trigger is \"{}\"; set \
+                 it to \"never\"",
                 format_millis(wait),
                 self.trigger
             );
@@ -208,7 +210,7 @@ impl QueueAttributes {
         if let (Some(low), Some(high)) = (self.alarm_depth_low, self.alarm_depth_high)
             && low >= high
         {
-            let message = format!("is {low}, not below alarm-depth-high {high}; lower it");
+            let message = format!("is {low}, but must be below alarm-depth-high {high}; lower it");
             faults.push(Fault::new("alarm-depth-low", message));
         }
         if self.target.pause > self.target.max_pause {

@@ -148,8 +148,8 @@ fn secrets_are_granted_by_names_that_files_can_have() {
     let mut attributes = ProcessAttributes::default();
     names.apply(&mut attributes);
     assert_eq!(attributes.grants.secrets, ["db-password", "key.pem"]);
-    let fault = "is a directory name, not a name; use 1 to 128 of A-Z a-z 0-9 . _ -, more than \
-                 one or two dots";
+    let fault = "is not allowed, because . and .. name directories; use 1 to 128 of A-Z a-z 0-9 . \
+     _ -";
     check_process(
         r#"{"grants": {"secrets": [".."]}}"#,
         &[&format!("\"grants.secrets.0\" {fault}")],
@@ -350,7 +350,8 @@ fn rules_between_attributes_name_both() {
         [
             "\"backoff.initial\" is 2m, above backoff.max 1m; lower it or raise max",
             "\"retry.initial\" is 1h, above retry.max 10s; lower it or raise max",
-            "\"trigger-depth\" is 11, never reached with max-depth 10; lower it or raise max-depth",
+            "\"trigger-depth\" is 11, which the queue can never reach with max-depth 10; lower it \
+             or raise max-depth",
             "\"backout-queue\" is \"orders\", the queue itself; name another, or \"\"",
         ]
     );
@@ -362,7 +363,8 @@ fn rules_between_attributes_name_both() {
     assert_eq!(
         waits("every"),
         [
-            "\"trigger-max-wait\" is 5s, which only trigger \"depth\" uses, not \"every\"; set it \
+            "\"trigger-max-wait\" is 5s, but it applies only to trigger \"depth\", and the trigger \
+             is \"every\"; set it \
           to \"never\""
         ]
     );
@@ -371,7 +373,7 @@ fn rules_between_attributes_name_both() {
     assert!(faults(r#"{"trigger-depth": 11, "max-depth": 10}"#).is_empty());
     assert_eq!(
         faults(r#"{"alarm-depth-high": 20}"#),
-        ["\"alarm-depth-low\" is 20, not below alarm-depth-high 20; lower it"]
+        ["\"alarm-depth-low\" is 20, but must be below alarm-depth-high 20; lower it"]
     );
     assert_eq!(
         faults(r#"{"max-message-length": 1, "schedule": {"cron": "@daily", "body": "ab"}}"#),

@@ -87,27 +87,37 @@ impl Step {
     pub const fn sentence(self) -> &'static str {
         match self {
             Self::CheckRule => {
-                "Is a trigger already pending for the queue, and does its rule fire?"
+                "Check that the queue's trigger condition is met and that no earlier trigger is \
+                 still waiting."
             }
-            Self::CheckMaxTasks => "Is the queue already running its maximum number of tasks?",
-            Self::CompleteTrigger => "Accept the trigger and begin to process it.",
+            Self::CheckMaxTasks => {
+                "Check whether the queue is already running its maximum number \
+             of tasks."
+            }
+            Self::CompleteTrigger => "Accept the trigger and begin the steps that start a task.",
             Self::NextQueue => "Go to the next queue.",
-            Self::CheckResources => "Are memory, fuel and a task slot available for a new task?",
-            Self::NoResources => "Insufficient resources: the queue waits until some are returned.",
-            Self::CheckIndicator => "Is a second trigger process running for the queue?",
-            Self::AlreadyInProcess => {
-                "Already in process: the other trigger process serves the queue."
+            Self::CheckResources => {
+                "Check that memory, fuel and a task slot are available for a \
+             new task."
             }
-            Self::SetIndicator => "Mark the queue as having a trigger in process.",
-            Self::FindProcess => "Find the queue's process entry in the queue table.",
+            Self::NoResources => {
+                "There are not enough resources, so the queue waits until running \
+             tasks release some."
+            }
+            Self::CheckIndicator => "Check whether a task is already being started for the queue.",
+            Self::AlreadyInProcess => {
+                "A task is already being started for the queue, so this trigger is not needed."
+            }
+            Self::SetIndicator => "Record that a task is being started for the queue.",
+            Self::FindProcess => "Look up the process definition that is bound to the queue.",
             Self::FindVersion => {
-                "Find the process definition's component version in the process table."
+                "Look up the version of the component that the process definition runs."
             }
             Self::StartTask => "Complete the trigger message and start the task.",
             Self::DecrementPending => "Decrement the pending trigger counter.",
             Self::ClearIndicator => {
-                "Clear the in-process mark, release the resources and evaluate the trigger rule \
-                 again."
+                "Record that the task start has finished, release the resources and evaluate the \
+                 trigger rule again."
             }
         }
     }

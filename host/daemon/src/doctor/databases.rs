@@ -55,7 +55,8 @@ async fn judge(handle: Handle, view: DatabaseView) -> Line {
         return line(name, FindingState::Ok, fact, "");
     }
     let fact = format!("{fact}, {} in doubt", number_of(view.in_doubt, "message"));
-    let cure = "The host settles these messages from the inbox table. If they stay in doubt, see \
+    let cure = "The host checks the inbox table to find out whether these messages were committed. \
+     If they stay in doubt, see \
                 \"oncue alarms\".";
     line(name, FindingState::Warn, fact, cure)
 }

@@ -76,7 +76,7 @@ fn judge_mappings(maps: Option<u64>, allowed: u32, configured: Option<u64>) -> L
                 format_number(wanted)
             ),
             "Raise the memory mapping limit (sysctl vm.max_map_count=262144), or lower \"slots\". \
-             Until then, the host uses only the allowed number.",
+             Until then, the host runs fewer tasks at once.",
         ),
         Some(wanted) => Line::ok(
             NAME,

@@ -81,7 +81,7 @@ impl Fitness {
             }
             let cause = block_in_place(|| self.cause(&roster));
             if let Some(cause) = cause.as_ref().filter(|_| !self.member.is_unfit()) {
-                tracing::warn!("this host is unfit to own the store: {cause}");
+                tracing::warn!("this host should not become the store's owner: {cause}");
             }
             self.member.report_cause(Condition::HostUnfit, cause);
             tokio::time::sleep(self.member.beat().min(MAX_PAUSE)).await;

@@ -75,7 +75,8 @@ pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(),
         return Ok(());
     }
     Err(invalid(format!(
-        "\"{}\" is a copy of another store than {database}; check --store and --data-dir. To move \
+        "\"{}\" holds a copy of a different store from the one in {database}; check --store and \
+         --data-dir. To move \
          this host with its tokens and plugins to that store, for example after a restore, start \
          the host once with --accept-loss",
         copy.display()

@@ -61,7 +61,7 @@ pub(super) fn owner(config: &Config, options: &WorkerOptions) -> Result<OwnerCli
         return Err(invalid(format!("a worker needs its token, but {why}")));
     }
     OwnerClient::new(hosts, token.map(|token| token.text()))
-        .ok_or_else(|| invalid("no host to work for is specified; add --of https://NAME:PORT"))
+        .ok_or_else(|| invalid("the worker needs the URL of a host; add --of https://NAME:PORT"))
 }
 
 /// Rereads the token file periodically. The previous token stays in use while the file is invalid.

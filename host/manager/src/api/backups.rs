@@ -42,8 +42,8 @@ impl Backups<'_> {
         let read = backup.lock().read_at(offset);
         read.inspect_err(|_| drop(self.end(id)))?.ok_or_else(|| {
             let message = format!(
-                "offset {offset} is past the backup's current read position or too far behind \
-                 it; give the number of bytes received, or begin a new backup"
+                "offset {offset} is outside the range from which this backup can be resumed; pass \
+                 the number of bytes that you have received, or begin a new backup"
             );
             ApiError::new(Code::InvalidCursor, message)
         })

@@ -164,9 +164,9 @@ impl Homes<'_> {
         let turn = match call(self.shared, to, HomeRequest::Check(queue.clone(), needs)).await? {
             HomeAnswer::Fits(_) if precautions.are_essential() => {
                 return Err(format!(
-                    "the queue is paused, turned off, disabled or kept at an earlier plugin \
-                     version here, and \"{to}\" runs an older release that cannot confirm the \
-                     same restriction; upgrade \"{to}\", or lift the restriction here"
+                    "this queue is paused, turned off, disabled or pinned to an earlier plugin \
+                     version, and queue manager \"{to}\" runs an older release that cannot confirm \
+                     that it would do the same; upgrade \"{to}\", or lift the restriction here"
                 ));
             }
             HomeAnswer::Fits(turn) | HomeAnswer::FitsSafely(turn) => turn,

@@ -120,7 +120,8 @@ impl DeadLetters<'_> {
             return Ok(());
         }
         let text = format!(
-            "queue \"{queue}\" does not receive the dead letters of \"{origin}\"; import them to \
+            "queue \"{queue}\" is not the backout or dead-letter queue of \"{origin}\"; import \
+             them to \
              \"{}\", then redrive them",
             QueueName::dead_letter()
         );

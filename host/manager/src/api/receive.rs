@@ -109,7 +109,8 @@ impl Channels<'_> {
         drop(request);
         if let Some(manager) = rights.manager.as_ref().filter(|it| **it != transfer.from) {
             let text = format!(
-                "the token may send only as queue manager \"{manager}\", not as \"{}\"; create a \
+                "this token is allowed to send only under the name of queue manager \"{manager}\", \
+                 not as \"{}\"; create a \
                  token with --sends-as {0}",
                 transfer.from
             );

@@ -95,8 +95,9 @@ fn not_recorded(record: &TaskRecord, message: Option<MessageId>) -> ApiError {
             )
         }
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" has no recording of a failure{on}: older recordings are kept only up \
-             to {} KiB per task, for persistent messages and with recordings = \"stored\"; \
+            "task \"{id}\" has no recording of a failure{on}: a recording is stored only if it is \
+             at most {} KiB, the message is persistent and the process has recordings = \
+             \"stored\"; \
              redrive the message and replay its next failure",
             MAX_BYTES >> 10
         ),

@@ -36,7 +36,8 @@ impl std::fmt::Display for AlteredInput {
         match self {
             Self::Random { recorded, drawn } => write!(
                 formatter,
-                "the handler drew {drawn} random bytes and the failed call drew {recorded}, so the \
+                "the handler requested {drawn} random bytes in the replay but {recorded} in the \
+                 original call, so the \
                  replay may have used different random numbers"
             ),
             Self::SkippedWait => formatter.write_str(

@@ -195,8 +195,8 @@ impl ManagerState {
         let sentence = match (&moving, &other) {
             (Some(moving), _) => progress(&home, moving),
             (None, Some(other)) if queue.depth() > 0 => format!(
-                "its home is \"{home}\", but it has {} here; messages are forwarded once they \
-                 are not leased and the disk has room; {}",
+                "the queue is stored at queue manager \"{home}\", but still has {} on this one; \
+                 they are forwarded when their leases end and the disk has room; {}",
                 number_of(queue.depth(), "message"),
                 self.describe_route(other)
             ),
@@ -243,7 +243,10 @@ fn progress(from: &str, moving: &MoveView) -> String {
     if moving.hindrance.is_some()
         && matches!(moving.phase, MovePhase::Cancelling | MovePhase::Opening)
     {
-        text.push_str("; if a manager is lost, \"oncue queue move\" with --force ends the move");
+        text.push_str(
+            "; if one of the queue managers is permanently gone, \"oncue queue move\" \
+         with --force ends the move",
+        );
     }
     text
 }

@@ -117,7 +117,10 @@ impl Alarms {
         if now.since(started) >= RAISED_AGAIN_WITHIN {
             for (name, since) in std::mem::take(&mut self.before) {
                 if let Some(key) = parse_stored_name(&name) {
-                    let detail = format!("{name} was not raised again after the host restarted");
+                    let detail = format!(
+                        "{name} is cleared, because its cause was not seen again \
+                     after the host restarted"
+                    );
                     let view = alarm_view(&catalog.shared, &key, since, detail);
                     self.receivers.send(catalog, &view, true, now);
                 }

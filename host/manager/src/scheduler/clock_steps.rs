@@ -32,8 +32,8 @@ pub(super) fn check_clock_alarm(cx: &mut Context, now: Timestamp) {
     };
     let detail = (now.since(step.at) < ALARM_TIME).then(|| {
         format!(
-            "the clock was {step}; delays, leases and expiries keep their length, and schedules \
-             follow the new time"
+            "the clock was {step}; delays, leases and expiries are not affected, and schedules use \
+             the new time"
         )
     });
     cx.set_alarm(Subject::Host, Alarm::ClockStepped, detail, now);

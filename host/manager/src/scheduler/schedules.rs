@@ -166,8 +166,8 @@ impl Schedules {
                 let first = entry.timetable.written(first);
                 tracing::warn!(
                     %queue,
-                    "the clock was set too far ahead to catch up on the scheduled puts since \
-                     {first}; put a message manually if one is needed"
+                    "the clock jumped so far ahead that the puts scheduled since {first} are \
+                     skipped; put a message manually if one is needed"
                 );
             }
             let position = entry.position.resumed(&entry.timetable, now, by);

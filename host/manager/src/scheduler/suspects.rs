@@ -155,8 +155,8 @@ impl Suspects {
         if !settles.is_empty() {
             tracing::warn!(
                 messages = settles.len(),
-                "the host crashed with messages in flight; they are marked as suspects and will \
-                 run one at a time"
+                "the host crashed with messages in flight; they will be handled one at a time, in \
+                 case one of them caused the crash"
             );
         }
         shared.store.release(owner, &released);

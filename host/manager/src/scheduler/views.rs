@@ -468,7 +468,8 @@ fn style_warning(entry: &ProcessEntry) -> Option<String> {
     let (wanted, runs) = (entry.attributes.style, version.style);
     (wanted != Style::Auto && wanted != runs).then(|| {
         format!(
-            "style \"{wanted}\" has no effect here and the component runs in style \"{runs}\"; set \
+            "style \"{wanted}\" is ignored when an operator sets it, and the component runs in \
+             style \"{runs}\"; set \
              the style in the plugin's manifest"
         )
     })

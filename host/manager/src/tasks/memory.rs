@@ -91,9 +91,10 @@ impl MemoryAccount {
         let changed = reserve.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
         if changed.is_err() {
             return Err(PortError::Cancelled(format!(
-                "the task needs {} including its puts and state, but its memory is {} and other \
-                 tasks are using the host's memory reserve; the task will be retried without \
-                 counting a failed attempt; raise memory [insufficient-resources]",
+                "the task needs {} including its puts and state, but its memory limit is {} and \
+                 the host has no spare memory at the moment. The task will be retried without \
+                 counting a failed attempt. To prevent this, raise memory \
+                 [insufficient-resources]",
                 format_bytes(held),
                 format_bytes(grant)
             )));

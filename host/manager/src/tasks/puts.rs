@@ -69,7 +69,7 @@ impl Task {
         let (max, size) = (self.spec.attributes.max_puts, request.body.len() as u64);
         if unit.puts.len() >= max as usize {
             return Err(PortError::OutputLimit(format!(
-                "the unit of work already has {max} puts of {max}; raise max-puts or commit \
+                "the unit of work has reached its limit of {max} puts; raise max-puts or commit \
                  earlier [output-limit]"
             )));
         }

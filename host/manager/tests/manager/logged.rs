@@ -127,7 +127,7 @@ fn the_first_run_after_an_upgrade_names_changed_schedules_and_state_that_was_sha
 
 #[test]
 fn scheduled_puts_that_a_step_of_years_drops_are_named() {
-    let lines = logged("scheduled puts since 1970-02-01", || {
+    let lines = logged("puts scheduled since 1970-02-01", || {
         let mut rig = Rig::new();
         rig.define("q", &[("schedule", "@monthly")]);
         rig.clock.set(rig.handle.now().after(1_000 * 86_400_000));

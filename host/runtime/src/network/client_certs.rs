@@ -109,7 +109,7 @@ fn scope(entry: &Entry) -> Result<Scope, String> {
         return Err("processes is empty; name the processes that may use it".to_owned());
     }
     if entry.origins.is_empty() && entry.socket_hosts.is_empty() {
-        return Err("it is for no server; add origins or socket-hosts".to_owned());
+        return Err("it names no server; add origins or socket-hosts".to_owned());
     }
     let process = |name: &String| {
         ProcessName::new(name).map_err(|error| format!("a process name {}", error.fact()))

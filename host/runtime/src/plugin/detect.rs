@@ -121,7 +121,7 @@ fn several(fits: &[(&StyleDef, &HandlerExport)], file: &str) -> String {
         .map(|(def, _)| format!("\"{}\"", def.style))
         .collect();
     format!(
-        "\"{file}\" exports {}; the first is used, set style = {} in its manifest for another",
+        "\"{file}\" exports {}; the first is used. To use another, set style = {} in its manifest",
         exports.join(" and "),
         others.join(" or ")
     )
@@ -231,7 +231,8 @@ fn wrong_world(interfaces: &Interfaces, wanted: Style, file: &str) -> String {
     let (def, by, differs) = nearest_world(interfaces, wanted);
     let code = Code::WrongWorld;
     format!(
-        "\"{file}\" exports {exports}; the nearest world is {}, which exports {}: {differs} \
+        "\"{file}\" is not a handler: it exports {exports}; the nearest world is {}, which exports \
+         {}: {differs} \
          [{code}]",
         def.world,
         by.full()
@@ -290,12 +291,15 @@ fn nearest_world(
         let near = near.filter(|near| *near != interface);
         let meant = all_wanted().find(|(_, by)| Some(Name::of(by.name).interface) == near);
         if let Some((def, by)) = meant {
-            let text = format!("it has {} in its place; rename it", export.name);
+            let text = format!(
+                "the component exports {} instead; rename that export",
+                export.name
+            );
             return (def, by, text);
         }
     }
     let lacks = if exports.is_empty() {
-        "it has no exports at all (a library, or stripped); build it for that world"
+        "the component has no exports, so it may be a library; build it for that world"
     } else {
         "none of its exports is a handler; build it against that WIT world"
     };
@@ -368,7 +372,8 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
         });
         if let Some((def, by)) = sibling {
             return format!(
-                "of version {version} this host calls only {} ({} style), not {}; {build}",
+                "from version {version} of that package, this host can call only {} ({} style), \
+                 not {}; {build}",
                 by.full(),
                 def.style,
                 name.interface
@@ -379,7 +384,7 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
             false => "",
         };
         return format!(
-            "its version is {version}, and this host knows {}; {build}{spin}",
+            "the component uses version {version}, but this host supports {}; {build}{spin}",
             known.join(" and ")
         );
     }
@@ -399,7 +404,7 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
                 .unwrap_or_else(|| "is refused by the sandbox".to_owned());
             format!("its function {shown} {differs}; {build}")
         }
-        (Some(_), None) => format!("its function {shown} is refused by the sandbox; {build}"),
+        (Some(_), None) => format!("the sandbox cannot call its function {shown}; {build}"),
         (None, _) => format!("it lacks the function {shown}; {build}"),
     }
 }

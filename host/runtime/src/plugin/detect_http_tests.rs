@@ -119,7 +119,7 @@ fn another_version_of_wasi_http_is_told_what_is_known() {
         &http("wasi:http/incoming-handler@0.3.0", "handle", HANDLE),
         &[
             "exports wasi:http/incoming-handler@0.3.0; the nearest world is wasi:http/proxy",
-            "its version is 0.3.0, and this host knows 0.2",
+            "the component uses version 0.3.0, but this host supports 0.2",
         ],
         "wrong-world",
     );
@@ -129,7 +129,7 @@ fn another_version_of_wasi_http_is_told_what_is_known() {
             "handle",
             HANDLE,
         ),
-        &["its version is 0.2.0-rc-2023-11-10"],
+        &["the component uses version 0.2.0-rc-2023-11-10"],
         "wrong-world",
     );
 }
@@ -192,7 +192,10 @@ fn another_type_of_spin_sqs_is_told_what_differs() {
     );
     check(
         &sqs("handle-queue-mesage", "2.0.0", TEXT, ACTIONS, ""),
-        &[near, "it has handle-queue-mesage in its place; rename it"],
+        &[
+            near,
+            "the component exports handle-queue-mesage instead; rename that export",
+        ],
         "wrong-world",
     );
     // Types have no version at run time: what fits is called.

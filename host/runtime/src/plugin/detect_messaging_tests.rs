@@ -89,12 +89,13 @@ fn a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
         let parts = [
             near,
             &format!("exports wasmcloud:messaging/handler@{version};"),
-            &format!("its version is {version}, and this host knows 0.2;"),
+            &format!("the component uses version {version}, but this host supports 0.2;"),
             "build it against wasmcloud:messaging@0.2",
         ];
         check(&wasmcloud(version, HANDLE_BROKER), &parts, "wrong-world");
     }
-    let says = "of version 0.3.0 this host calls only wasmcloud:messaging/incoming-handler@0.3.0 \
+    let says = "from version 0.3.0 of that package, this host can call only \
+     wasmcloud:messaging/incoming-handler@0.3.0 \
                 (wasi-messaging style), not handler; build it against wasmcloud:messaging@0.2";
     check(
         &wasmcloud("0.3.0", HANDLE_BROKER),
@@ -123,7 +124,7 @@ fn a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
         let types = message_types("wasi:messaging@0.2.0-draft");
         foreign(&types, &interface, "handle", function)
     };
-    let says = "its version is 0.2.0, and this host knows 0.2.0-draft;";
+    let says = "the component uses version 0.2.0, but this host supports 0.2.0-draft;";
     check(&wasi("0.2.0", HANDLE_OWN), &[near, says], "wrong-world");
     let lent = HANDLE_OWN.replace("own", "borrow");
     let says = "takes \"message\" that is borrow<message> instead of own<message>";
@@ -189,8 +190,8 @@ fn of_two_shapes_the_first_is_used_with_a_warning() {
         detected.warning.as_deref(),
         Some(
             "\"orders.wasm\" exports oncue:handler/on-message@0.1.0 and \
-             wasmcloud:messaging/handler@0.2.0; the first is used, set style = \
-             \"wasmcloud-messaging\" in its manifest for another"
+             wasmcloud:messaging/handler@0.2.0; the first is used. To use another, set style = \
+             \"wasmcloud-messaging\" in its manifest"
         )
     );
     let chosen = detect_style(&both, Style::WasmcloudMessaging, "orders.wasm").expect("it fits");

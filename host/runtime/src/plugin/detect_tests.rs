@@ -148,7 +148,7 @@ fn a_handler_that_is_a_program_too_is_a_handler_and_says_so() {
     let judged = detect_style(&interfaces, Style::Auto, "orders.wasm").expect("a handler");
     assert_eq!(judged.style, Style::Message);
     let warning = judged.warning.expect("a warning");
-    let other = "set style = \"command\" in its manifest for another";
+    let other = "set style = \"command\" in its manifest";
     assert!(warning.contains(other), "{warning}");
     assert_eq!(style_of(&bytes, Style::Command), Ok(Style::Command));
 }
@@ -160,7 +160,7 @@ fn what_is_no_component_is_refused_with_the_reason() {
     check(b"#!/bin/sh\n", &["is not WebAssembly"], "plugin-refused");
     check(
         b"\x7fELF\x02\x01\x01\x00",
-        &["compiled object"],
+        &["native machine code"],
         "plugin-refused",
     );
     check(b"\0asm", &["is truncated at 4 bytes"], "plugin-refused");
@@ -171,7 +171,7 @@ fn what_is_no_component_is_refused_with_the_reason() {
     );
     check(
         &whole[..8],
-        &["exports nothing", "no exports at all"],
+        &["exports nothing", "has no exports"],
         "wrong-world",
     );
     let core = wat::parse_str("(module (func (export \"run\")))").expect("a module");
@@ -307,7 +307,7 @@ fn imports_and_world_are_told_at_once_with_a_cure_for_each() {
             "acme:bank/pay@1.0.0, acme:bank/loan@1.0.0, oncue:handler/queues@0.9.0",
             "remove the import, or compose",
             "build it against oncue:handler@0.1 [plugin-refused]; also ",
-            "its version is 0.9.0, and this host knows 0.1",
+            "the component uses version 0.9.0, but this host supports 0.1",
         ],
         "wrong-world",
     );

@@ -115,7 +115,7 @@ pub(crate) fn header_error(bytes: &[u8]) -> Option<String> {
     }
     if bytes.starts_with(ELF) {
         return Some(
-            "is a compiled object, not WebAssembly; deploy the .wasm file that it was compiled \
+            "is native machine code, not WebAssembly; deploy the .wasm file that it was compiled \
             from"
                 .to_owned(),
         );

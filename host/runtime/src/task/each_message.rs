@@ -187,7 +187,8 @@ impl Handler for EachMessage<'_> {
     }
 
     fn discard_instance(&mut self) {
-        let remark = "[the last calls above ran speculatively on this worker and were discarded]";
+        let remark = "[the last calls above ran ahead of the host's confirmation, and their \
+         results were discarded]";
         self.run.log.remark(remark);
         self.live = None;
     }

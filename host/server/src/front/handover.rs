@@ -195,8 +195,8 @@ impl Front {
             None => {
                 let why = self.trouble.lock().clone();
                 let detail = format!(
-                    "the store was released to host \"{successor}\", but no owner is serving \
-                     yet: {why}; see \"oncue hosts\""
+                    "the store was handed over to host \"{successor}\", but no host is serving \
+                     requests yet: {why}; see \"oncue hosts\""
                 );
                 Err(Problem::new(Code::CommitUnknown, detail))
             }

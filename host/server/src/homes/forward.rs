@@ -272,8 +272,9 @@ impl<'a> Forward<'a> {
             _ if faults.iter().any(|it| it.path == REPEAT_ONLY) => Problem::new(
                 Code::CommitUnknown,
                 format!(
-                    "put is disabled for queue \"{queue}\", and its home \"{home}\" runs an older \
-                     release that cannot check for an earlier attempt; enable put, then retry"
+                    "put is disabled for queue \"{queue}\", and its home queue manager \"{home}\" \
+                     runs an older release that cannot check whether an earlier attempt of this \
+                     put succeeded; enable put, then retry"
                 ),
             ),
             // Unchanged, these errors would seem to be about the client or this host.
@@ -301,8 +302,10 @@ impl<'a> Forward<'a> {
 
     fn not_done(&self, why: impl Display) -> Problem {
         let (queue, home) = (&self.to.queue, &self.to.manager);
-        let detail =
-            format!("queue \"{queue}\": nothing was done at its home manager \"{home}\": {why}");
+        let detail = format!(
+            "queue \"{queue}\": its home queue manager \"{home}\" did not carry out the \
+             request: {why}"
+        );
         Problem::new(Code::HomeUnreachable, detail)
     }
 
@@ -312,7 +315,8 @@ impl<'a> Forward<'a> {
         }
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(
-            "queue \"{queue}\": its home \"{home}\" may or may not have carried out the request: \
+            "queue \"{queue}\": it is unknown whether its home queue manager \"{home}\" carried \
+             out the request: \
              {why}; retry a put only with an idempotency key"
         );
         Problem::new(Code::CommitUnknown, detail)

@@ -223,7 +223,8 @@ async fn ping_channel(
     params(("sender" = String, Path, description = "A queue manager that sends to this one")),
     responses(
         (status = 200,
-            description = "The sender, whose next batch binds its name to a token again",
+            description = "The sender. The next token that sends under its name becomes the only \
+             one allowed to",
             body = SenderView),
         Common, Absent, Conflict
     )

@@ -113,7 +113,7 @@ async fn roll_back_plugin(
     params(
         ("plugin" = String, Path, description = "The plugin"),
         ("digest" = Option<String>, Query,
-            description = "Only if the next version's digest begins with this")
+            description = "Promotes only if the new version's digest begins with this text")
     ),
     responses(
         (status = 200, description = "The new version is active", body = Promoted),

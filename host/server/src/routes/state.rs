@@ -63,7 +63,7 @@ impl SetRequest {
             "ttl" => self.ttl = millis_or_never(raw)?,
             "if-revision" => self.if_revision = Some(revision(raw)?),
             _ if self.value.is_some() => {
-                return Err("is given together with the other form; remove one".to_owned());
+                return Err("is given both as text and as base64; remove one".to_owned());
             }
             "value" => self.value = Some(Bytes::from(text(raw)?.to_owned())),
             _ => {

@@ -248,7 +248,7 @@ fn field_of(name: &str, faults: &mut Faults) -> Option<&'static str> {
 fn unknown_header(name: &str) -> String {
     if name == header::ID {
         let hint = "leave it out, and use idempotency-key to make retries safe";
-        return format!("is given by the queue manager; {hint}");
+        return format!("is set by the queue manager; {hint}");
     }
     if header::RESPONSE_ONLY.contains(&name) {
         return "is only valid in responses; leave it out".to_owned();
@@ -367,7 +367,7 @@ mod tests {
         let wanted = [
             "\"oncue-expiry\" is \"10\", which has no unit",
             "\"oncue-group\" is given twice",
-            "\"oncue-id\" is given by the queue manager",
+            "\"oncue-id\" is set by the queue manager",
             "\"oncue-idempotency-key\" is not a header of a put; did you mean \"idempotency-key\"?",
             "\"oncue-priority\" is \"12\"; use a whole number from 0 to 9",
             "\"oncue-prority\" is not a header of a put; did you mean \"oncue-priority\"?",

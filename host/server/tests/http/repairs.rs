@@ -197,7 +197,7 @@ async fn a_form_that_has_sent_its_copy_says_that_it_sends_no_other() {
     console::post(&server, &path, &form)
         .await
         .is(409)
-        .has("already sent its copy");
+        .has("was already submitted");
 }
 
 #[tokio::test]

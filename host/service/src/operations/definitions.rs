@@ -165,8 +165,8 @@ impl Definitions<'_> {
             return Ok(Some(guard));
         }
         let detail = format!(
-            "token \"{}\" has the right to define {own} existing queues, and its quota is \
-             {share}; delete some queues, or ask an operator to define more",
+            "token \"{}\" already covers {own} existing queues with its define right, and its \
+             quota is {share}; delete some queues, or ask an operator to define more",
             identity.name
         );
         Err(ApiError::new(Code::TooManyDefinitions, detail))

@@ -117,7 +117,8 @@ impl Backup {
             let counted = self.summary.contents.messages;
             if messages != counted {
                 return Err(StoreError::Corrupt(format!(
-                    "the queues count {counted} messages, but the backup found {messages}"
+                    "the queues' depths add up to {counted} messages, but the backup found \
+                     {messages}"
                 )));
             }
             frame::write(&mut out, &mut checksum, &Record::End {}, &[]);

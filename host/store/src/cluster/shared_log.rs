@@ -148,7 +148,10 @@ impl SharedLog {
             return Err(Mismatch::OtherStore.into());
         }
         if end < known {
-            let what = format!("its log ends with entry {end}, but entry {known} was acknowledged");
+            let what = format!(
+                "the database's log ends with entry {end}, but entry {known} was \
+             acknowledged"
+            );
             return Err(Mismatch::Lost(what).into());
         }
         agree(mark.position, state.end)?;
@@ -267,7 +270,7 @@ fn agree(known: Position, found: Position) -> Result<(), Mismatch> {
     }
     match known.number == found.number && known != found {
         true => Err(Mismatch::Lost(format!(
-            "entry {} of its log is not the one that was acknowledged",
+            "entry {} of the database's log differs from the one that was acknowledged",
             known.number
         ))),
         false => Ok(()),

@@ -141,7 +141,8 @@ pub enum OpenError {
     /// The database of a shared store lacks commits that this host knows were acknowledged.
     #[error(
         "the database lacks acknowledged commits that the copy in \"{}\" has seen: {what}; check \
-         --store, and bring back the server that has them. To continue without them, start each \
+         --store, and restart the database server that has those commits. To continue without \
+         them, start each \
          host once with --accept-loss [store-corrupt]",
         path.display()
     )]

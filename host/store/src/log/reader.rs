@@ -84,7 +84,9 @@ impl Reader {
         match known {
             Some(known) => self.expect_up_to(known.number),
             None => self.findings.remarks.push(
-                "the high-water file is missing or damaged; data loss may go unnoticed".to_owned(),
+                "the high-water file, which records the last durable commit, is missing or \
+                 damaged; data loss may go unnoticed"
+                    .to_owned(),
             ),
         }
         match &resume {

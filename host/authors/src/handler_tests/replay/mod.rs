@@ -132,7 +132,10 @@ fn input_notes(args: &ReplayArgs, changes: &[&str]) -> impl Iterator<Item = Stri
             "the replay uses recorded values instead of the manifest's: {changes}; see --manifest"
         ),
     });
-    let state = (!args.state.is_empty()).then_some("the host's state may differ from --state");
+    let state = (!args.state.is_empty()).then_some(
+        "the values given with --state are not part of \
+     the recording, so the real host may have had different ones",
+    );
     manifest.into_iter().chain(state.map(str::to_owned))
 }
 
@@ -168,15 +171,16 @@ fn confirm_fix(
     if may_not_repeat && failed.is_some_and(|it| ends_in(it, recorded.clone(), Outcome::Committed))
     {
         return Err(
-            "the failed version succeeds too in an unchanged replay, so the failure was not \
-             reproduced"
+            "the plugin version that originally failed also succeeds in this replay, so the \
+             failure was not reproduced"
                 .to_owned(),
         );
     }
     if recorded.outcome == Outcome::PastDeadline && failed.is_none() {
         return Err(
-            "the failed version may meet its deadline on this machine too; to confirm the fix, \
-             copy that version into this folder as PLUGIN.wasm"
+            "the original failure was a timeout, which may not happen on this machine with either \
+             version; to compare the two, copy the plugin version that failed into this folder as \
+             PLUGIN.wasm"
                 .to_owned(),
         );
     }

@@ -221,8 +221,9 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     let mut notes = recorded.notes.clone();
     if recorded.outcome == Outcome::PastDeadline {
         notes.push(
-            "whether a handler misses its deadline depends on the machine and its load; in a \
-             replay, a host call that was still waiting at the deadline never returns"
+            "whether a handler misses its deadline depends on the machine and its load; if the \
+             handler was waiting for a host call when the deadline expired, the replay waits at \
+             the same call until the deadline"
                 .to_owned(),
         );
     }

@@ -66,9 +66,9 @@ impl fmt::Display for Doubt {
             ),
             Self::NoComparison { seeds } => write!(
                 formatter,
-                "this version succeeds with {seeds} other random seeds, but the failure may be \
-                 rarer than that; to confirm the fix, copy the failed version into this folder as \
-                 PLUGIN.wasm"
+                "this version succeeds with {seeds} other random seeds, but a rare failure could \
+                 still be missed; to compare the two versions, copy the plugin version that failed \
+                 into this folder as PLUGIN.wasm"
             ),
         }
     }

@@ -66,9 +66,10 @@ impl BackupInfo {
 fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
     if reader.databases() > 0 {
         screen.say(&format!(
-            "the backup defines {}, whose contents are not restored; a restored message that was \
-             already committed there is recognised only while the inbox table still has its row \
-             (see inbox-retention), and a message that is put again counts as a new one",
+            "the backup has the definition of {} but none of its data. A restored message that the \
+             database has already committed is skipped only if the inbox table still has its row \
+             (see inbox-retention). A message that an application puts again is handled as a new \
+             message",
             number_of(reader.databases(), "database")
         ));
     }

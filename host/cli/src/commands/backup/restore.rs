@@ -50,7 +50,8 @@ pub(in crate::commands) fn run(
     }
     refuse_copy(
         data,
-        "to restore locally, stop the host and remove its copy of the shared store; to restore \
+        "to restore as a local store, stop the host and remove its copy of the shared store; to \
+         restore \
          into a database, use --store",
     )?;
     let _locks = claim(data)?;

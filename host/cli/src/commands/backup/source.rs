@@ -157,8 +157,9 @@ impl<'a> Source<'a> {
             None => "no accepted loss".to_owned(),
         };
         let history = format!(
-            "this copy knows of {known}; if --accept-loss was used later, this copy may have \
-             diverged, so prefer a copy that knows of the latest loss, whatever its entry number"
+            "this copy knows of {known}; if a host was started with --accept-loss after that, this \
+             copy is out of date, so back up the copy of a host that has recorded the most recent \
+             loss, even if its log is shorter"
         );
         for warning in copy.warnings().iter().chain([&history]) {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.

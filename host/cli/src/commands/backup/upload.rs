@@ -46,8 +46,8 @@ pub(super) fn run(
     done?;
     BackupInfo::of(reader).report(context, &format!("restored to {database}"))?;
     context.screen.say(
-        "backups do not include plugins, tokens or settings; the first host that you start with \
-         --store must be one that has those files",
+        "backups do not include plugins, tokens or settings; start a host that still has those \
+         files first, so that it uploads its plugins and tokens to the store",
     );
     super::note_databases(&context.screen, reader);
     Ok(())
@@ -76,7 +76,8 @@ fn upload(built: &Path, database: &Postgres) -> Result<(), Failure> {
     store.close();
     done.map_err(|error| {
         let cure =
-            "the backup was restored either completely or not at all; run this command again";
+            "it is unknown whether the restore succeeded, but it cannot be partial; run this \
+             command again";
         let is_refused = error.kind() == io::ErrorKind::AlreadyExists;
         failed(error).with_faults(Vec::from_iter((!is_refused).then(|| cure.to_owned())))
     })

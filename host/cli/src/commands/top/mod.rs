@@ -28,7 +28,7 @@ const UNBOUNDED: usize = 100_000;
 
 /// The key legend on the last line of the screen.
 const KEYS: &str =
-    "q quit   sort: d depth  n name  o oldest  p puts  l left  r growth   e empty   arrows scroll";
+    "q: quit | sort: (d)epth (n)ame (o)ldest (p)ut (l)eft g(r)owth | e: empty queues";
 
 /// Runs `top` interactively, or prints one frame with `--once` or when stdout is not a terminal.
 pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {

@@ -53,8 +53,8 @@ impl HoldReason {
             Self::HomeElsewhere(home) => write!(f, "its home is queue manager \"{home}\""),
             Self::Moving => f.write_str("the queue is being moved to another queue manager"),
             _ => f.write_str(
-                "the queue's handler may use a queue that is being moved to another \
-             queue manager",
+                "the queue's handler has a grant for a queue that is being moved to another queue \
+                 manager",
             ),
         }
     }
@@ -169,8 +169,8 @@ impl HoldReason {
             }
             Self::TargetBusy(target) => write!(
                 f,
-                "target \"{target}\" has reached its target.max-tasks limit, so its queues take \
-                 turns"
+                "target \"{target}\" has reached its target.max-tasks limit, so its queues wait \
+                 for a free task"
             ),
             Self::RateLimited(target) => write!(
                 f,
@@ -224,7 +224,10 @@ impl fmt::Display for HoldReason {
             Self::NoChannel => f.write_str("no channel uses this transmission queue; define one"),
             Self::ChannelStopped(text) | Self::ChannelRetrying(text) => f.write_str(text),
             Self::HomeElsewhere(_) | Self::Moving | Self::UsesMovingQueue => self.fmt_home(f),
-            Self::TriggerPending => f.write_str("a trigger of the queue is already pending"),
+            Self::TriggerPending => f.write_str(
+                "the queue's trigger has already fired and is \
+             waiting to be processed",
+            ),
             Self::TriggerOffByOperator => {
                 f.write_str("an operator turned the trigger off; turn it on to start tasks")
             }

@@ -73,9 +73,9 @@ pub(super) fn reapplied(
         return accepted(shared, put).map(Some);
     }
     let problem = format!(
-        "it cannot keep its id {old} after a restore, so its queue's handler might commit it a \
-         second time; discard it if that handler's table oncue_inbox has a value for that id, and \
-         redrive it by its id otherwise"
+        "it lost its original id {old} in a restore, so the next handler could commit it a second \
+         time. Look for that id in the table oncue_inbox of the next handler's database: discard \
+         this message if the row has a value, and otherwise redrive it by id"
     );
     let mut put = dead_letter(shared, put, DeadLetterReason::InDoubt, &problem);
     if let Some(record) = &mut put.dead_letter {

@@ -133,14 +133,15 @@ fn judge(
     }
     if shared.now().since(intent.since) >= intent.keep_for {
         return Ok(Verdict::Unknowable(format!(
-            "it was not asked within its inbox-retention of {}",
+            "the database could not be checked before its inbox-retention of {} had passed",
             format_duration(intent.keep_for)
         )));
     }
     if inbox != intent.inbox {
         return Err(
-            "the database now has another inbox table than the one that the handler used; restore \
-             its url, or delete its definition by force to make the messages dead letters"
+            "the database's inbox table is not the one that the handler used; change the \
+             database's url back, or delete its definition with --force to move the messages to \
+             the dead-letter queue"
                 .to_owned(),
         );
     }

@@ -94,9 +94,9 @@ impl Manager {
             }
             Some(entry) if entry.counts.depth() > 0 => {
                 let text = format!(
-                    "channel \"{name}\" has messages on queue \"{queue}\"; let it send them, or \
-                     stop it, clear the queue and reset the channel to set aside any batch in \
-                     doubt"
+                    "channel \"{name}\" has messages on queue \"{queue}\"; wait until they are \
+                     sent. To delete it sooner, stop the channel, clear the queue, and reset the \
+                     channel so that unconfirmed messages become dead letters"
                 );
                 return Err(ApiError::new(Code::QueueNotEmpty, text));
             }

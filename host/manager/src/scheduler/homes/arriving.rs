@@ -22,9 +22,10 @@ use crate::scheduler::targets::Targets;
 /// moved. This happens if that manager was restored from a backup.
 fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     format!(
-        "its home is already \"{home}\", which may have handled the messages that \"{from}\" \
-         still has; at \"{from}\" run \"oncue queue move {queue} --to {home} --force\", which \
-         sends those messages again; to avoid duplicates, first stop the channel and remove them"
+        "the queue is already stored at \"{home}\", which may have handled messages that \
+         \"{from}\" still has. To finish the move, run \"oncue queue move {queue} --to {home} \
+         --force\" at \"{from}\". That sends those messages again, so to avoid duplicates, first \
+         stop the channel and remove them"
     )
 }
 
@@ -94,7 +95,7 @@ impl HomeTable {
             }
             let (own, state) = (&shared.name, channel.status.lock().word());
             let why = format!(
-                "the move waits for the channel from \"{own}\" to \"{from}\", which is {state}"
+                "the move is waiting for the channel from \"{own}\" to \"{from}\", which is {state}"
             );
             return Ok(HomeAnswer::Waits(why));
         }
@@ -129,7 +130,7 @@ impl Manager {
                 }
                 MoveStep::Cancel => HomeAnswer::Taken(row.last),
                 _ => HomeAnswer::Refused(
-                    "the receiving queue manager does not know this move; cancel it".to_owned(),
+                    "the receiving queue manager has no record of this move; cancel it".to_owned(),
                 ),
             });
         };
@@ -189,7 +190,9 @@ impl Manager {
                 ..mine
             });
             let waits = HomeAnswer::Waits(
-                "the destination queue manager is pausing its own puts to the queue".to_owned(),
+                "the destination queue manager is waiting for its own puts to the queue to \
+                 finish"
+                    .to_owned(),
             );
             let staged = self.stage_move(&queue, row, None, now);
             return staged.then(|_, _| Ok(waits));

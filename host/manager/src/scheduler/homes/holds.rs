@@ -74,7 +74,10 @@ pub(super) fn users_of(cx: &Context, queue: &QueueName) -> Option<String> {
     let phase = cx.shared.homes.move_of(queue)?.phase;
     let (mut running, own) = (cx.tasks.running.iter(), &cx.shared.name);
     if let Some((task, _)) = running.find(|(_, task)| uses(task, queue, phase)) {
-        return Some(format!("the move waits for task {task} of \"{own}\""));
+        return Some(format!(
+            "the move is waiting for task {task} on queue manager \"{own}\" to \
+         finish"
+        ));
     }
     let leased = cx.catalog.queues.get(queue)?.counts.leased;
     (leased > 0).then(|| {

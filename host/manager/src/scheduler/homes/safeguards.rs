@@ -52,8 +52,9 @@ impl HomeTable {
         let present = safeguards_of(&cx.catalog, targets, entry);
         if let Some(brake) = present.difference(&row.safeguards).find(|it| it.is_brake()) {
             let why = format!(
-                "an operator has stopped the queue here since the move began; {} at \"{}\" \
-                 instead, and undo the stop here",
+                "an operator stopped the queue on this queue manager after the move began, and the \
+                 destination would keep running it. To continue the move, {} at \"{}\", then undo \
+                 the stop here",
                 brake.instruction(),
                 record.other
             );
@@ -71,7 +72,8 @@ impl HomeTable {
         Ok(waiting.first().map(|channel| {
             let (name, state) = (&channel.name, channel.status.lock().word());
             format!(
-                "the outputs of the queue's handler wait for channel \"{name}\", which is {state}"
+                "messages that the queue's handler put have not yet been sent by channel \
+                 \"{name}\", which is {state}"
             )
         }))
     }
@@ -141,8 +143,8 @@ pub(super) fn precautions_of(
         && target.circuit.outage().is_some()
     {
         let why = format!(
-            "the circuit of target \"{0}\" is open, and would be closed at the new home; wait \
-             for the circuit to close, or run \"oncue target close {0}\"",
+            "the circuit of target \"{0}\" is open, but the destination queue manager would resume \
+             calling the target; wait for the circuit to close, or run \"oncue target close {0}\"",
             target.name()
         );
         return Err(refused(queue, why));
@@ -154,8 +156,8 @@ pub(super) fn precautions_of(
         let state = channel.status.lock().word();
         if matches!(state, "stopped" | "retrying") {
             let why = format!(
-                "messages that the queue's handler put may be waiting for channel \"{0}\", which \
-                 is {state}, and outputs from the new home would overtake them; see \"oncue \
+                "channel \"{0}\" is {state} and may still hold messages that the queue's handler \
+                 put, so messages put after the move could overtake them; see \"oncue \
                  channel show {0}\"",
                 channel.name
             );
@@ -176,7 +178,8 @@ fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<()
         return Ok(());
     };
     let why = format!(
-        "dead letter {} blocks one of its groups; redrive or discard the queue's dead letters",
+        "dead letter {} blocks a message group of the queue; redrive or discard the queue's dead \
+         letters",
         blocker.id
     );
     Err(refused(queue, why))
@@ -199,8 +202,8 @@ fn check_no_restored_message(catalog: &Catalog, entry: &QueueEntry) -> Result<()
     };
     let why = format!(
         "message {id} was put before a restore or a repair, so database \"{database}\" may have \
-         committed it, and the new home would handle it again; let such messages be handled here \
-         first"
+         committed it, and the destination queue manager would handle it again; wait until such \
+         messages have been handled here"
     );
     Err(refused(&entry.name, why))
 }
@@ -224,8 +227,8 @@ pub(super) fn unmet_precautions(
         && serving.is_none_or(|it| it.digest != *digest)
     {
         unmet.push(format!(
-            "activate version {digest:.64} of its plugin, which \"{from}\" runs because of a \
-             rollout or a rollback"
+            "activate version {digest:.64} of its plugin, because \"{from}\" runs that version \
+             after a rollout or a rollback"
         ));
     }
     match plugin_with_state(catalog, entry) {

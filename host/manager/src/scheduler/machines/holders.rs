@@ -94,7 +94,7 @@ impl Machines {
             && seen.has(longest)
         {
             text.push_str(&format!(
-                "; queue \"{longest}\" has waited longer and comes first"
+                "; queue \"{longest}\" has waited longer and gets the next free resources"
             ));
         }
         let whose = if places == [Place::Host] {

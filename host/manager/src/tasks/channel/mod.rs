@@ -200,13 +200,15 @@ impl<'a> Sender<'a> {
             }
             TransferAnswer::Full(queue) => format!("queue \"{queue}\" is full"),
             TransferAnswer::WrongManager(name) => format!(
-                "the queue manager at the channel's URL is named \"{:.128}\" and accepted \
-                 nothing; correct the URL or that name, then start the channel",
+                "the queue manager at the channel's URL is named \"{:.128}\", which is not the \
+                 channel's name, so nothing was delivered; correct the URL or that name, then \
+                 start the channel",
                 name.escape_debug().to_string()
             ),
             TransferAnswer::NameTaken => format!(
-                "\"{peer}\" has the name \"{own}\" bound to another token, or uses that name \
-                 itself; give each queue manager its own name, or run \"oncue channel release \
+                "queue manager \"{peer}\" refuses messages from \"{own}\", because a different \
+                 token already sends under that name, or it has that name itself; give each queue \
+                 manager its own name, or run \"oncue channel release \
                  {own}\" there, then start the channel"
             ),
         }

@@ -74,8 +74,8 @@ impl Sender<'_> {
             _ if sent.is_cause_of(error) => (MAX_REFUSALS, super::reason(error)),
             LinkError::Unanswered(_) if sent.bytes >= LARGE_BYTES && !has_timed_out => {
                 let why = format!(
-                    "each request with its {} bytes failed while small ones succeeded; raise the \
-                     size limit of the proxy ({})",
+                    "the message ({} bytes) could not be sent although smaller messages could, \
+                     which suggests that a proxy limits the request size; raise that limit ({})",
                     sent.bytes,
                     super::reason(error)
                 );

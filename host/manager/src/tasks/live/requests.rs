@@ -304,7 +304,8 @@ impl LiveSession {
             };
             if self.is_request_cancelled() {
                 return Err(PortError::Cancelled(
-                    "the queue that must reply cannot start a task while this task runs, so this \
+                    "the handler is waiting for a reply, but there are no free resources to start \
+                     the task that would send it, so this \
                      task is cancelled and will be retried [insufficient-resources]"
                         .to_owned(),
                 ));
@@ -315,8 +316,8 @@ impl LiveSession {
                 || self.shared.move_waits_for(&self.spec.attributes)
             {
                 return Err(PortError::Cancelled(
-                    "a queue that this handler uses is moving; the message is tried again \
-                     afterwards [queue-moving]"
+                    "a queue that this handler uses is moving to another queue manager; the \
+                     message is retried after the move [queue-moving]"
                         .to_owned(),
                 ));
             }

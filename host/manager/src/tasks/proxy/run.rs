@@ -93,7 +93,8 @@ impl ProxySession {
         // Only a silent link excuses the call. A slow link may be flooded by the handler itself.
         if is_late && delay > self.task.spec.attributes.task_deadline / 2 {
             report.end = CallEnd::HostFailed(format!(
-                "ran past task-deadline while a worker waited {} for the host; no failed attempt \
+                "ran past task-deadline because its worker spent {} waiting for the host; no \
+                 failed attempt \
                  is counted; check the network, or raise task-deadline",
                 format_duration(delay)
             ));

@@ -127,8 +127,8 @@ impl RemoteTask<'_> {
             _ => {
                 return self
                     .evict(
-                        "the worker continued a handler call instead of waiting for the host's \
-                         response",
+                        "protocol error: the worker continued a handler call instead of waiting \
+                         for the host's response",
                     )
                     .await;
             }

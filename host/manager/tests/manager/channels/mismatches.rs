@@ -84,7 +84,7 @@ fn a_copy_of_the_sender_that_uses_a_number_again_is_not_taken_for_a_repeat() {
     assert_eq!(copy.reset(Resend), 0);
     copy.send_to(&mut berlin);
     paris.order("three", &mut berlin);
-    assert_stopped(&mut paris, "sender-behind", "a copy runs elsewhere");
+    assert_stopped(&mut paris, "sender-behind", "running elsewhere");
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "other"]);
 }
 
@@ -110,7 +110,7 @@ fn a_restored_receiver_stops_the_channel_and_a_batch_that_it_has_is_not_resent()
     let mut berlin = restored(&berlin);
     paris.start();
     paris.send_to(&mut berlin);
-    assert_stopped(&mut paris, "receiver-restored", "identity has changed");
+    assert_stopped(&mut paris, "receiver-restored", "store was restored");
     paris.reset(Resend);
     paris.order("three", &mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
@@ -162,7 +162,7 @@ fn a_second_sender_of_a_name_is_stopped_by_its_identity_and_by_its_origin() {
         .unwrap();
     twin.start();
     twin.send_to(&mut berlin);
-    assert_stopped(&mut twin, "other-sender", "share a name");
+    assert_stopped(&mut twin, "other-sender", "the same name");
     assert_eq!(berlin.rig.bodies("orders"), ["one"]);
 }
 
@@ -247,5 +247,5 @@ fn a_ping_that_finds_a_mismatch_stops_an_idle_channel_for_its_reset() {
     paris.send_to(&mut berlin);
     assert!(paris.rig.drive(ping).unwrap().mismatch.is_some());
     paris.send_to(&mut berlin);
-    assert_stopped(&mut paris, "receiver-restored", "identity has changed");
+    assert_stopped(&mut paris, "receiver-restored", "store was restored");
 }

@@ -92,9 +92,9 @@ fn no_definition_strands_messages_and_no_manifest_sets_a_home() {
     net.at[C].put("q", "m");
     for (site, queue, home, words) in [
         (A, "q", "b", "would strand 1 message"),
-        (B, "q", "b", "would be stranded"),
-        (B, "q", "", "would be stranded"),
-        (C, "q", "b", "would be overtaken"),
+        (B, "q", "b", "would be left behind"),
+        (B, "q", "", "would be left behind"),
+        (C, "q", "b", "would overtake"),
         (C, DEAD, "a", "belongs to this manager"),
         (C, "to.b", "a", "belongs to this manager"),
     ] {

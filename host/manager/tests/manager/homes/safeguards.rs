@@ -185,7 +185,7 @@ fn a_queue_does_not_move_away_from_a_dead_letter_that_blocks_a_group() {
     };
     net.at[C].put_with("q", "too long", options);
     net.finish();
-    refused(net.order(A, to(B)), "blocks one of its groups");
+    refused(net.order(A, to(B)), "blocks a message group");
     let (handle, all) = (net.at[A].handle.clone(), DeadLetterFilter::default());
     net.at[A]
         .ask(handle.dead_letters().redrive(&name(DEAD), &all))
@@ -231,7 +231,7 @@ fn a_third_manager_keeps_the_old_home_while_a_handler_has_an_uncommitted_put_for
     net.at[C].got(&task);
     task.put(plain("q", "by way of a")).unwrap();
     let changed = net.at[C].try_define("q", &[("home", "b")]);
-    refused(changed, "would be overtaken");
+    refused(changed, "would overtake");
     net.at[C].end(&task, CallEnd::Ok);
     net.finish();
     net.at[C].define("q", &[("home", "b")]);

@@ -72,7 +72,7 @@ impl PluginEntry {
         let file = self.wanted.as_ref().and_then(Candidate::digest).cloned();
         let (Some(file), Some(good)) = (file, &self.good) else {
             return Err(format!(
-                "plugin \"{plugin}\" has no serving version to roll back; deploy a working \
+                "plugin \"{plugin}\" has no active version to roll back; deploy a working \
                 version"
             ));
         };
@@ -80,7 +80,8 @@ impl PluginEntry {
         let previous = self.previous(Some(&serving));
         let Some(component) = previous.into_iter().next() else {
             return Err(format!(
-                "plugin \"{plugin}\" has no good version before {}; deploy a working version \
+                "plugin \"{plugin}\" has no working version older than {}; deploy a working \
+                 version \
                 instead",
                 serving.short()
             ));

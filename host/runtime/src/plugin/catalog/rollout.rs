@@ -255,9 +255,9 @@ impl PluginEntry {
                 };
                 let pinned = pin.component.short();
                 let reason = format!(
-                    "version {short} {state}, and the version before it, {pinned}, cannot be \
-                     loaded (put {pinned} into the plugins directory, or let {short} serve with \
-                     oncue plugin promote {plugin}): {reason}"
+                    "version {short} {state}, and the previous version {pinned} cannot be loaded: \
+                     {reason}. Put version {pinned} into the plugins directory, or use version \
+                     {short} by running oncue plugin promote {plugin}"
                 );
                 return (CheckStatus::Failed(reason, again), None, job);
             }
@@ -295,8 +295,8 @@ fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, Stri
         "a trigger-style handler gets its own messages, so the host cannot divide them between two \
          versions"
     } else if seen_by_handlers(current) != seen_by_handlers(next) {
-        "the versions embed different process attributes; add a manifest file, which applies to \
-        both versions"
+        "the versions embed different process attributes; add a separate manifest file, so that \
+         both versions get the same attributes"
     } else {
         return Ok(next.version.style);
     };

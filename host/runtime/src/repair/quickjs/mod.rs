@@ -22,12 +22,14 @@ pub(crate) const GUARD: &str = "oncue:dropped-promise";
 
 /// The error message for a JavaScript handler that was terminated because it used a promise that
 /// QuickJS would drop.
-pub(crate) const DROPPED_PROMISE: &str = "waited for a promise or rejected one (async, await, \
-    then), which QuickJS drops when the handler returns; move the handler into a fresh project \
+pub(crate) const DROPPED_PROMISE: &str = "used a promise (async, await or then) that was still \
+ pending or was rejected when the handler returned, and this QuickJS build would silently discard \
+ it; move the handler into a new project \
     created by \"oncue new\", which supports promises, or avoid promises";
 
-const UNKNOWN_RUNTIME: &str = "has a componentize-qjs runtime that this host cannot fully guard, \
-    so a message may commit although a promise was dropped or rejected, and Math.random may \
+const UNKNOWN_RUNTIME: &str = "was built with a version of componentize-qjs whose promises this \
+ host cannot check, so a message may commit although a promise was dropped or rejected, and \
+ Math.random may \
     repeat in every instance; build it with componentize-qjs 0.4.5 or 0.5.0";
 
 /// A built-in string that appears in the data of every QuickJS engine.

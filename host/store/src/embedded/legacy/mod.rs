@@ -95,7 +95,10 @@ fn open_checked(
     let known = high_water(dir).map_err(disk)?;
     let mut findings = journal_check::check(&path).map_err(disk)?;
     if known.is_none() {
-        tracing::warn!("the high-water file is missing or damaged; data loss may go unnoticed");
+        tracing::warn!(
+            "the high-water file, which records the last durable commit, is missing or \
+         damaged; data loss may go unnoticed"
+        );
         if !dir.has(Marker::Running).map_err(disk)? {
             findings.distrust_torn_end();
         }

@@ -298,7 +298,7 @@ fn accept_loss(
     }
     if dir.archive.lines().is_empty() {
         tracing::warn!(
-            "no message is missing from the queues' counts; omit --accept-loss at the next start"
+            "the queues' depths show that no message was lost; omit --accept-loss at the next start"
         );
     }
     let format = FormatRow {

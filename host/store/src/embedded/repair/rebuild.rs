@@ -187,10 +187,12 @@ impl Rebuild<'_> {
             match depths.get(number) {
                 Some(counted) if *counted == depth => {}
                 Some(counted) => changes.push(format!(
-                    "queue \"{name}\" has depth {depth}; its last readable count was {counted}"
+                    "queue \"{name}\" has {depth} messages after the repair; before the damage it \
+                     had {counted}"
                 )),
                 None => changes.push(format!(
-                    "queue \"{name}\" has depth {depth}; its count is lost"
+                    "queue \"{name}\" has {depth} messages after the repair; its depth before the \
+                     damage is unknown"
                 )),
             }
             if !scan::is_defined(self.engine, view, name)? {

@@ -251,7 +251,10 @@ fn each_part(
         }
     }
     if found != counted {
-        let what = format!("the queues count {counted} messages, but have {found}");
+        let what = format!(
+            "the queues' depths add up to {counted} messages, but {found} were \
+         found"
+        );
         return Err(damaged(StoreError::Corrupt(what)));
     }
     take(frame.batch())

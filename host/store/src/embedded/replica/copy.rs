@@ -191,7 +191,7 @@ impl LocalCopy {
             && engine.end().number < base.position.number
             && base.bytes < engine.disk_used()
         {
-            self.discard("its disk is full, and the store has shrunk");
+            self.discard("this host's disk is full, and a fresh copy would be smaller");
         }
         maintained
     }

@@ -230,8 +230,9 @@ impl Follower {
         }
         if let Some(what) = state.loss.as_ref().filter(|_| !accepts_loss) {
             return Err(Fault::Database(io::Error::other(format!(
-                "the database has lost acknowledged commits ({what}); bring back the server that \
-                 has them, or start a host once with --accept-loss to continue without them"
+                "the database has lost acknowledged commits ({what}); restart the database server \
+                 that has those commits, or start a host once with --accept-loss to continue \
+                 without them"
             ))));
         }
         match self

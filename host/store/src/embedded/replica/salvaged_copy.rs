@@ -82,9 +82,10 @@ impl SalvagedCopy {
              the database still has the store, back up through a running host instead"
         )];
         if original.has_diverged() {
-            let warning = "this copy has diverged from the database, which lost some of its \
-                commits: it lacks everything that was committed after that loss, even if its entry \
-                number is the highest; restoring it handles messages again that were handled since";
+            let warning = "the database once lost commits, and this copy stopped following it \
+             then. The copy lacks everything that was committed after that loss, even if its log \
+             is the longest. If you restore it, messages that were handled since then are handled \
+             again";
             warnings.push(warning.to_owned());
         }
         if !is_one_moment {

@@ -75,7 +75,7 @@ fn what_waits_for_the_disk_is_bounded_and_nobody_who_submits_waits() {
     let Some(CommitError::Busy { bytes, .. }) = refused else {
         panic!("not refused for what waits: {refused:?}");
     };
-    assert!(bytes <= WAITING, "{bytes} bytes wait");
+    assert!(bytes <= WAITING, "{bytes} bytes are waiting");
     let sentence = refused.map(|error| error.to_string()).unwrap_or_default();
     assert!(sentence.ends_with("[store-busy]"), "{sentence}");
     // A task's unit is not refused, because its bytes are in memory anyway.

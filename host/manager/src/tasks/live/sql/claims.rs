@@ -67,7 +67,10 @@ impl LiveSession {
             let completed = self.claim(sql, &mut state, database, keys).await?;
             if !completed.is_empty() {
                 let id = message.message.header.id;
-                let why = format!("another host has committed part of the unit of message {id}");
+                let why = format!(
+                    "another host has already committed some of the messages that \
+                 were batched with message {id}"
+                );
                 state.transactions.roll_back(self);
                 return Err(sql.interrupted(why));
             }

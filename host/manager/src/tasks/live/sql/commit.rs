@@ -201,7 +201,8 @@ impl LiveSession {
             let completed = self.claim(sql, state, database, loose).await?;
             self.pass_on(sql, state, database, &completed).await?;
             if !completed.is_empty() {
-                let why = "an earlier transaction has committed one of the unit's messages";
+                let why = "one of the messages in this unit of work was already committed by an \
+                 earlier transaction";
                 return Err(sql.interrupted(why));
             }
         }
@@ -263,7 +264,7 @@ impl LiveSession {
             Err(DatabaseError::Unavailable(why)) if !canary("lost-reply-means-rollback") => {
                 let why = format!(
                     "{why}; it is unknown whether the transaction committed, so its messages are \
-                     held until the database can be asked"
+                     held until the database is reachable and can be checked"
                 );
                 if let Some((unit, doubts)) = &mut committing.held {
                     self.bound_lost_commits(unit, doubts, &why);
