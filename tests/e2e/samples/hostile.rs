@@ -115,7 +115,7 @@ pub(super) fn floods_puts() {
     check(
         "floods-puts",
         "output-limit",
-        &["100 puts of 100", "raise max-puts"],
+        &["limit of 100 puts", "raise max-puts"],
     );
 }
 

@@ -124,7 +124,12 @@ fn handles_past_the_limit_end_the_task() {
 
 #[test]
 fn a_flood_of_puts_is_an_output_limit() {
-    check("floods-puts", b"x", Outcome::OutputLimit, "100 puts of 100");
+    check(
+        "floods-puts",
+        b"x",
+        Outcome::OutputLimit,
+        "limit of 100 puts",
+    );
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn no_definition_strands_messages_and_no_manifest_sets_a_home() {
     net.at[A].put("q", "m");
     net.at[C].put("q", "m");
     for (site, queue, home, words) in [
-        (A, "q", "b", "would strand 1 message"),
+        (A, "q", "b", "would leave 1 message"),
         (B, "q", "b", "would be left behind"),
         (B, "q", "", "would be left behind"),
         (C, "q", "b", "would overtake"),
