@@ -42,6 +42,8 @@ pub struct DatabaseAttributes {
     pub max_bytes: u64,
     /// How long the inbox table keeps the row that records a message as processed, in milliseconds.
     pub inbox_retention: u64,
+    /// The hexadecimal origin of a restored store whose messages may reach the database again.
+    pub accept_restore: String,
 }
 
 impl Default for DatabaseAttributes {
@@ -56,6 +58,7 @@ impl Default for DatabaseAttributes {
             max_rows: 10_000,
             max_bytes: 16 << 20,
             inbox_retention: 7 * 86_400_000,
+            accept_restore: String::new(),
         }
     }
 }
@@ -238,6 +241,9 @@ attributes! {
         Millis { min: MIN_INBOX_RETENTION, max: MAX_AGE }, "7d",
         "How long the inbox table remembers a handled message. Set it to more than the age of \
          the oldest backup that you may restore.";
+    accept_restore = accept_restore: String, "accept-restore", Text { max: 8 }, "",
+        "The id of a restored or repaired store whose messages may reach the database again \
+         through handlers without a database. A held queue reports the id.";
 }
 
 #[cfg(test)]

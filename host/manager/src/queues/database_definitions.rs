@@ -32,6 +32,11 @@ impl DatabaseDefinitions {
         Some(Arc::clone(&self.by_name.read().get(name)?.1))
     }
 
+    /// Returns whether no database is defined.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_name.read().is_empty()
+    }
+
     /// Returns the values that operators have set for a database.
     pub(crate) fn definition(&self, name: &DatabaseName) -> Option<DatabaseDefinition> {
         Some(self.by_name.read().get(name)?.0.clone())

@@ -92,6 +92,7 @@ impl Manager {
         now: Timestamp,
     ) -> Option<Report> {
         let (queue, shared) = (&queue_state.name, &self.shared);
+        let refusal = self.databases.restored.refusal(&self.cx.catalog, queue);
         let entry = self.cx.catalog.queues.get_mut(queue)?;
         self.stats.asked += 1;
         // Placement has already read the times, and the trigger must see the same values.
@@ -113,6 +114,9 @@ impl Manager {
         let queue_attributes = Arc::clone(&entry.attributes);
         let (targets, ready) = (&mut self.targets, &mut self.cx.ready);
         let report = targets.run(entry, site.ledger, ready, &ask, |start, target| {
+            if let Some(why) = refusal {
+                return Err(why);
+            }
             if start.process.attributes.grants.has_database() {
                 check_grants(shared, &start.message.process, &start.process.attributes)?;
             }

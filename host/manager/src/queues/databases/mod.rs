@@ -5,6 +5,7 @@
 
 pub(crate) mod effects;
 pub mod intent;
+pub(crate) mod unsettled;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,20 +4,39 @@
 
 use std::collections::BTreeSet;
 
+use oncue_core::definition::Usage;
 use oncue_core::message::{Body, DeadLetter, DeadLetterReason, Sequence};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::unit_of_work::Put;
 use oncue_store::StoreError;
 use oncue_store::embedded::SEQUENCE_BITS;
 
+use super::restores::relays;
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 
-/// Returns the processes that rely on an inbox to handle each message once.
-pub(super) fn inbox_users(catalog: &Catalog) -> BTreeSet<ProcessName> {
-    let processes = catalog.processes.iter();
-    let users = processes.filter(|(_, process)| process.attributes.grants.database.is_some());
-    users.map(|(name, _)| name.clone()).collect()
+/// The processes through which a repeated put could be committed to a database twice.
+#[derive(Default)]
+pub(super) struct InboxUsers {
+    /// The processes that rely on an inbox to handle each message once.
+    direct: BTreeSet<ProcessName>,
+    /// The processes without an inbox whose puts can reach one of the former.
+    relays: BTreeSet<ProcessName>,
+}
+
+impl InboxUsers {
+    pub(super) fn of(catalog: &Catalog) -> Self {
+        let (mut users, mut databases) = (Self::default(), BTreeSet::new());
+        for (name, process) in catalog.processes.iter() {
+            if let Some(database) = &process.attributes.grants.database {
+                users.direct.insert(name.clone());
+                if databases.insert(database) {
+                    users.relays.extend(relays(catalog, database));
+                }
+            }
+        }
+        users
+    }
 }
 
 /// Returns a committed put whose id is unused in a form that the store accepts.
@@ -48,7 +67,7 @@ pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreErro
 pub(super) fn reapplied(
     shared: &ManagerState,
     mut put: Put,
-    inbox_users: &BTreeSet<ProcessName>,
+    inbox_users: &InboxUsers,
 ) -> Result<Option<Put>, StoreError> {
     let (old, new) = (put.header.id, shared.store.next_id());
     let queue = shared.queue_state(&put.queue);
@@ -59,28 +78,46 @@ pub(super) fn reapplied(
     {
         return Ok(None);
     }
-    // The put keeps its id if possible, so that the next handler's inbox recognizes it too.
-    if is_free(shared, old.sequence, new.sequence) {
-        return accepted(shared, put).map(Some);
-    }
-    put.header.id = new;
     // A snapshot of the data directory has the same origin, and issues the same ids again.
     let is_before_start = shared.now().since(put.header.put_time) > shared.clock.ran();
     let is_from_copy = old.origin != new.origin || old.sequence >= new.sequence || is_before_start;
-    let process = queue.and_then(|queue| queue.attributes.load().process.clone());
-    let process = process.filter(|process| inbox_users.contains(process));
-    if !is_from_copy || process.is_none() || put.dead_letter.is_some() {
-        return accepted(shared, put).map(Some);
+    // The put keeps its id if possible, so that the next handler's inbox recognizes it too.
+    let keeps_id = is_free(shared, old.sequence, new.sequence);
+    let attributes = queue.map(|queue| queue.attributes.load_full());
+    let process = attributes.as_ref().and_then(|it| it.process.as_ref());
+    let is_remote = attributes
+        .as_ref()
+        .is_some_and(|it| it.usage == Usage::Transmission);
+    let problem = if !is_from_copy || put.dead_letter.is_some() {
+        None
+    } else if is_remote || process.is_some_and(|it| inbox_users.relays.contains(it)) {
+        Some(format!(
+            "it was probably delivered as {old} before a restore, and no inbox behind its channel \
+             or handler would recognise it; discard it if it was delivered, and redrive it by its \
+             id otherwise"
+        ))
+    } else if !keeps_id && process.is_some_and(|it| inbox_users.direct.contains(it)) {
+        Some(format!(
+            "it lost its original id {old} in a restore, so the next handler could commit it a \
+             second time. Look for that id in the table oncue_inbox of the next handler's \
+             database: discard this message if the row has a value, and otherwise redrive it by id"
+        ))
+    } else {
+        None
+    };
+    if !keeps_id || problem.is_some() {
+        put.header.id = new;
     }
-    let problem = format!(
-        "it lost its original id {old} in a restore, so the next handler could commit it a second \
-         time. Look for that id in the table oncue_inbox of the next handler's database: discard \
-         this message if the row has a value, and otherwise redrive it by id"
-    );
+    let Some(problem) = problem else {
+        return accepted(shared, put).map(Some);
+    };
     let mut put = dead_letter(shared, put, DeadLetterReason::InDoubt, &problem);
     if let Some(record) = &mut put.dead_letter {
-        // A process without a task tells a redrive that the message has a new id.
-        record.process = process.map(|process| process.to_string());
+        // A process without a task tells a redrive that the message has a new id. A transmission
+        // queue has no process, so the record then names the one that put the message.
+        let putter = put.header.put_by.as_deref().unwrap_or_default();
+        let putter = putter.trim_start_matches("process/");
+        record.process = Some(process.map_or(putter, |it| it.as_str()).to_owned());
     }
     Ok(Some(put))
 }

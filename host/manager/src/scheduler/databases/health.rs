@@ -10,7 +10,7 @@ use oncue_core::names::DatabaseName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::{Millis, Timestamp};
 
-use super::committed_puts::inbox_users;
+use super::committed_puts::InboxUsers;
 use super::resolve::{Round, resolve};
 use crate::contract::database::DatabaseError;
 use crate::queues::ManagerState;
@@ -187,7 +187,7 @@ impl Health {
                 false => &mut self.stuck,
             };
             let doubts = from.drain(..from.len().min(ROUND)).collect();
-            let inbox_users = inbox_users(catalog);
+            let inbox_users = InboxUsers::of(catalog);
             let round = resolve(Arc::clone(shared), name.clone(), doubts, inbox_users);
             let job: Job = Box::pin(async move { Finished::Resolved(round.await) });
             return Some((job, is_first_question));

@@ -8,6 +8,7 @@
 mod committed_puts;
 mod health;
 mod resolve;
+mod restores;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -23,6 +24,8 @@ use oncue_core::trigger::{self, ConditionSource, HoldReason, TaskId, Verdict};
 use oncue_core::unit_of_work::Unit;
 
 use self::health::Health;
+use self::restores::Restored;
+pub(crate) use self::restores::relays;
 use super::alarms::Subject;
 use super::catalog::Catalog;
 use super::context::Context;
@@ -73,6 +76,7 @@ impl Database {
 #[derive(Default)]
 pub(crate) struct DatabaseTable {
     by_name: BTreeMap<DatabaseName, Database>,
+    pub(super) restored: Restored,
 }
 
 fn grants_of<'a>(catalog: &'a Catalog, entry: &QueueEntry) -> Option<&'a Grants> {

@@ -5,23 +5,23 @@
 //! the inbox that the transaction used. If nothing can be proved, the message becomes a dead
 //! letter.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::canary::canary;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
-use oncue_core::names::{DatabaseName, ProcessName, QueueName};
+use oncue_core::names::{DatabaseName, QueueName};
 use oncue_core::quantity::format_duration;
 use oncue_core::unit_of_work::{Disposition, Settle, StateRead, Unit};
 use oncue_store::fail_point::{self, SQL_RESOLVE_ABORT};
 use oncue_store::{CommitError, StoreError};
 
-use super::committed_puts::{accepted, reapplied};
+use super::committed_puts::{InboxUsers, accepted, reapplied};
 use crate::contract::database::DatabaseError;
 use crate::observe::metrics::By;
 use crate::queues::databases::effects::{Cipher, Effects};
 use crate::queues::databases::intent::{Doubt, NAMESPACE, deletion, record_name};
+use crate::queues::databases::unsettled;
 use crate::queues::{ManagerState, Settler};
 
 /// The result of one attempt to settle some messages.
@@ -57,7 +57,7 @@ pub(super) async fn resolve(
     shared: Arc<ManagerState>,
     name: DatabaseName,
     mut doubts: Vec<Doubt>,
-    inbox_users: BTreeSet<ProcessName>,
+    inbox_users: InboxUsers,
 ) -> Round {
     let mut round = Round::default();
     let is_defined = shared.database_definitions.get(&name).is_some();
@@ -152,7 +152,7 @@ fn settlement(
     shared: &ManagerState,
     doubt: &Doubt,
     verdict: Verdict,
-    inbox_users: &BTreeSet<ProcessName>,
+    inbox_users: &InboxUsers,
 ) -> Result<Settlement, StoreError> {
     let (key, mut unit) = (&doubt.intent.key, Unit::default());
     // The task's own unit of work may still commit. It deletes the intents, so checking their
@@ -191,7 +191,10 @@ fn settlement(
             Some(Disposition::Remove)
         }
         Verdict::RolledBack => doubt.if_absent.clone(),
-        Verdict::Unknowable(why) => Some(give_up(shared, doubt, message.as_ref(), &why)),
+        Verdict::Unknowable(why) => {
+            unit.writes.push(unsettled::mark(shared, &key.queue));
+            Some(give_up(shared, doubt, message.as_ref(), &why))
+        }
     };
     let disposition = disposition.filter(|_| message.is_some());
     if let Some(disposition) = disposition.clone() {

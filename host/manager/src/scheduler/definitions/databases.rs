@@ -15,7 +15,7 @@ use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
-use crate::scheduler::databases::store_secret;
+use crate::scheduler::databases::{relays, store_secret};
 use crate::scheduler::rows::{delete_row, host_rows, read, row};
 use crate::scheduler::staged::{Staged, answering};
 use crate::scheduler::views::origins;
@@ -168,7 +168,8 @@ fn install(cx: &mut Context, name: &DatabaseName, definition: Option<DatabaseDef
     // Tasks end after their unit of work, and their successors start under the new definition.
     let users: BTreeSet<_> = users(&cx.catalog, name).map(|(it, _)| it.clone()).collect();
     cx.tasks.stop_where(|task| users.contains(&task.process));
-    cx.clear_holds_where(|process| users.contains(process));
+    let relays = relays(&cx.catalog, name);
+    cx.clear_holds_where(|process| users.contains(process) || relays.contains(process));
 }
 
 /// Returns each process with a grant for the database, and whether it commits its messages there.

@@ -24,6 +24,7 @@ use crate::contract::plugin::{PINNED, PluginState};
 use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
 use crate::queues::channel::blocked_groups::{any_blocker, any_outgoing_blocker};
+use crate::queues::databases::unsettled;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::targets::Targets;
@@ -197,13 +198,20 @@ fn check_no_restored_message(catalog: &Catalog, entry: &QueueEntry) -> Result<()
     let store = &catalog.shared.store;
     let oldest = store.earliest(&entry.name, 1, 0)?;
     let oldest = oldest.first().map(|it| it.message.header.id);
-    let Some(id) = oldest.filter(|id| id.origin != store.next_id().origin) else {
+    let Some(id) = oldest else {
+        return Ok(());
+    };
+    let event = if id.origin != store.next_id().origin {
+        "a restore or a repair"
+    } else if unsettled::may_include(&catalog.shared, &entry.name, id)? {
+        "the queue's last in-doubt dead letter"
+    } else {
         return Ok(());
     };
     let why = format!(
-        "message {id} was put before a restore or a repair, so database \"{database}\" may have \
-         committed it, and the destination queue manager would handle it again; wait until such \
-         messages have been handled here"
+        "message {id} was put before {event}, so database \"{database}\" may have committed it, \
+         and the destination queue manager would handle it again; wait until such messages have \
+         been handled here"
     );
     Err(refused(&entry.name, why))
 }

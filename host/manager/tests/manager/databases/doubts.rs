@@ -283,6 +283,11 @@ fn a_restored_message_gets_its_puts_from_the_inbox_without_a_call() {
 /// Books the payment `a`, and returns a bank with another store that has the message unhandled.
 /// That store has issued the sequence number of the payment's put itself.
 fn restored_with_colliding_ids() -> Bank {
+    restored(|new| new.rig.plugin("next", GRANTS, &[("out", &[])]))
+}
+
+/// Does the same as [`restored_with_colliding_ids`], with the handlers that `define` adds.
+fn restored(define: impl FnOnce(&mut Bank)) -> Bank {
     let mut bank = Bank::serving(&[], &[]);
     bank.put(&["a"]);
     let header = bank.rig.browse("in")[0].message.header.clone();
@@ -304,7 +309,7 @@ fn restored_with_colliding_ids() -> Bank {
     };
     new.store.commit(writes).wait().unwrap();
     new.define(&[("url", "postgres://simulated.invalid/ledger")]);
-    new.rig.plugin("next", GRANTS, &[("out", &[])]);
+    define(&mut new);
     new.serve(&[], &[]);
     new.put_back(header);
     new
@@ -329,6 +334,68 @@ fn a_put_that_loses_its_id_in_a_restore_does_not_reach_another_database_handler(
         let result = result.unwrap();
         assert_eq!((result.done, result.stayed), expected);
     }
+}
+
+#[test]
+fn a_put_that_is_applied_again_does_not_pass_a_relay_or_a_channel() {
+    let relayed = restored(|new| {
+        let relay = [("grants.put", "far")];
+        new.rig.plugin("relay", &relay, &[("out", &[])]);
+        new.rig.plugin("next", GRANTS, &[("far", &[])]);
+    });
+    let sent = restored(|new| {
+        new.rig.define("out", &[("usage", "transmission")]);
+    });
+    for mut bank in [relayed, sent] {
+        bank.pass(2);
+        assert_eq!((bank.rig.depth("in"), bank.rig.depth("out")), (0, 0));
+        let (reason, detail) = bank.dead_letter();
+        assert!(reason == "in-doubt" && detail.contains("probably delivered"));
+    }
+}
+
+#[test]
+fn a_relay_handles_restored_messages_only_after_an_operator_accepts_that() {
+    let mut original = Bank::new();
+    original.rig.put("out", "a");
+    let header = original.rig.browse("out")[0].message.header.clone();
+    let memory = Arc::new(MemoryStore::new(2, 1 << 30));
+    while memory.next_id().sequence <= header.id.sequence {}
+    let (database, clock) = (original.database.clone(), Arc::clone(&original.rig.clock));
+    let mut bank = Bank::over(super::config(&database), database, memory, clock);
+    bank.rig.define("in", &[("trigger", "none")]);
+    bank.put_back(header);
+    bank.define(&[("url", "postgres://simulated.invalid/ledger")]);
+    bank.rig.plugin("teller", GRANTS, &[("booked", &[])]);
+    let (first, second) = ([("grants.put", "middle")], [("grants.put", "booked")]);
+    bank.rig.plugin("second", &second, &[("middle", &[])]);
+    bank.rig.plugin("first", &first, &[("in", &[])]);
+    bank.rig.define("in", &[("trigger", "first")]);
+    assert_eq!(bank.rig.waiting(), 0);
+    let sentence = bank.rig.explain("in").sentence;
+    assert!(sentence.contains("accept-restore=00000002"), "{sentence}");
+    bank.define(&[("accept-restore", "00000001")]);
+    assert_eq!(bank.rig.waiting(), 0);
+    bank.define(&[("accept-restore", "00000002")]);
+    assert_eq!(bank.rig.waiting(), 1);
+}
+
+#[test]
+fn a_unit_without_sql_gets_its_puts_back_from_the_inbox() {
+    let mut bank = Bank::new();
+    bank.rig.trigger_plugin("teller", GRANTS, &[("in", &[])]);
+    bank.put(&["a"]);
+    let header = bank.rig.browse("in")[0].message.header.clone();
+    let task = bank.rig.next_task();
+    bank.rig.got(&task);
+    task.put(plain("out", "a")).unwrap();
+    bank.rig.end(&task, CallEnd::Ok);
+    bank.serve(&[], &[]);
+    bank.put_back(header);
+    bank.pass(2);
+    assert!(bank.database.table().is_empty());
+    assert_eq!(bank.rig.bodies("out"), ["a"]);
+    assert_eq!(bank.rig.depth("in"), 0);
 }
 
 #[test]

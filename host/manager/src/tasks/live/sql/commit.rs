@@ -123,7 +123,7 @@ impl LiveSession {
 
     /// Commits all database transactions, the exactly-once transaction last. Returns the messages
     /// that will be in doubt if the store does not commit the unit. The list is empty if the
-    /// exactly-once database was not used.
+    /// exactly-once transaction had nothing to commit.
     async fn commit_databases(
         &self,
         sql: &SqlWork,
@@ -139,8 +139,8 @@ impl LiveSession {
         if let Some(why) = transactions.ignored_error() {
             return Err(PortError::Other(why));
         }
-        let used = transactions.used_database();
-        let prepared = match used {
+        let has_puts = !self.unit.lock().puts.is_empty();
+        let prepared = match transactions.database_to_commit(has_puts) {
             Some(database) => Some(self.prepare_commit(sql, state, &database).await?),
             None => None,
         };

@@ -35,7 +35,7 @@ pub(super) struct InboxTransaction {
     /// The inbox rows that were locked before any savepoint was set, so that no rollback to a
     /// savepoint can have unlocked them.
     pub(super) firm_claims: BTreeSet<InboxKey>,
-    /// Whether the handler has used the transaction. If not, there is nothing to commit.
+    /// Whether the handler has used the transaction.
     pub(super) is_used: bool,
 }
 
@@ -121,10 +121,11 @@ impl Transactions {
         Ok(&mut self.at_least_once[index])
     }
 
-    /// Returns the exactly-once database, if the handler has used its transaction.
-    pub(super) fn used_database(&self) -> Option<DatabaseName> {
-        let inbox = self.exactly_once.as_ref().filter(|inbox| inbox.is_used)?;
-        Some(inbox.open.database.clone())
+    /// Returns the exactly-once database, if its transaction must commit. A unit with puts needs
+    /// inbox rows even if it ran no SQL, because its puts would get new ids after a restore.
+    pub(super) fn database_to_commit(&self, has_puts: bool) -> Option<DatabaseName> {
+        let inbox = self.exactly_once.as_ref()?;
+        (inbox.is_used || has_puts).then(|| inbox.open.database.clone())
     }
 
     /// Returns the keys in `keys` whose inbox rows are not certain to be locked by this

@@ -1,0 +1,123 @@
+//! Keeps a restored message from reaching a database a second time under a new id.
+//!
+//! A *relay* is a process without `grants.database` whose puts can reach a process with that grant,
+//! directly or through other relays. A relay has no inbox, so it handles a restored message again,
+//! and its new puts have ids that no inbox knows. Its queue therefore starts no task until an
+//! operator has accepted that risk.
+
+use std::collections::BTreeSet;
+
+use oncue_core::definition::ProcessAttributes;
+use oncue_core::message::MessageId;
+use oncue_core::names::{DatabaseName, ProcessName, QueueName};
+use oncue_store::StoreError;
+
+use crate::scheduler::catalog::Catalog;
+
+/// Returns the relays whose puts can reach a process that commits with `database`.
+pub(crate) fn relays(catalog: &Catalog, database: &DatabaseName) -> BTreeSet<ProcessName> {
+    let (mut relays, mut reached) = (BTreeSet::new(), BTreeSet::new());
+    for (name, process) in catalog.processes.iter() {
+        if process.attributes.grants.database.as_ref() == Some(database) {
+            reached.insert(name.clone());
+        }
+    }
+    while !reached.is_empty() {
+        let mut queues = Vec::new();
+        for entry in catalog.queues.iter() {
+            let process = entry.attributes.process.as_ref();
+            if process.is_some_and(|it| reached.contains(it)) {
+                queues.push(&entry.name);
+            }
+        }
+        reached.clear();
+        for (name, process) in catalog.processes.iter() {
+            let attributes = &process.attributes;
+            if attributes.grants.database.is_none()
+                && queues.iter().any(|queue| may_put(attributes, queue))
+                && relays.insert(name.clone())
+            {
+                reached.insert(name.clone());
+            }
+        }
+    }
+    relays
+}
+
+fn may_put(attributes: &ProcessAttributes, queue: &QueueName) -> bool {
+    attributes.output.as_ref() == Some(queue) || attributes.grants.may_put(queue)
+}
+
+/// Returns the id of a queue's oldest message. Messages from before a restore or a repair sort
+/// first, and have another origin than the store.
+fn oldest(catalog: &Catalog, queue: &QueueName) -> Result<Option<MessageId>, StoreError> {
+    let oldest = catalog.shared.store.earliest(queue, 1, 0)?;
+    Ok(oldest.first().map(|it| it.message.header.id))
+}
+
+/// Whether the store has messages from before a restore or a repair.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum Restored {
+    /// The queues have not been searched, because no database is defined.
+    #[default]
+    Unknown,
+    No,
+    /// Some messages did not have this origin, which is the store's own.
+    Yes(u32),
+}
+
+impl Restored {
+    /// Returns the reason why a queue must not start a task, if it has restored messages for a
+    /// relay.
+    #[inline]
+    pub(crate) fn refusal(&mut self, catalog: &Catalog, queue: &QueueName) -> Option<String> {
+        if matches!(self, Self::No) || catalog.shared.database_definitions.is_empty() {
+            return None;
+        }
+        let refusal = self.check(catalog, queue);
+        refusal.unwrap_or_else(|error| Some(error.to_string()))
+    }
+
+    fn search(catalog: &Catalog) -> Result<Self, StoreError> {
+        let origin = catalog.shared.store.next_id().origin;
+        for entry in catalog.queues.iter() {
+            if catalog.shared.depth(&entry.name) > 0
+                && oldest(catalog, &entry.name)?.is_some_and(|id| id.origin != origin)
+            {
+                return Ok(Self::Yes(origin));
+            }
+        }
+        Ok(Self::No)
+    }
+
+    #[cold]
+    fn check(
+        &mut self,
+        catalog: &Catalog,
+        queue: &QueueName,
+    ) -> Result<Option<String>, StoreError> {
+        if matches!(self, Self::Unknown) {
+            *self = Self::search(catalog)?;
+        }
+        let entry = catalog.queues.get(queue);
+        let process = entry.and_then(|it| it.attributes.process.as_ref());
+        let (Self::Yes(origin), Some(process)) = (*self, process) else {
+            return Ok(None);
+        };
+        let store = format!("{origin:08x}");
+        let mut databases = catalog.shared.database_definitions.all();
+        databases.retain(|(_, attributes)| attributes.accept_restore != store);
+        if databases.is_empty() || oldest(catalog, queue)?.is_none_or(|id| id.origin == origin) {
+            return Ok(None);
+        }
+        databases.retain(|(name, _)| relays(catalog, name).contains(process));
+        Ok(databases.first().map(|(name, _)| {
+            format!(
+                "the queue has messages from before a restore or a repair, and process \
+                 \"{process}\" may already have passed them on to a handler of database \
+                 \"{name}\", which would commit them again; remove the messages that were already \
+                 handled, then run \"oncue database alter {name} accept-restore={store}\""
+            )
+        }))
+    }
+}
