@@ -1,7 +1,8 @@
 //! The inbox table, in which a committed transaction leaves the proof that it handled a message.
 //!
 //! The row with an empty queue name holds the table's random identity. Dropping or truncating the
-//! table therefore changes the identity, which tells the manager that rows may be missing.
+//! table therefore changes the identity, which tells the manager that rows may be missing. A
+//! trigger refuses to delete a single row early, because that would look like a rollback.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,18 @@ const CREATE_TABLE: &str = "CREATE TABLE oncue_inbox (queue text, message text, 
     PRIMARY KEY (queue, message, put_time))";
 
 const CREATE_INDEX: &str = "CREATE INDEX ON oncue_inbox (keep_until)";
+
+const CREATE_FUNCTION: &str = "CREATE OR REPLACE FUNCTION oncue_inbox_refuse() RETURNS trigger \
+    LANGUAGE plpgsql AS 'BEGIN RAISE ''a row of oncue_inbox cannot be deleted before its \
+    keep_until, because its message could be handled twice''; END'";
+
+/// The condition spares the rows that [`prune`] deletes, and the row with the table's identity.
+const CREATE_TRIGGER: &str = "CREATE TRIGGER keep_rows BEFORE DELETE ON oncue_inbox FOR EACH ROW \
+    WHEN (OLD.value IS NOT NULL AND OLD.queue <> '' AND OLD.keep_until >= now()) \
+    EXECUTE FUNCTION oncue_inbox_refuse()";
+
+/// The statements that create the inbox table.
+const SCHEMA: [&str; 4] = [CREATE_TABLE, CREATE_INDEX, CREATE_FUNCTION, CREATE_TRIGGER];
 
 /// The SQLSTATE codes with which creating the inbox table fails if another connection has just
 /// created it.
@@ -76,11 +89,12 @@ pub(crate) async fn prepare(connection: &mut Connection) -> Result<Inbox, Fault>
     let grant = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON oncue_inbox TO {user};");
     if table.is_none() {
         // A group of statements without `BEGIN` is one transaction.
-        connection.command(CREATE_TABLE)?;
-        connection.command(CREATE_INDEX)?;
+        for statement in SCHEMA {
+            connection.command(statement)?;
+        }
         match connection.run(HOST_TIMEOUT).await {
             Err(Fault::Server(error)) if matches!(&*error.sqlstate, "42501" | "3F000") => {
-                let fix = format!("{CREATE_TABLE}; {CREATE_INDEX}; {grant}");
+                let fix = format!("{}; {grant}", SCHEMA.join("; "));
                 let cause = error.message;
                 return Err(Fault::Inbox { cause, fix });
             }

@@ -162,6 +162,8 @@ fn the_inbox_can_be_created_by_an_administrator(scene: &Scene) {
     assert!(letter.unwrap_err().to_string().contains("oncue_inbox"));
     assert_eq!(scene.notes(), "1");
     scene.run(json!(["DELETE FROM oncue_inbox WHERE value IS NULL"]));
+    let letter = scene.attempt(json!(["DELETE FROM oncue_inbox WHERE queue <> ''"]));
+    assert!(letter.unwrap_err().to_string().contains("handled twice"));
     assert_eq!(scene.server.psql(done), "2");
 
     // An open connection notices that the table has lost its identity.
