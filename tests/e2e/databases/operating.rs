@@ -51,10 +51,7 @@ fn an_operator_checks_withdraws_and_finally_deletes_a_database() {
         &[secret, ("ONCUE_FAIL_POINT", "sql.after-commit.abort")],
     );
     // The response may be lost with the host.
-    oncue(
-        &host,
-        &["database", "alter", "main", "--reset", "processes"],
-    );
+    oncue(&host, &["database", "alter", "main", "processes=*"]);
     until("the host to abort", || !host.is_running());
     server.crash();
     let host = home.start_with(&[], &[secret]);

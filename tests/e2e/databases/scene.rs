@@ -37,7 +37,8 @@ pub fn server() -> Database {
 /// Defines a database for the user `app`, with further attributes as `NAME=VALUE`.
 pub fn define(host: &Host, name: &str, port: u16, database: &str, attributes: &[&str]) {
     let url = format!("url=postgres://app@127.0.0.1:{port}/{database}?sslmode=disable");
-    let arguments = ["database", "define", name, &url, "password-secret=app"];
+    let (secret, processes) = ("password-secret=app", "processes=*");
+    let arguments = ["database", "define", name, &url, secret, processes];
     succeed(host, &[&arguments, attributes].concat());
 }
 

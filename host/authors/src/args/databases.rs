@@ -35,7 +35,10 @@ fn definition(text: &str) -> Result<(DatabaseName, DatabasePatch), Failure> {
         return Err(Failure::new(Exit::Usage, message));
     };
     let secret = format!("{name}-password");
-    let mut attributes = vec![("url".to_owned(), url.to_owned())];
+    let mut attributes = vec![
+        ("url".to_owned(), url.to_owned()),
+        ("processes".to_owned(), "*".to_owned()),
+    ];
     if Secrets::new(None).find(&secret).is_ok() {
         attributes.push(("password-secret".to_owned(), secret.clone()));
     }

@@ -379,8 +379,9 @@ async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
         let defined = handle.queues().define(queue.clone(), unserved.clone());
         defined.await.map_err(refused)?;
     }
-    let database = DatabasePatch::parse_flags(&[("url".to_owned(), UNUSED_URL.to_owned())])
-        .expect("a valid URL");
+    let flags = [("url", UNUSED_URL), ("processes", "*")];
+    let flags = flags.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let database = DatabasePatch::parse_flags(&flags).expect("valid attributes");
     for name in plugin.attributes.grants.databases() {
         let defined = handle.databases().define(name.clone(), database.clone());
         defined.await.map_err(refused)?;

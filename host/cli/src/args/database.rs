@@ -7,7 +7,8 @@ use super::attributes::{Attributes, OfDatabase, PAIRS};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  oncue database define ledger url=postgres://app@db.example/ledger password-secret=ledger
+  oncue database define ledger url=postgres://app@db.example/ledger processes=payments
+  oncue database alter ledger password-secret=ledger
   oncue database ping ledger
   oncue database alter ledger pool-size=16
   oncue database list
@@ -16,7 +17,8 @@ A handler asks for a database with grants.database in its manifest.";
 
 const DEFINE: &str = "\
 Examples:
-  oncue database define ledger url=postgres://app@db.example/ledger password-secret=ledger
+  oncue database define ledger url=postgres://app@db.example/ledger processes=payments
+  oncue database alter ledger password-secret=ledger
   oncue database alter ledger 'url=postgres://app@db.example/ledger?sslmode=verify-full'
 
 The attribute \"url\" can only be given as NAME=VALUE, because the option --url is this command's \

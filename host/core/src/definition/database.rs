@@ -52,7 +52,7 @@ impl Default for DatabaseAttributes {
             description: String::new(),
             url: String::new(),
             password_secret: String::new(),
-            processes: Pattern::new("*").into_iter().collect(),
+            processes: Vec::new(),
             pool_size: 8,
             statement_timeout: 30_000,
             max_rows: 10_000,
@@ -226,7 +226,7 @@ attributes! {
          are those of libpq.";
     password_secret = password_secret: String, "password-secret", SecretName, "",
         "The name of the secret that holds the password.";
-    processes = processes: Vec<Pattern>, "processes", ProcessPatterns, "[*]",
+    processes = processes: Vec<Pattern>, "processes", ProcessPatterns, "[]",
         "The processes that may use the database, if they also have a grant for it.";
     pool_size = pool_size: u32, "pool-size", Integer { min: 1, max: MAX_POOL_SIZE }, "8",
         "The maximum number of connections that handlers use at once.";
@@ -289,6 +289,7 @@ mod tests {
                 (name, value.to_string().as_str())
             );
         }
+        assert!(!defaults.admits(&ProcessName::new("any").expect("a name")));
         assert_eq!(defaults.check()[0].path, ["url"]);
     }
 }

@@ -86,7 +86,8 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
         }
         ("PATCH", "/v1/channels/{channel}") => json!({ "batch": 500, "timeout": null }),
         ("PUT", "/v1/databases/{database}") => {
-            json!({ "url": "postgres://app@db.example/ledger", "password-secret": "ledger" })
+            let url = "postgres://app@db.example/ledger";
+            json!({ "url": url, "password-secret": "ledger", "processes": ["payments"] })
         }
         ("PATCH", "/v1/databases/{database}") => json!({ "pool-size": 16, "max-rows": null }),
         ("POST", "/v1/definitions" | "/v1/definitions/changes") => json!({

@@ -141,7 +141,7 @@ fn measure_handler(
     let mut client = host.client()?;
     let reports = json!({ "trigger": "none", "max-depth": messages });
     client.json("PUT", "/v1/queues/runs-sql.out", &reports)?;
-    let database = json!({ "url": url, "pool-size": connections });
+    let database = json!({ "url": url, "pool-size": connections, "processes": ["*"] });
     client.json("PUT", "/v1/databases/bench", &database)?;
     client.serves("runs-sql")?;
     let trigger = "/v1/queues/runs-sql/trigger";

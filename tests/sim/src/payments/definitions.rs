@@ -16,7 +16,7 @@ pub(super) fn ledger() -> DatabaseName {
 
 /// Defines the database, which has fewer connections than its queues may have tasks.
 pub(super) async fn define(handle: &Handle) -> Result<(), ApiError> {
-    let flags = pairs("url=postgres://simulated.invalid/ledger pool-size=2");
+    let flags = pairs("url=postgres://simulated.invalid/ledger pool-size=2 processes=*");
     let database = DatabasePatch::parse_flags(&flags).expect("valid attributes");
     handle.databases().define(ledger(), database).await?;
     let out = handle.queues().define(name(OUT), patch("trigger=none"));

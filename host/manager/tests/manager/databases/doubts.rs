@@ -15,7 +15,7 @@ use oncue_store::Store;
 use oncue_store::memory::MemoryStore;
 use pollster::block_on;
 
-use super::{Bank, DEAD, GRANTS, Teller, ledger, query};
+use super::{Bank, DEAD, GRANTS, LEDGER, Teller, ledger, query};
 use crate::values::{name, plain, request};
 
 /// Returns a restarted bank whose database is down, and has committed the payment `a`.
@@ -308,7 +308,7 @@ fn restored(define: impl FnOnce(&mut Bank)) -> Bank {
         ..Unit::default()
     };
     new.store.commit(writes).wait().unwrap();
-    new.define(&[("url", "postgres://simulated.invalid/ledger")]);
+    new.define(LEDGER);
     define(&mut new);
     new.serve(&[], &[]);
     new.put_back(header);
@@ -365,7 +365,7 @@ fn a_relay_handles_restored_messages_only_after_an_operator_accepts_that() {
     let mut bank = Bank::over(super::config(&database), database, memory, clock);
     bank.rig.define("in", &[("trigger", "none")]);
     bank.put_back(header);
-    bank.define(&[("url", "postgres://simulated.invalid/ledger")]);
+    bank.define(LEDGER);
     bank.rig.plugin("teller", GRANTS, &[("booked", &[])]);
     let (first, second) = ([("grants.put", "middle")], [("grants.put", "booked")]);
     bank.rig.plugin("second", &second, &[("middle", &[])]);
@@ -462,7 +462,7 @@ fn deleting_the_database_by_force_makes_dead_letters_that_a_redrive_settles_once
     assert!(copy.is_err_and(|error| error.message.contains("redrive")));
 
     bank.database.set_down(false);
-    bank.define(&[("url", "postgres://simulated.invalid/ledger")]);
+    bank.define(LEDGER);
     bank.serve(&[], &[]);
     let (dead, all) = (name(DEAD), DeadLetterFilter::default());
     (bank.rig.ask(handle.dead_letters().redrive(&dead, &all))).unwrap();

@@ -27,6 +27,10 @@ use crate::values::{Pairs, at_once, owned, plain, report, retry, text, trapped};
 pub(crate) use admission::held;
 
 const DEAD: &str = "oncue.dead-letter";
+const LEDGER: Pairs<'static> = &[
+    ("url", "postgres://simulated.invalid/ledger"),
+    ("processes", "*"),
+];
 pub(crate) const GRANTS: Pairs<'static> = &[("grants.put", "out"), ("grants.database", "ledger")];
 
 /// A manager with the database `ledger`, and the queue `out`.
@@ -100,7 +104,7 @@ impl Bank {
         let clock = Arc::new(ManualClock::with_real_timers(Timestamp(1_000_000)));
         let database = SimulatedDatabase::default();
         let mut bank = Self::over(config(&database), database, memory, clock);
-        bank.define(&[("url", "postgres://simulated.invalid/ledger")]);
+        bank.define(LEDGER);
         bank.rig.define("out", &[]);
         bank
     }

@@ -14,8 +14,8 @@ use crate::values::{at_once, owned, plain};
 /// Returns an owner, and its task that has booked the payment `a` but has not committed.
 fn booking(world: &World) -> (Owner, Arc<TaskSession>) {
     let mut owner = world.own("first", 0);
-    let (rig, url) = (&mut owner.rig, [("url", "postgres://simulated.invalid/db")]);
-    let patch = DatabasePatch::parse_flags(&owned(&url)).unwrap();
+    let (rig, url) = (&mut owner.rig, ("url", "postgres://simulated.invalid/db"));
+    let patch = DatabasePatch::parse_flags(&owned(&[url, ("processes", "*")])).unwrap();
     let handle = rig.handle.clone();
     rig.ask(handle.databases().define(ledger(), patch)).unwrap();
     rig.define("out", &[]);
