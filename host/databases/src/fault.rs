@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use oncue_core::names::DatabaseName;
 use oncue_core::sql::ServerError;
-use oncue_manager::contract::database::DatabaseError;
+use oncue_manager::contract::database::{DatabaseError, Outage};
 use oncue_postgres::ConnectError;
 
 /// The oldest supported major version of PostgreSQL.
@@ -72,12 +72,30 @@ impl From<ServerError> for Fault {
 impl Fault {
     /// Converts the fault to the manager's error for the named database.
     pub(crate) fn report(self, database: &DatabaseName) -> DatabaseError {
-        // Redaction recognises this prefix, and hides the rest from callers without `observe`.
         let text = format!("database \"{database}\": {self}");
-        match self {
-            Self::Server(error) if is_conflict(&error) => DatabaseError::Conflict(text),
-            _ => DatabaseError::Unavailable(text),
-        }
+        let problem = match &self {
+            Self::Server(error) if is_conflict(error) => return DatabaseError::Conflict(text),
+            Self::Server(error) => format!("the server reported SQLSTATE {}", error.sqlstate),
+            Self::Url(_) => "its URL cannot be used".to_owned(),
+            Self::Secret(_) => "its password cannot be read".to_owned(),
+            Self::Connect { .. } => "the host cannot connect".to_owned(),
+            Self::Lost(_) => "the connection was lost".to_owned(),
+            Self::Inbox { .. } => "the inbox table cannot be used".to_owned(),
+            Self::Undefined
+            | Self::TooOld(_)
+            | Self::ReadOnly
+            | Self::Timeout(_)
+            | Self::PoolEmpty(_)
+            | Self::InboxReplaced
+            | Self::Unexpected
+            | Self::Thread(_) => return DatabaseError::unavailable(text),
+        };
+        DatabaseError::Unavailable(Outage {
+            summary: format!(
+                "database \"{database}\": {problem} (see \"oncue database ping {database}\")"
+            ),
+            details: Some(text),
+        })
     }
 }
 
@@ -105,4 +123,22 @@ pub(crate) fn hides_outcome(error: &ServerError) -> bool {
     // These are: connection exceptions, shutdowns, and "statement completion unknown".
     let prefixes = ["08", "57P", "40003"];
     prefixes.iter().any(|it| error.sqlstate.starts_with(*it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_details_of_an_error_quote_the_definition() {
+        let connect = Fault::Connect {
+            server: "private:5432".to_owned(),
+            error: ConnectError::PasswordMissing,
+        };
+        for fault in [connect, Fault::Secret("/private/file".to_owned())] {
+            let error = fault.report(&DatabaseName::new("ledger").expect("a name"));
+            assert!(!error.to_string().contains("private"), "{error}");
+            assert!(error.with_details().contains("private"));
+        }
+    }
 }

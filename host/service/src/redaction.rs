@@ -4,40 +4,33 @@
 use std::sync::Arc;
 
 use oncue_access::identity::{Identity, Right};
+use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::names::QueueName;
 use oncue_core::redact::{self, HIDDEN};
 use oncue_manager::contract::channel::ChannelView;
-use oncue_manager::contract::error::{Advice, Suggestion};
+use oncue_manager::contract::error::{Advice, ApiError, Suggestion};
 use oncue_manager::contract::failures::FailuresView;
 use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView, QueueView};
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
 
-/// The text that replaces the error message of a database.
-const DATABASE_ERROR: &str = "an error occurred; its details need the right \"observe\"";
-
 /// Masks the names of queues that the identity may not see in a handler's error message or in the
-/// reason why a queue's processing is suspended. Also masks error messages from databases.
+/// reason why a queue's processing is suspended.
 pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     if !identity.may(Right::Observe) {
-        let masked = redact::queues(text, |queue| identity.sees(queue));
-        *text = Vec::from_iter(masked.split('\n').map(without_database_error)).join("\n");
+        *text = redact::queues(text, |queue| identity.sees(queue));
     }
 }
 
-/// Redacts the text that follows `database "NAME": ` in a line. Every database error starts with
-/// that prefix. The text after it can quote the database's definition, such as the server's
-/// address, the user and the secret's file.
-fn without_database_error(line: &str) -> String {
-    let cause = line.match_indices("database \"").find_map(|(at, label)| {
-        let (_, after_name) = line[at + label.len()..].split_once('"')?;
-        after_name.strip_prefix(": ")
-    });
-    match cause {
-        Some(cause) => format!("{}{DATABASE_ERROR}", &line[..line.len() - cause.len()]),
-        None => line.to_owned(),
+/// Redacts the error of a database ping, which can quote the server's address, the user and the
+/// secret's file.
+pub(crate) fn database_error(identity: &Identity, error: ApiError) -> ApiError {
+    if error.code != Code::DatabaseFailed || identity.may(Right::Observe) {
+        return error;
     }
+    let text = "the database cannot be used; the reason needs the right \"observe\"";
+    ApiError::new(Code::DatabaseFailed, text)
 }
 
 /// Redacts the reason why a queue does not start a task.
@@ -261,19 +254,11 @@ mod tests {
 
     #[test]
     fn the_error_of_a_database_needs_observe() {
-        let shown = |identity: &Identity, text: &str| {
-            let mut text = text.to_owned();
-            handler_text(identity, &mut text);
-            text
+        let shown = |identity: &Identity| {
+            let error = ApiError::new(Code::DatabaseFailed, "db.test:5432");
+            database_error(identity, error).message.contains("db.test")
         };
-        let doubt = "database \"d\" has 1 message in doubt";
-        let outage = format!("{doubt}: database \"d\": cannot connect to db.test:5432");
-        assert_eq!(shown(&reader(), doubt), doubt);
-        assert_eq!(
-            shown(&reader(), &outage),
-            format!("{doubt}: database \"d\": {DATABASE_ERROR}")
-        );
-        assert_eq!(shown(&Identity::local(), &outage), outage);
+        assert!(!shown(&reader()) && shown(&Identity::local()));
     }
 
     #[test]

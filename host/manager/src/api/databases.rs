@@ -78,7 +78,7 @@ impl Databases<'_> {
     /// Connects to a database, and checks its version and, if a process needs it, its inbox table.
     ///
     /// # Errors
-    /// `unknown-database`, or `database-failed` with the reason.
+    /// `unknown-database`, or `database-failed` with a reason that can quote the definition.
     pub async fn ping(self, name: DatabaseName) -> Result<DatabasePing, ApiError> {
         let inbox = self.get(name.clone()).await?.needs_inbox;
         let Some(pools) = &self.shared.databases.pools else {
@@ -87,7 +87,7 @@ impl Databases<'_> {
         };
         let began = self.shared.now();
         let version = pools.check(&name, inbox).await;
-        let version = version.map_err(|error| ApiError::new(Code::DatabaseFailed, error))?;
+        let version = version.map_err(|it| ApiError::new(Code::DatabaseFailed, it.with_details()))?;
         Ok(DatabasePing {
             name,
             version,

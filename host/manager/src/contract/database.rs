@@ -35,7 +35,39 @@ pub enum DatabaseError {
     /// There is no usable connection, or the connection was lost. From a commit, this means that
     /// the outcome is unknown.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Outage),
+}
+
+impl DatabaseError {
+    /// Returns an [`Self::Unavailable`] whose text any caller may see.
+    #[must_use]
+    pub fn unavailable(summary: impl Into<String>) -> Self {
+        Self::Unavailable(Outage {
+            summary: summary.into(),
+            details: None,
+        })
+    }
+
+    /// Returns the full error message, which only callers with the right `observe` may see.
+    #[must_use]
+    pub fn with_details(&self) -> String {
+        let details = match self {
+            Self::Unavailable(outage) => outage.details.clone(),
+            _ => None,
+        };
+        details.unwrap_or_else(|| self.to_string())
+    }
+}
+
+/// The reason why a database is unavailable. It displays only its summary, so that it is safe in a
+/// task's record and in the reason why a queue waits.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{summary}")]
+pub struct Outage {
+    /// A text that quotes nothing of the database's definition except its name.
+    pub summary: String,
+    /// The full text, if it may name the server's address, the user or a secret's file.
+    pub details: Option<String>,
 }
 
 /// The primary key of an inbox row.

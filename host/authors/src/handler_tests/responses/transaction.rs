@@ -153,7 +153,8 @@ impl Unit {
 
     /// Adds a failure of the real database to the run's problems, because the manager only retries.
     fn report(&self, error: DatabaseError) -> DatabaseError {
-        let problem = format!("database \"{}\" failed: {error}", self.database);
+        let details = error.with_details();
+        let problem = format!("database \"{}\" failed: {details}", self.database);
         self.outside.sql.report(problem);
         error
     }

@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 
 use super::{
     Begin, Begun, CallSavepoint, Completion, DatabaseError, DatabaseFuture, Databases, InboxKey,
-    Lookup, PoolStatus, Transaction,
+    Lookup, Outage, PoolStatus, Transaction,
 };
 use crate::contract::clock::Clock;
 
@@ -74,7 +74,10 @@ struct Server {
 }
 
 fn unavailable() -> DatabaseError {
-    DatabaseError::Unavailable("database \"simulated\": the connection was lost".to_owned())
+    DatabaseError::Unavailable(Outage {
+        summary: "database \"simulated\": the connection was lost".to_owned(),
+        details: Some("the connection to simulated.invalid was lost".to_owned()),
+    })
 }
 
 fn rejected(sqlstate: &str, message: &str) -> DatabaseError {
@@ -93,7 +96,7 @@ impl Server {
     fn check_for(&self, needs_inbox: bool) -> Result<(), DatabaseError> {
         if needs_inbox && self.is_inbox_denied {
             let why = "database \"simulated\": the inbox table cannot be used".to_owned();
-            return Err(DatabaseError::Unavailable(why));
+            return Err(DatabaseError::unavailable(why));
         }
         self.check()
     }

@@ -68,7 +68,10 @@ pub(super) struct Health {
     stuck: VecDeque<Doubt>,
     /// The running job, and whether it has messages from `unasked`.
     job: Option<(Job, bool)>,
+    /// The current outage, with the details that alarms show.
     outage: Option<Problem>,
+    /// The description of the last outage that any caller may see.
+    outage_summary: String,
     hindrance: Option<Problem>,
     /// Whether a task could not begin a transaction since the last check.
     pub(super) needs_check: bool,
@@ -104,8 +107,8 @@ impl Health {
 
     /// Returns the reason why tasks that use the database cannot start, or `None` if they can.
     pub(super) fn obstacle(&self, shared: &ManagerState, name: &DatabaseName) -> Option<String> {
-        if let Some(outage) = &self.outage {
-            return Some(outage.why.clone());
+        if self.outage.is_some() {
+            return Some(self.outage_summary.clone());
         }
         let is_asking = !self.unasked.is_empty() || matches!(self.job, Some((_, true)));
         (is_asking || shared.databases.is_backlogged(name)).then(|| {
@@ -162,6 +165,7 @@ impl Health {
             Finished::Pruned(Ok(true)) => self.prune_at = Some(now),
             Finished::Pruned(Ok(false)) => {}
             Finished::Pruned(Err(error)) => {
+                let error = error.with_details();
                 tracing::warn!(database = %name, %error, "old inbox rows cannot be deleted");
             }
         }
@@ -240,11 +244,13 @@ impl Health {
             }
             return;
         };
+        self.outage_summary = error.to_string();
+        let error = error.with_details();
         if self.outage.is_none() {
             tracing::warn!(database = %name, %error, "the database is down; its queues wait");
             self.pause = 0;
         }
-        Problem::note(&mut self.outage, error.to_string(), now);
+        Problem::note(&mut self.outage, error, now);
         self.pause = (self.pause * 2).clamp(PAUSES.0, PAUSES.1);
         self.retry_at = now.after(self.pause);
     }

@@ -66,7 +66,7 @@ pub(super) async fn resolve(
         let keys = doubts.iter().map(|it| it.intent.key.clone()).collect();
         let lookup = match &shared.databases.pools {
             Some(pools) => pools.look_up(&name, keys).await,
-            None => Err(DatabaseError::Unavailable(format!(
+            None => Err(DatabaseError::unavailable(format!(
                 "database \"{name}\" has no client"
             ))),
         };

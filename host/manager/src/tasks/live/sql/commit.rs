@@ -257,7 +257,7 @@ impl LiveSession {
         let mut committed = self.commit_one(inbox.open, completion).await;
         fail_point::abort_at(SQL_AFTER_COMMIT_ABORT);
         if fail_point::hit(SQL_REPLY_LOST) {
-            committed = Err(DatabaseError::Unavailable("the reply was lost".to_owned()));
+            committed = Err(DatabaseError::unavailable("the reply was lost"));
         }
         match committed {
             Ok(()) => Ok(committing.decided()),

@@ -182,9 +182,9 @@ async fn begin(
     let definitions = &shared.database_definitions;
     let attributes = definitions
         .for_process(database, &task.spec.process)
-        .map_err(|error| DatabaseError::Unavailable(error.to_string()))?;
+        .map_err(|error| DatabaseError::unavailable(error.to_string()))?;
     let pools = shared.databases.pools.as_ref().ok_or_else(|| {
-        DatabaseError::Unavailable("this queue manager has no database client".to_owned())
+        DatabaseError::unavailable("this queue manager has no database client".to_owned())
     })?;
     let longest_unit = match task.spec.component.style.works_the_queue() && claims.is_none() {
         true => limits.task_deadline,
