@@ -87,8 +87,3 @@ declare module "whatwg-url" {
   export const URL: typeof globalThis.URL;
   export const URLSearchParams: typeof globalThis.URLSearchParams;
 }
-
-declare module "@ungap/structured-clone" {
-  export function serialize(value: unknown): unknown[];
-  export function deserialize(serialized: unknown[]): unknown;
-}

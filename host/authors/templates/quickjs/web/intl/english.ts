@@ -47,13 +47,11 @@ export function zoneName({ seconds, abbreviation }: Offset, style: string): stri
   const hasName = usual !== undefined && usual * 3600 === seconds;
   if (hasName && style === "short") return abbreviation;
   if (hasName && style === "long") return String(name);
-  if (!["short", "shortOffset", "longOffset"].includes(style)) {
-    unsupported(`${style} name for this time zone`);
-  }
   const size = Math.abs(seconds);
   const parts = [Math.floor(size / 3600), Math.floor(size / 60) % 60, size % 60].map(twoDigits);
   const text = `GMT${seconds < 0 ? "-" : "+"}${parts.join(":")}`.replace(/:00$/, "");
-  return style === "longOffset" ? text : text.replace(/(?<=[+-])0|:00$/g, "");
+  // A zone without a known name is written as its offset, as the standard specifies.
+  return style.startsWith("long") ? text : text.replace(/(?<=[+-])0|:00$/g, "");
 }
 
 /** Patterns for the date, keyed by the fields that are present. */
