@@ -142,3 +142,20 @@ fn a_store_that_was_replaced_by_an_older_copy_starts_only_after_a_repair() {
     expect(&home, "repair --accept-loss --data-dir data", 0, "");
     assert_eq!(home.start().bodies("q"), ["first"]);
 }
+
+#[test]
+fn an_older_copy_of_the_whole_directory_is_refused_if_the_witness_is_a_link() {
+    let home = Dirs::new();
+    let [older, outside] = ["older", "witness"].map(|it| home.path().join(it));
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    let witness = home.data().join("store-high-water");
+    fs::rename(&witness, &outside).unwrap();
+    std::os::unix::fs::symlink(&outside, &witness).unwrap();
+    copy(&home.data(), &older);
+    let host = home.start();
+    host.put("q", b"second");
+    assert_eq!(host.stop(), 0);
+    fs::remove_dir_all(home.data()).unwrap();
+    fs::rename(&older, home.data()).unwrap();
+    expect_older_copy(&home);
+}
