@@ -87,7 +87,8 @@ impl Databases<'_> {
         };
         let began = self.shared.now();
         let version = pools.check(&name, inbox).await;
-        let version = version.map_err(|it| ApiError::new(Code::DatabaseFailed, it.with_details()))?;
+        let version =
+            version.map_err(|it| ApiError::new(Code::DatabaseFailed, it.with_details()))?;
         Ok(DatabasePing {
             name,
             version,

@@ -51,7 +51,13 @@ fn an_outage_holds_the_queue_without_counting_and_raises_an_alarm() {
     assert_eq!(bank.rig.records().len(), 1, "tasks during the outage");
     assert_eq!(bank.rig.attempts("in"), (0, 0));
     assert_eq!(bank.rig.explain("in").reason, Some("database-unavailable"));
-    assert!(!bank.rig.explain("in").sentence.contains("simulated.invalid"));
+    assert!(
+        !bank
+            .rig
+            .explain("in")
+            .sentence
+            .contains("simulated.invalid")
+    );
     assert!(bank.rig.alarm("handler-database-down").is_some());
     bank.database.set_down(false);
     bank.pass(3);

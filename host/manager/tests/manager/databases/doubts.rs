@@ -458,6 +458,9 @@ fn deleting_the_database_by_force_makes_dead_letters_that_a_redrive_settles_once
     assert_eq!(bank.dead_letter().0, "in-doubt");
 
     let letter = bank.rig.browse(DEAD).remove(0).message;
+    // This record keeps the queue from moving while it has the redriven message.
+    let (end, _) = bank.store.state("oncue/unsettled", "in").unwrap().unwrap();
+    assert!(letter.header.id.sequence.0.to_be_bytes()[..] < end[..]);
     let copy = (handle.messages()).copy_of(&name(DEAD), &letter, Edit::default());
     assert!(copy.is_err_and(|error| error.message.contains("redrive")));
 

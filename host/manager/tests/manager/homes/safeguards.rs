@@ -236,3 +236,24 @@ fn a_third_manager_keeps_the_old_home_while_a_handler_has_an_uncommitted_put_for
     net.finish();
     net.at[C].define("q", &[("home", "b")]);
 }
+
+#[test]
+fn a_queue_does_not_move_with_a_message_that_may_have_been_in_doubt() {
+    let mut net = Net::new();
+    for rig in &mut net.at {
+        rig.plugin("teller", &[("grants.database", "ledger")], &[("q", &[])]);
+    }
+    net.at[A].put("q", "redriven");
+    let store = net.at[A].memory.clone();
+    let end = store.next_id().sequence.0.to_be_bytes();
+    let unit = Unit {
+        writes: vec![StateWrite {
+            namespace: "oncue/unsettled".to_owned(),
+            key: "q".to_owned(),
+            value: Some(end.to_vec().into()),
+        }],
+        ..Unit::default()
+    };
+    store.commit(unit).wait().unwrap();
+    refused(net.order(A, to(B)), "last in-doubt dead letter");
+}
