@@ -130,7 +130,7 @@ impl Batch {
     ) -> Result<(), CommitError> {
         let mut added: BTreeMap<(&QueueName, bool), u64> = BTreeMap::new();
         for (put, _) in unit.puts.iter().zip(answers).filter(|(_, it)| !it.repeated) {
-            let bytes = put.body.len() as u64 + property_bytes(&put.header);
+            let bytes = put.body.len() as u64 + put.header.property_bytes();
             *added
                 .entry((&put.queue, put.header.persistent))
                 .or_default() += bytes;
