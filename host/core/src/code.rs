@@ -123,6 +123,10 @@ codes! {
     /// The dead letter does not name a queue that it can be redriven to.
     NoOrigin = "no-origin", Refused;
     // Leases.
+    /// No consumer has that id; it may have been cancelled.
+    UnknownConsumer = "unknown-consumer", Absent;
+    /// An exclusive consumer cannot share its queue with another consumer.
+    ConsumerConflict = "consumer-conflict", Conflict;
     /// No lease has that token.
     UnknownLease = "unknown-lease", Absent;
     /// The lease ended before it was settled; the message is back on its queue.

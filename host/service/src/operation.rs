@@ -178,6 +178,10 @@ operations! {
     NackLease => SETTLE,
     /// Extends a lease.
     ExtendLease => SETTLE,
+    /// Lists the consumers of the queues that the caller may observe.
+    ListConsumers => read(Somewhere(Observe)),
+    /// Ends a subscription. Needs the right `operate` on its queue.
+    CancelConsumer => change(Somewhere(Operate), "consumer-cancel"),
     /// Lists or searches a queue's messages.
     BrowseMessages => read(OnQueue(Browse)).at_home(Forward),
     /// Reads one message.

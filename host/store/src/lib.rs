@@ -304,6 +304,9 @@ pub struct Take {
 pub enum Select {
     /// The next messages in delivery order.
     Next,
+    /// Like `Next`, but an owner that holds a message of a group gets no other message of that
+    /// group. This is for an owner that passes its messages on to several consumers.
+    NextOfIdleGroups,
     Id(MessageId),
     /// The next messages that have this correlation id.
     Correlation(String),
@@ -398,6 +401,8 @@ pub struct Recovered {
     pub counts: Vec<(QueueName, Counts)>,
     /// Whether the previous run ended without [`Store::close`], for example in a crash.
     pub unclean: bool,
+    /// The first sequence number that this run allocates. All recovered messages have lower ones.
+    pub first_sequence: Sequence,
 }
 
 /// The health and usage statistics of a store.

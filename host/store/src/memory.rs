@@ -78,8 +78,10 @@ impl MemoryStore {
         let mut model = std::mem::replace(&mut inner.model, Model::new(origin, self.max_bytes));
         model.restart();
         let counts = |queue: &QueueName| Some((queue.clone(), model.counts(queue)?));
+        let next = self.next.0.load(Ordering::SeqCst);
         let recovered = Recovered {
             origin,
+            first_sequence: Sequence(next),
             records: model
                 .records()
                 .map(|(kind, name, row)| (kind, name.to_owned(), row.clone()))
@@ -87,7 +89,6 @@ impl MemoryStore {
             counts: model.queues().filter_map(counts).collect(),
             unclean,
         };
-        let next = self.next.0.load(Ordering::SeqCst);
         Self::over(model, recovered, self.max_bytes, next)
     }
 
@@ -165,6 +166,7 @@ impl Store for MemoryStore {
     fn take(&self, take: &Take) -> Result<Vec<Message>, StoreError> {
         let selection = match &take.select {
             Select::Next => Selection::Next,
+            Select::NextOfIdleGroups => Selection::NextOfIdleGroups,
             Select::Id(id) => Selection::Id(*id),
             Select::Correlation(id) => Selection::Correlation(id),
         };

@@ -198,6 +198,10 @@ alarms! {
     /// disk or of the memory for non-persistent messages.
     ShareFull = "share-full",
         "drain queue {name} or add disk space; this alarm clears a minute after the last refusal";
+    /// Consumers have returned one message many times, the last time within five minutes.
+    RepeatedReturns = "repeated-returns",
+        "fix the queue's consumers, or remove the message (oncue browse {name}); this alarm clears \
+         after five minutes";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -260,6 +264,7 @@ impl Alarm {
             | Self::HandlerDatabaseDown
             | Self::MessagesInDoubt
             | Self::ShareFull
+            | Self::RepeatedReturns
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

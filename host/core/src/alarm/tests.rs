@@ -119,6 +119,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "handler-database-down",
             "messages-in-doubt",
             "share-full",
+            "repeated-returns",
         ]
     );
     for alarm in Alarm::ALL {

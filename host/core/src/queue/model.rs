@@ -119,6 +119,8 @@ pub struct Model {
 pub enum Selection<'a> {
     /// The next messages in delivery order.
     Next,
+    /// The next messages in delivery order, without those of the groups that the owner holds.
+    NextOfIdleGroups,
     Id(MessageId),
     /// The next messages with this correlation id.
     Correlation(&'a str),

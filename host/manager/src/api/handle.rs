@@ -310,6 +310,8 @@ resources! {
     messages: Messages,
     /// Gets messages for external consumers, and settles their leases.
     leases: Leases,
+    /// Opens receivers for clients that subscribe to queues, and lists their subscriptions.
+    consumers: Consumers,
     /// Summarises, redrives, discards and imports dead letters.
     dead_letters: DeadLetters,
     /// Defines, controls and inspects queues.

@@ -265,6 +265,10 @@ impl Homes<'_> {
             });
             puts.push(put);
         }
+        if let Some((state, last)) = self.shared.queue_state(queue).zip(puts.last()) {
+            let consumers = &self.shared.consumers;
+            consumers.note_moved_in(&state, last.header.id.sequence);
+        }
         for (key, id) in cargo.keys {
             if let Some(key) = key.here(now) {
                 adopted.keys.push((queue.clone(), UsedKey { key, id }));

@@ -8,6 +8,7 @@ mod arrivals;
 mod backups;
 mod bulk;
 mod channels;
+mod consumers;
 mod databases;
 mod dead_letter_counts;
 mod dead_letters;
@@ -28,6 +29,7 @@ mod plugins;
 mod processes;
 mod queues;
 mod receive;
+mod receiver;
 mod recordings;
 mod repeatable;
 mod repeats;
@@ -40,11 +42,12 @@ mod tasks;
 mod worker_protocol;
 mod workers;
 
+pub use consumers::unknown_consumer;
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};
 pub use failures::Failure;
 pub use handle::{
-    Alarms, Backups, Channels, Databases, DeadLetters, Handle, Homes, Leases, Messages, Metrics,
-    Plugins, Processes, Queues, State, Targets, Tasks, Workers,
+    Alarms, Backups, Channels, Consumers, Databases, DeadLetters, Handle, Homes, Leases, Messages,
+    Metrics, Plugins, Processes, Queues, State, Targets, Tasks, Workers,
 };
 pub use homes::SWITCH_WAIT;
 pub use import::{ExportedLetter, Imported};
@@ -54,6 +57,7 @@ pub use loading::MAX_LOAD_WAIT;
 pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};
 pub use queues::QueueFlow;
+pub use receiver::Receiver;
 pub use repeatable::Repeatable;
 pub use resend::{Edit, OriginalAction, resend_target};
 pub use search::{Search, SearchPage};

@@ -6,6 +6,7 @@
 pub mod amqp;
 pub mod channel;
 pub mod command;
+pub mod consumer;
 pub mod database;
 pub mod database_command;
 pub mod definition_set;

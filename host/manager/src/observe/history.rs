@@ -166,6 +166,18 @@ impl History {
         }
     }
 
+    /// Records the final event of a message that is no longer at hand. `entry` was built from it.
+    pub(crate) fn note_end(&self, entry: &Entry, has_failed: bool, event: Event) {
+        let mut slot = self.slot(entry.id).lock();
+        slot.take_if(|other| other.id != entry.id);
+        let known = slot.get_or_insert_with(|| entry.clone());
+        (known.is_durable, known.end) = (true, Some(event));
+        drop(slot);
+        if has_failed && let Some((kept, _)) = self.kept.lock().messages.get_mut(&entry.id) {
+            kept.end = Some(event);
+        }
+    }
+
     #[cold]
     fn record_failure_event(&self, entry: Entry, event: Event) {
         let parent_of = |child: &Entry| self.recent(child.parent?);

@@ -8,6 +8,7 @@
 pub(crate) mod backups;
 pub(crate) mod channel;
 pub mod consumer_trace;
+pub(crate) mod consumers;
 pub(crate) mod database_definitions;
 pub mod databases;
 pub mod dead_letters;
@@ -129,6 +130,7 @@ pub struct ManagerState {
     pub(crate) expiring_plugins: state_expiry::ExpiringPlugins,
     pub(crate) database_definitions: database_definitions::DatabaseDefinitions,
     pub(crate) homes: homes::Homes,
+    pub(crate) consumers: consumers::ConsumerTable,
     pub(crate) channels: channel::Channels,
     /// The connections to handlers' databases, and the state of their use.
     pub databases: databases::SharedDatabases,
@@ -236,6 +238,7 @@ impl ManagerState {
             expiring_plugins: Default::default(),
             database_definitions: Default::default(),
             homes: homes::Homes::default(),
+            consumers: consumers::ConsumerTable::default(),
             channels: parts.channels,
             databases: databases::SharedDatabases::new(parts.databases),
             number: recent::number(),
@@ -301,6 +304,7 @@ impl ManagerState {
         self.failing.forget(queue);
         if let Some(queue_state) = removed {
             queue_state.gone.store(true, Ordering::SeqCst);
+            self.forget_consumers(queue);
             queue_state.arrivals.notify_waiters();
         }
     }

@@ -35,6 +35,7 @@ impl Manager {
         recovered: &Recovered,
         in_flight: &[Mark],
     ) -> Result<(), ApiError> {
+        self.shared.consumers.recover(recovered.first_sequence);
         self.recover(recovered)?;
         recover_databases(&mut self.cx, recovered)?;
         self.machines.recover(recovered)?;
@@ -139,6 +140,9 @@ impl Manager {
         entry.paused = row.paused;
         entry.counts = counts.into();
         let queue_state = QueueState::new(name, Arc::clone(&entry.attributes), &counts);
+        if row.paused {
+            self.shared.consumers.pause_queue(&queue_state, true);
+        }
         if entry.is_idle() {
             queue_state.rest();
         } else {
@@ -169,6 +173,7 @@ impl Manager {
         // Task ids have room for this many starts, and a restored row may claim any number.
         host.starts = host.starts % (u64::MAX / TASKS_PER_START - 1) + 1;
         self.cx.catalog.host.paused = host.paused;
+        self.shared.consumers.pause_host(host.paused);
         self.cx.tasks.next_id = TaskId(host.starts * TASKS_PER_START + 1);
         let checkpoint = self.checkpoints.row(&mut self.cx, self.shared.now());
         staged

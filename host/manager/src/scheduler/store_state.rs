@@ -126,4 +126,7 @@ pub(super) fn check_share_alarms(cx: &mut Context, now: Timestamp) {
     for (queue, detail) in cx.shared.share_refusals.alarms(now) {
         cx.set_alarm(Subject::Queue(queue), Alarm::ShareFull, detail, now);
     }
+    for (queue, detail) in cx.shared.consumers.repeated_returns.alarms(now) {
+        cx.set_alarm(Subject::Queue(queue), Alarm::RepeatedReturns, detail, now);
+    }
 }

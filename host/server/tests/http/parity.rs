@@ -26,6 +26,7 @@ fn requests(operation: Operation) -> [&'static str; 2] {
         AckLease => ["POST /v1/leases/LEASE/ack", ""],
         NackLease => ["POST /v1/leases/LEASE/nack", ""],
         ExtendLease => ["POST /v1/leases/LEASE/extend", ""],
+        ListConsumers | CancelConsumer => ["", ""],
         BrowseMessages => ["GET /v1/queues/a/messages", "GET /queues/a/messages"],
         ShowMessage => ["GET /v1/queues/a/messages/ID", "GET /queues/a/messages/ID"],
         RemoveMessage => [

@@ -5,6 +5,7 @@
 
 mod backups;
 mod channels;
+mod consumers;
 mod databases;
 mod dead_letters;
 mod definitions;
@@ -23,6 +24,7 @@ mod workers;
 
 pub use backups::Backups;
 pub use channels::Channels;
+pub use consumers::{Consumers, Receiver};
 pub use databases::Databases;
 pub use dead_letters::{DeadLetterReader, DeadLetters};
 pub use definitions::Definitions;

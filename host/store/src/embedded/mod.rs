@@ -145,7 +145,10 @@ impl EmbeddedStore {
             .map_err(|error| shared.dir.disk_error(error))?;
         Ok(Self {
             shared,
-            recovered: Mutex::new(opened.recovered),
+            recovered: Mutex::new(Recovered {
+                first_sequence: oncue_core::message::Sequence(opened.first_fresh),
+                ..opened.recovered
+            }),
             drivers: Mutex::new(Some(drivers)),
         })
     }

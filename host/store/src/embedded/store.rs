@@ -45,6 +45,7 @@ impl Store for EmbeddedStore {
         let left = Recovered {
             origin: recovered.origin,
             unclean: recovered.unclean,
+            first_sequence: recovered.first_sequence,
             ..Recovered::default()
         };
         std::mem::replace(&mut *recovered, left)

@@ -339,6 +339,7 @@ impl Run {
         match which {
             Which::Id(pick) if !self.ids.is_empty() => Select::Id(*pick.get(&self.ids)),
             Which::Correlation(n) => Select::Correlation(format!("c{n}")),
+            Which::NextOfIdleGroups => Select::NextOfIdleGroups,
             _ => Select::Next,
         }
     }
@@ -346,6 +347,7 @@ impl Run {
     fn take(&mut self, take: &Take) {
         let selection = match &take.select {
             Select::Next => Selection::Next,
+            Select::NextOfIdleGroups => Selection::NextOfIdleGroups,
             Select::Id(id) => Selection::Id(*id),
             Select::Correlation(id) => Selection::Correlation(id),
         };

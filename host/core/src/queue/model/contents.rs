@@ -129,6 +129,9 @@ impl Contents {
                 Box::new(self.open.by_priority.iter().map(|key| key.1))
             }
             Selection::Next => Box::new(merged(Some(&self.open), own_keys().collect(), want.fifo)),
+            Selection::NextOfIdleGroups => {
+                Box::new(merged(Some(&self.open), Vec::new(), want.fifo))
+            }
             Selection::Id(id) => {
                 let may = |key| {
                     self.open.by_priority.contains(&key)

@@ -255,6 +255,7 @@ impl Run {
         let selection = match (select, some_id) {
             (0, Some(id)) => Selection::Id(id),
             (1, _) => Selection::Correlation("c"),
+            (2, _) => Selection::NextOfIdleGroups,
             _ => Selection::Next,
         };
         let (fifo, skip_suspects) = (flags & 1 == 1, flags & 2 == 2);

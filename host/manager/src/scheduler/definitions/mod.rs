@@ -86,6 +86,7 @@ impl Manager {
         match target {
             PauseTarget::Host => {
                 self.cx.catalog.host.paused = paused;
+                self.shared.consumers.pause_host(paused);
                 self.cx.tasks.stop_where(|_| paused);
                 self.evaluate_all();
             }
@@ -93,6 +94,9 @@ impl Manager {
                 if let Some(entry) = self.cx.catalog.queues.get_mut(name) {
                     entry.paused = paused;
                     entry.gate.clear_hold();
+                }
+                if let Some(queue_state) = self.shared.queue_state(name) {
+                    self.shared.consumers.pause_queue(&queue_state, paused);
                 }
                 self.cx.tasks.stop_where(|it| paused && it.queue == *name);
                 if !canary("resume-asks-no-rule") {

@@ -155,6 +155,10 @@ impl Manager {
         if let Some(entry) = self.cx.catalog.queues.get_mut(name) {
             if let Some(queue_state) = self.shared.queue_state(name) {
                 queue_state.attributes.store(Arc::clone(&entry.attributes));
+                if self.shared.consumers.count(name) > 0 {
+                    // Enabling `get` resumes subscriptions, and a new home ends them.
+                    queue_state.arrivals.notify_waiters();
+                }
             }
             // Running tasks use the old attributes, so stop them after their current unit of work.
             // The next task uses the new definition.

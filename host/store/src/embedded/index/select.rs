@@ -93,7 +93,10 @@ impl Index {
         let number = self
             .number(&take.queue)
             .ok_or_else(|| StoreError::UnknownQueue(take.queue.clone()))?;
-        let mut own = self.next_in_own_groups(engine, take.owner, number)?;
+        let mut own = match take.select {
+            Select::NextOfIdleGroups => Vec::new(),
+            _ => self.next_in_own_groups(engine, take.owner, number)?,
+        };
         own.sort_unstable_by_key(|place| delivery_order(take, place));
         self.suspects_overdue = self.suspects_overdue.min(self.suspects_in_flight);
         let mut filter = TakeFilter {
@@ -103,7 +106,9 @@ impl Index {
             blocked: false,
         };
         let chosen: Vec<(MessageInfo, Chosen)> = match &take.select {
-            Select::Next => self.choose_next(engine, take, number, &own, &mut filter)?,
+            Select::Next | Select::NextOfIdleGroups => {
+                self.choose_next(engine, take, number, &own, &mut filter)?
+            }
             Select::Id(id) => {
                 let found = self.locate(engine, number, id.sequence.0)?;
                 let found = found.filter(|found| found.message.header.id == *id);

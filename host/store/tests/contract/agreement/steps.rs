@@ -80,6 +80,7 @@ pub(super) enum Fate {
 #[derive(Clone, Debug)]
 pub(super) enum Which {
     Next,
+    NextOfIdleGroups,
     Id(Pick),
     Correlation(u8),
 }
@@ -172,6 +173,7 @@ pub(super) fn step(restarts: bool) -> impl Strategy<Value = StoreOp> {
         });
     let which = prop_oneof![
         4 => Just(Which::Next),
+        1 => Just(Which::NextOfIdleGroups),
         1 => any::<Pick>().prop_map(Which::Id),
         1 => (0..2u8).prop_map(Which::Correlation),
     ];

@@ -38,6 +38,7 @@ pub(super) fn literal_take(model: &Model, want: &Want<'_>) -> Vec<Sequence> {
         let others = || group_of(contents, entry);
         let wanted = match want.selection {
             Selection::Next => true,
+            Selection::NextOfIdleGroups => others().all(|other| !other.is_in_flight()),
             Selection::Id(id) => entry.message.header.id == id,
             Selection::Correlation(id) => {
                 entry.message.header.correlation_id.as_deref() == Some(id)

@@ -1,0 +1,80 @@
+//! Opens receivers, and lists and cancels their subscriptions.
+
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+
+use super::handle::Consumers;
+use super::receiver::Receiver;
+use crate::contract::consumer::{Client, ConsumerId, ConsumerTotals, ConsumerView, Spawner};
+use crate::contract::error::ApiError;
+use crate::contract::status::VisibleQueues;
+
+impl Consumers<'_> {
+    /// Opens a receiver. All receivers of one `user` share a part of the host's memory.
+    #[must_use]
+    pub fn open(self, client: Client, user: String, spawn: Spawner) -> Receiver {
+        let mailbox = self.shared.consumers.open(client, user, spawn);
+        Receiver::new(self.handle.clone(), mailbox)
+    }
+
+    /// Returns the number of a queue's consumers. It first assigns the messages that they can take,
+    /// so that a count of ready messages which is read afterwards leaves those out.
+    #[must_use]
+    pub fn count(self, queue: &QueueName) -> u32 {
+        if let Some(subscribers) = self.shared.consumers.get(queue) {
+            subscribers.dispatch(self.shared);
+        }
+        self.shared.consumers.count(queue)
+    }
+
+    /// Lists the consumers of one queue or of all visible queues, by queue and then by age.
+    #[must_use]
+    pub fn list(self, queue: Option<&QueueName>, visible: &VisibleQueues) -> Vec<ConsumerView> {
+        let queues = match queue {
+            Some(queue) => Vec::from_iter(self.shared.consumers.get(queue)),
+            None => self.shared.consumers.all(),
+        };
+        let queues = queues.iter().filter(|it| visible.has(&it.queue.name));
+        queues.flat_map(|it| it.views(self.shared)).collect()
+    }
+
+    /// Returns the queue that a consumer is subscribed to.
+    #[must_use]
+    pub fn queue_of(self, id: ConsumerId) -> Option<QueueName> {
+        let mut queues = self.shared.consumers.all().into_iter();
+        queues.find(|it| it.has(id)).map(|it| it.queue.name.clone())
+    }
+
+    /// Ends a subscription and notifies its client. The client keeps the messages that it holds.
+    ///
+    /// # Errors
+    /// `unknown-consumer`.
+    pub fn cancel(self, queue: &QueueName, id: ConsumerId) -> Result<(), ApiError> {
+        let text = format!("an operator cancelled this consumer of queue \"{queue}\"");
+        let reason = ApiError::new(Code::UnknownConsumer, text);
+        let subscribers = self.shared.consumers.get(queue);
+        match subscribers.is_some_and(|it| it.cancel(self.shared, id, Some(reason))) {
+            true => Ok(()),
+            false => Err(unknown_consumer(id)),
+        }
+    }
+
+    /// Returns the numbers of consumers, unacknowledged messages and deliveries of the whole host.
+    #[must_use]
+    pub fn totals(self) -> ConsumerTotals {
+        self.shared.consumers.totals()
+    }
+
+    /// Returns the number of messages that a connection's receivers hold.
+    #[must_use]
+    pub fn unacked_of(self, connection: u64) -> u64 {
+        self.shared.consumers.held_by(connection)
+    }
+}
+
+/// Returns the error for a consumer that does not exist.
+#[must_use]
+pub fn unknown_consumer(id: ConsumerId) -> ApiError {
+    let text = format!("there is no consumer {id}; it may have been cancelled");
+    ApiError::new(Code::UnknownConsumer, text)
+}

@@ -1,0 +1,384 @@
+//! The receiving end of one client, such as an AMQP channel: its subscriptions, and the messages
+//! that it has not acknowledged yet.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+use oncue_core::canary::canary;
+use oncue_core::code::Code;
+use oncue_core::message::{Body, Message};
+use oncue_core::names::QueueName;
+use tokio::sync::oneshot;
+
+use super::handle::{Handle, stopping};
+use crate::contract::consumer::{
+    ConsumerEvent, ConsumerId, Delivery, Ending, Outcome, Subscribe, UnknownTag,
+};
+use crate::contract::error::ApiError;
+use crate::contract::routing::{Publish, Published};
+use crate::queues::Phase;
+use crate::queues::consumers::held::Held;
+use crate::queues::consumers::mailbox::{Mail, Mailbox};
+use crate::queues::consumers::settlement::{Settlement, Verdict};
+use crate::queues::consumers::subscribers::{Consumer, Subscribers};
+
+/// The number of subscriptions that a receiver may have even if its token's share is used up.
+const GUARANTEED_CONSUMERS: usize = 4;
+
+/// One client's subscriptions and unacknowledged messages. Dropping it is the same as closing it
+/// with [`Ending::Lost`].
+pub struct Receiver {
+    handle: Handle,
+    mailbox: Arc<Mailbox>,
+    consumers: VecDeque<Arc<Consumer>>,
+    last_tag: u64,
+    unacked: BTreeMap<u64, Held>,
+    /// The outcomes that wait for the next flush or commit.
+    staged: Vec<(u64, Held, Outcome)>,
+    is_closed: bool,
+}
+
+/// Subscriptions and credit.
+impl Receiver {
+    pub(super) fn new(handle: Handle, mailbox: Arc<Mailbox>) -> Self {
+        Self {
+            handle,
+            mailbox,
+            consumers: VecDeque::new(),
+            last_tag: 0,
+            unacked: BTreeMap::new(),
+            staged: Vec::new(),
+            is_closed: false,
+        }
+    }
+
+    /// Subscribes to a queue. The messages that are ready are assigned before this returns.
+    ///
+    /// # Errors
+    /// `unknown-queue`, `get-disabled`, `home-elsewhere`, `queue-moving`, `consumer-conflict`, or
+    /// `too-many-requests` if the token's share is used up.
+    pub fn subscribe(&mut self, request: Subscribe) -> Result<ConsumerId, ApiError> {
+        if self.consumers.len() >= GUARANTEED_CONSUMERS && !self.mailbox.is_within_share() {
+            return Err(share_used_up());
+        }
+        let (subscribers, shared) = (self.open(&request.queue)?, &self.handle.shared);
+        let consumer = subscribers.subscribe(shared, &self.mailbox, request)?;
+        subscribers.dispatch(shared);
+        let id = consumer.id;
+        self.consumers.push_back(consumer);
+        Ok(id)
+    }
+
+    /// Returns a queue's subscribers, after they have had the messages that are due to them.
+    fn open(&self, queue: &QueueName) -> Result<Arc<Subscribers>, ApiError> {
+        let shared = &self.handle.shared;
+        if self.is_closed || shared.phase() >= Phase::Draining {
+            return Err(self.handle.refusal(stopping()));
+        }
+        let queue_state = self.handle.queue_state(queue)?;
+        if !queue_state.attributes.load().get {
+            let text = format!("get is disabled for queue \"{queue}\"; enable it");
+            return Err(ApiError::new(Code::GetDisabled, text));
+        }
+        shared.queue_used(&queue_state);
+        let subscribers = shared.consumers.of(&queue_state);
+        let subscribers = subscribers.ok_or_else(|| ApiError::unknown_queue(queue))?;
+        subscribers.dispatch(shared);
+        Ok(subscribers)
+    }
+
+    /// Ends a subscription. The messages that were already assigned to it are still reported by
+    /// [`Self::poll_events`], and its unacknowledged messages can still be settled.
+    pub fn cancel(&mut self, id: ConsumerId) {
+        let place = self.consumers.iter().position(|it| it.id == id);
+        if let Some(consumer) = place.and_then(|place| self.consumers.remove(place)) {
+            let (subscribers, shared) = (&consumer.subscribers, &self.handle.shared);
+            subscribers.dispatch(shared);
+            subscribers.cancel(shared, id, None);
+        }
+    }
+
+    /// Raises the prefetch limit of each running subscription that has a lower one. The value 0
+    /// removes the limits.
+    pub fn raise_prefetch(&mut self, prefetch: u32) {
+        for consumer in &self.consumers {
+            consumer.raise_prefetch(prefetch);
+        }
+        self.dispatch();
+    }
+
+    /// Sets the prefetch limit that all subscriptions share. The value 0 removes the limit.
+    pub fn set_shared_prefetch(&mut self, prefetch: u32) {
+        self.mailbox.set_shared_prefetch(prefetch);
+        self.dispatch();
+    }
+
+    /// Stops or resumes the assignment of messages to this receiver's subscriptions.
+    pub fn set_flow(&mut self, is_active: bool) {
+        self.mailbox.set_flow(is_active);
+        self.dispatch();
+    }
+
+    /// Lets each subscribed queue use this receiver's room. The queues take turns at being first.
+    fn dispatch(&mut self) {
+        for consumer in &self.consumers {
+            consumer.subscribers.dispatch(&self.handle.shared);
+        }
+        self.consumers.rotate_left(self.consumers.len().min(1));
+    }
+
+    fn dispatch_if_passed_over(&mut self) {
+        if self.mailbox.take_passed_over() {
+            self.dispatch();
+        }
+    }
+}
+
+/// Deliveries.
+impl Receiver {
+    /// Appends the next events to `events`, stopping once their messages total `max_bytes`. A
+    /// receiver that is not polled soon gets no more messages, which other consumers get instead.
+    pub fn poll_events(
+        &mut self,
+        cx: &mut Context<'_>,
+        max_bytes: usize,
+        events: &mut Vec<ConsumerEvent>,
+    ) -> Poll<()> {
+        let mut mail = self.mailbox.poll_mail(cx, max_bytes as u64);
+        if mail.is_pending() && self.mailbox.take_passed_over() {
+            self.dispatch();
+            mail = self.mailbox.poll_mail(cx, max_bytes as u64);
+        }
+        let (mail, mut verdicts) = (std::task::ready!(mail), Vec::new());
+        events.reserve(mail.len());
+        for mail in mail {
+            events.push(match mail {
+                Mail::Message(held, message) => {
+                    let auto_ack = held.consumer.as_ref().is_some_and(|it| it.auto_ack);
+                    let delivery = self.deliver(held, message, auto_ack, &mut verdicts);
+                    delivery.map_or_else(ConsumerEvent::Failed, ConsumerEvent::Delivery)
+                }
+                Mail::Event(event) => {
+                    if let ConsumerEvent::Cancelled { consumer, .. } = *event {
+                        self.consumers.retain(|it| it.id != consumer);
+                    }
+                    *event
+                }
+            });
+        }
+        // The client does not wait for these, because a busy consumer would never stop waiting.
+        self.apply(verdicts, false);
+        Poll::Ready(())
+    }
+
+    /// Takes one message, whatever the prefetch limits are. Also returns how many messages are
+    /// still ready.
+    ///
+    /// # Errors
+    /// Those of [`Self::subscribe`] except `consumer-conflict`, or a failed read.
+    pub fn get(
+        &mut self,
+        queue: &QueueName,
+        auto_ack: bool,
+    ) -> Result<Option<(Delivery, u64)>, ApiError> {
+        if !self.mailbox.may_get() {
+            return Err(share_used_up());
+        }
+        let (subscribers, shared) = (self.open(queue)?, &self.handle.shared);
+        let Some((held, message)) = subscribers.take_one(shared)? else {
+            return Ok(None);
+        };
+        self.mailbox.hold(&held, shared.now());
+        let ready = u64::try_from(subscribers.queue.wakeups().ready()).unwrap_or(0);
+        let mut verdicts = Vec::new();
+        let delivery = self.deliver(held, message, auto_ack, &mut verdicts);
+        self.apply(verdicts, true);
+        Ok(Some((delivery?, ready)))
+    }
+
+    /// Gives a message its tag. A message that needs no acknowledgement is added to `verdicts`.
+    fn deliver(
+        &mut self,
+        held: Held,
+        mut message: Message,
+        auto_ack: bool,
+        verdicts: &mut Vec<(Held, Verdict)>,
+    ) -> Result<Delivery, ApiError> {
+        let shared = &self.handle.shared;
+        if let Body::Stored { size, .. } = message.body {
+            match shared.store.read_body(&message.body, 0, size) {
+                Ok(body) => message.body = body.into(),
+                Err(error) => {
+                    verdicts.push((held, Verdict::Unsent));
+                    return Err(error.into());
+                }
+            }
+        }
+        held.note_delivery(shared);
+        self.last_tag += 1;
+        if let Some(consumer) = &held.consumer {
+            consumer.delivered.fetch_add(1, Ordering::Relaxed);
+        }
+        let delivery = Delivery {
+            tag: self.last_tag,
+            consumer: held.consumer.as_ref().map(|it| it.id),
+            queue: held.queue().clone(),
+            redelivered: held.is_redelivered(),
+            delivery_count: held.delivery_count(),
+            message: shared.to_wall(message),
+        };
+        if auto_ack {
+            verdicts.push((held, Verdict::Ack));
+        } else {
+            self.unacked.insert(delivery.tag, held);
+        }
+        Ok(delivery)
+    }
+}
+
+/// Settlements.
+impl Receiver {
+    /// Stages the outcome of a delivery for the next flush or commit. With `multiple`, the outcome
+    /// also applies to all earlier deliveries, and the tag 0 means all deliveries.
+    ///
+    /// # Errors
+    /// The tag was never issued, or is already settled or staged.
+    pub fn settle(&mut self, tag: u64, multiple: bool, outcome: Outcome) -> Result<(), UnknownTag> {
+        if !multiple {
+            let held = self.unacked.remove(&tag).ok_or(UnknownTag(tag))?;
+            self.staged.push((tag, held, outcome));
+            return Ok(());
+        }
+        let last = match tag {
+            0 => u64::MAX,
+            _ if !self.unacked.contains_key(&tag) => return Err(UnknownTag(tag)),
+            _ => tag + u64::from(canary("bulk-ack-takes-one-more")),
+        };
+        while let Some(first) = self.unacked.first_entry().filter(|it| *it.key() <= last) {
+            let (tag, held) = first.remove_entry();
+            self.staged.push((tag, held, outcome));
+        }
+        Ok(())
+    }
+
+    /// Submits the staged outcomes. A failure is reported as [`ConsumerEvent::Failed`].
+    pub fn flush(&mut self) {
+        if !self.staged.is_empty() {
+            let verdicts = self.take_staged();
+            self.apply(verdicts, true);
+        }
+    }
+
+    /// Resolves when everything that has been flushed is visible to other operations.
+    pub fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.mailbox.poll_settled(cx)
+    }
+
+    /// Returns all unacknowledged messages that have no staged outcome to their queues.
+    pub fn recover(&mut self) {
+        let unacked = std::mem::take(&mut self.unacked).into_values();
+        self.apply(unacked.map(|it| (it, Verdict::Return)).collect(), true);
+    }
+
+    /// Discards the staged outcomes. Their messages are unacknowledged again.
+    pub fn rollback(&mut self) {
+        let staged = self.staged.drain(..);
+        self.unacked
+            .extend(staged.map(|(tag, held, _)| (tag, held)));
+    }
+
+    /// Commits the staged outcomes and `publishes` in one unit of work. The commit goes on if the
+    /// returned future is dropped.
+    ///
+    /// # Errors
+    /// The error of a publish or of the write. Nothing was committed, except possibly after
+    /// `commit-unknown`, and the messages of the staged outcomes are back on their queues.
+    pub fn commit(
+        &mut self,
+        publishes: Vec<Publish>,
+        putter: Option<String>,
+    ) -> impl Future<Output = Result<Vec<Published>, ApiError>> + Send + use<> {
+        if canary("transaction-acks-first") {
+            self.flush();
+        }
+        let (verdicts, handle) = (self.take_staged(), self.handle.clone());
+        let mut settlement = Settlement::begin(&handle.shared, &self.mailbox, verdicts);
+        let (answer, result) = oneshot::channel();
+        (self.mailbox.spawn)(Box::pin(async move {
+            let committed = match settlement.whole_unit() {
+                Ok(unit) if unit.settles.is_empty() && publishes.is_empty() => Ok(Vec::new()),
+                Ok(unit) => handle.commit_publishing(unit, publishes, putter).await,
+                Err(error) => Err(error),
+            };
+            settlement.complete(committed.is_ok());
+            let _ = answer.send(committed);
+        }));
+        async move { result.await.map_err(|_| stopping())? }
+    }
+
+    /// Ends all subscriptions, discards the staged outcomes and returns all messages to their
+    /// queues. [`Self::poll_flushed`] resolves when they are back.
+    pub fn close(&mut self, ending: Ending) {
+        if std::mem::replace(&mut self.is_closed, true) {
+            return;
+        }
+        let shared = &self.handle.shared;
+        for consumer in self.consumers.drain(..) {
+            consumer.subscribers.cancel(shared, consumer.id, None);
+        }
+        let is_host_leaving = shared.phase() != Phase::Running || shared.is_lease_lapsed();
+        self.rollback();
+        let unacked = std::mem::take(&mut self.unacked);
+        let suspects = unacked.values().filter(|it| it.is_suspect()).count();
+        let verdict = |held: Held| {
+            let is_charged = suspects == 1 && held.is_suspect();
+            match ending {
+                _ if is_host_leaving => (held, Verdict::Interrupted),
+                Ending::Orderly => (held, Verdict::Return),
+                Ending::Lost => (held, Verdict::Lost { is_charged }),
+            }
+        };
+        let mut verdicts: Vec<_> = unacked.into_values().map(verdict).collect();
+        let unsent = self
+            .handle
+            .shared
+            .consumers
+            .close(&self.mailbox)
+            .into_iter();
+        if !canary("close-keeps-unsent") {
+            verdicts.extend(unsent.map(|held| (held, Verdict::Unsent)));
+        }
+        self.apply(verdicts, true);
+    }
+
+    fn take_staged(&mut self) -> Vec<(Held, Verdict)> {
+        let verdict = |(_, held, outcome)| match outcome {
+            Outcome::Ack => (held, Verdict::Ack),
+            Outcome::Return => (held, Verdict::Return),
+            Outcome::Reject => (held, Verdict::Reject),
+        };
+        let staged = std::mem::take(&mut self.staged);
+        staged.into_iter().map(verdict).collect()
+    }
+
+    fn apply(&mut self, verdicts: Vec<(Held, Verdict)>, is_awaited: bool) {
+        if !verdicts.is_empty() {
+            Settlement::begin(&self.handle.shared, &self.mailbox, verdicts).submit(is_awaited);
+        }
+        self.dispatch_if_passed_over();
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.close(Ending::Lost);
+    }
+}
+
+fn share_used_up() -> ApiError {
+    let text = "this token has used up its share of the memory for consumers and unacknowledged \
+                messages; acknowledge messages, or cancel consumers";
+    ApiError::new(Code::TooManyRequests, text)
+}

@@ -1,0 +1,95 @@
+//! The record of a message from its assignment to a client until its settlement.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_core::message::{Attempts, Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::trace::{self, TraceContext};
+
+use super::redeliveries::Past;
+use super::subscribers::{Consumer, Subscribers};
+use crate::observe::history::Entry;
+use crate::observe::traces::consumer::ConsumerAction;
+use crate::queues::ManagerState;
+use crate::queues::consumer_trace::ConsumerStep;
+
+/// The memory that is charged for an unacknowledged message, in bytes. It covers this record and
+/// the store's. The body is not kept.
+pub(super) const HELD_BYTES: u64 = 512;
+
+/// A message that a client holds.
+pub(crate) struct Held {
+    pub(super) subscribers: Arc<Subscribers>,
+    /// The queue's number of evictions when the message was taken. After another eviction the
+    /// message no longer belongs to the client.
+    pub(super) epoch: u64,
+    /// The subscription, or `None` for a get.
+    pub(crate) consumer: Option<Arc<Consumer>>,
+    pub(super) id: MessageId,
+    pub(super) attempts: Attempts,
+    pub(super) past: Option<Past>,
+    /// What the message's history needs in order to record the acknowledgement.
+    pub(super) history: Entry,
+    /// The message without its body. It is kept only for a trace or a dead letter's history.
+    pub(super) summary: Option<Box<Message>>,
+}
+
+impl Held {
+    pub(crate) fn queue(&self) -> &QueueName {
+        &self.subscribers.queue.name
+    }
+
+    /// Returns whether the message may have been delivered before, to a client or to a handler.
+    pub(crate) fn is_redelivered(&self) -> bool {
+        self.past.is_some() || self.attempts != Attempts::default()
+    }
+
+    /// Returns whether the message was last lost with a connection, and so may crash consumers.
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.past.is_some_and(|past| past.losses > 0)
+    }
+
+    /// Returns the subscription whose prefetch the message counts against.
+    pub(super) fn creditor(&self) -> Option<&Consumer> {
+        self.consumer.as_deref().filter(|it| !it.auto_ack)
+    }
+
+    /// Updates the metrics and the trace when the client receives the message.
+    pub(crate) fn note_delivery(&self, shared: &ManagerState) {
+        shared.metrics.applications.got.add(1);
+        shared.consumers.delivered.add(1);
+        if self.is_redelivered() {
+            shared.consumers.redelivered.add(1);
+        }
+        if let Some(message) = self.summary.as_deref() {
+            let step = ConsumerStep {
+                queue: self.queue(),
+                message,
+                step: ConsumerAction::Receive,
+                disposition: None,
+                began: shared.trace_time(),
+                caller: None,
+            };
+            step.emit(shared);
+        }
+    }
+
+    /// Keeps a copy of the message's header if its spans will be exported.
+    pub(super) fn keep_for_trace(&mut self, shared: &ManagerState, message: &Message) {
+        if shared.tracer.is_some()
+            && TraceContext::of(&message.header.properties).is_some_and(|it| it.sampled)
+        {
+            let mut message = without_body(message.clone());
+            // The properties can be large, and a span needs only the trace context.
+            let properties = &mut message.header.properties;
+            properties.retain(|(name, _)| name == trace::PARENT || name == trace::STATE);
+            self.summary = Some(message);
+        }
+    }
+}
+
+pub(super) fn without_body(mut message: Message) -> Box<Message> {
+    message.body = Bytes::new().into();
+    Box::new(message)
+}

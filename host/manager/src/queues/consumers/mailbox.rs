@@ -1,0 +1,324 @@
+//! The part of a receiver that other threads see: its credit, and the messages that have been
+//! assigned to it but not yet collected.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
+
+use oncue_core::canary::canary;
+use oncue_core::message::Message;
+use oncue_core::message_limits::metadata_bytes;
+use oncue_core::time::{Millis, Timestamp};
+use parking_lot::Mutex;
+
+use super::budget::Account;
+use super::held::{HELD_BYTES, Held};
+use super::subscribers::Consumer;
+use crate::contract::consumer::{Client, ConsumerEvent, ConsumerState, Spawner};
+
+/// A mailbox accepts no further message while it holds this many bytes. This is all that a client
+/// which never reads can keep from other consumers, beyond what it was already sent.
+const BUFFER_BYTES: u64 = 256 << 10;
+
+/// The number of messages that a receiver may hold even if its token's share is used up. It keeps
+/// a token's stalled clients from stopping its healthy ones.
+const GUARANTEED_MESSAGES: u64 = 64;
+
+/// How long a receiver gets no second suspect after a message that was lost once, in milliseconds.
+/// The time doubles with each further loss. Without a limit, a message that a client holds on
+/// purpose, such as a Celery countdown, would block its queue for hours.
+const ISOLATION: Millis = 1_000;
+
+/// The maximum number of times that [`ISOLATION`] doubles.
+const MAX_DOUBLINGS: u8 = 9;
+
+/// An entry of a mailbox.
+#[allow(
+    clippy::large_enum_variant,
+    reason = "nearly every entry is a message, which a box would make slower"
+)]
+pub(crate) enum Mail {
+    Message(Held, Message),
+    Event(Box<ConsumerEvent>),
+}
+
+pub(crate) struct Mailbox {
+    pub(super) number: u64,
+    pub(crate) client: Client,
+    pub(crate) user: String,
+    pub(crate) spawn: Spawner,
+    pub(super) account: Arc<Account>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    mail: VecDeque<Mail>,
+    /// The size of the messages in `mail`.
+    buffered_bytes: u64,
+    /// The number of messages that are assigned, unacknowledged or being settled.
+    held: u64,
+    /// The prefetch limit that the receiver's consumers share, or 0 for no limit.
+    shared_prefetch: u32,
+    /// The number of messages that count against `shared_prefetch`.
+    unacked: u32,
+    is_flow_stopped: bool,
+    /// Whether a consumer was passed over because of a limit of the whole receiver. If so, all of
+    /// the receiver's queues must be served again when that limit eases.
+    was_passed_over: bool,
+    /// The number of held messages that were lost with an earlier connection.
+    suspects: u32,
+    isolated_until: Timestamp,
+    /// The number of settlements that the client must wait for before its next get.
+    settling: u32,
+    is_closed: bool,
+    reader: Option<Waker>,
+    settler: Option<Waker>,
+}
+
+/// The kind of message that a consumer is asked to take.
+#[derive(Clone, Copy)]
+pub(super) struct Offer {
+    /// The expected size of each message, from [`size_of`].
+    pub(super) size: u64,
+    /// The current time, if the message was lost with an earlier connection.
+    pub(super) suspect_at: Option<Timestamp>,
+}
+
+/// Returns the memory that a message occupies while it waits in a mailbox.
+pub(super) fn size_of(message: &Message) -> u64 {
+    HELD_BYTES + message.body.len() + metadata_bytes(message)
+}
+
+impl State {
+    fn room(&self, account: &Account, to: &Consumer, offer: Offer) -> Result<u64, ConsumerState> {
+        let mut room = to.credit().ok_or(ConsumerState::AtPrefetch)?;
+        if self.is_flow_stopped {
+            return Err(ConsumerState::FlowStopped);
+        }
+        if self.shared_prefetch > 0 && !to.auto_ack && !canary("shared-prefetch-ignored") {
+            let credit = self.shared_prefetch.saturating_sub(self.unacked);
+            room = room.min(credit.into());
+        }
+        if room == 0 {
+            return Err(ConsumerState::AtPrefetch);
+        }
+        if self.buffered_bytes >= BUFFER_BYTES {
+            return Err(ConsumerState::NotReading);
+        }
+        if self.suspects > 0
+            && offer
+                .suspect_at
+                .is_some_and(|now| now < self.isolated_until)
+        {
+            return Err(ConsumerState::Isolating);
+        }
+        if !account.has_room() {
+            let is_guaranteed = self.buffered_bytes == 0 && self.held < GUARANTEED_MESSAGES;
+            return is_guaranteed.then_some(1).ok_or(ConsumerState::AtShare);
+        }
+        Ok(room.min((BUFFER_BYTES - self.buffered_bytes).div_ceil(offer.size)))
+    }
+
+    fn hold(&mut self, held: &Held, now: Timestamp) {
+        self.held += 1;
+        if let Some(consumer) = held.creditor() {
+            consumer.unacked.fetch_add(1, Ordering::SeqCst);
+            self.unacked += 1;
+        }
+        if let Some(past) = held.past.filter(|_| held.is_suspect()) {
+            self.suspects += 1;
+            self.isolated_until = now.after(ISOLATION << (past.losses - 1).min(MAX_DOUBLINGS));
+        }
+    }
+}
+
+/// Methods for the thread that distributes a queue's messages.
+impl Mailbox {
+    /// Returns how many messages a consumer would take now, or why it would take none.
+    pub(super) fn room(&self, to: &Consumer, offer: Offer) -> Result<u64, ConsumerState> {
+        // Checked before locking, because a queue can have thousands of consumers without credit.
+        to.credit().ok_or(ConsumerState::AtPrefetch)?;
+        let mut state = self.state.lock();
+        let room = state.room(&self.account, to, offer);
+        state.was_passed_over |= room.is_err();
+        room
+    }
+
+    /// Calls `take` and adds its message to the mailbox, provided that the consumer has room.
+    /// Returns whether it had. The caller must wake the waker that is added to `to_wake`.
+    pub(super) fn assign(
+        &self,
+        (to, offer, now): (&Consumer, Offer, Timestamp),
+        to_wake: &mut Vec<Waker>,
+        take: impl FnOnce() -> Option<(Held, Message)>,
+    ) -> bool {
+        let mut state = self.state.lock();
+        if state.room(&self.account, to, offer).is_err() {
+            state.was_passed_over = true;
+            return false;
+        }
+        if let Some((held, message)) = take() {
+            state.hold(&held, now);
+            state.buffered_bytes += offer.size;
+            self.account.charge(HELD_BYTES + offer.size);
+            state.mail.push_back(Mail::Message(held, message));
+            to_wake.extend(state.reader.take());
+        }
+        true
+    }
+
+    /// Reports an event to the client, after the messages that are already in the mailbox.
+    pub(crate) fn report(&self, event: ConsumerEvent) {
+        let mut state = self.state.lock();
+        if state.is_closed {
+            return;
+        }
+        state.mail.push_back(Mail::Event(Box::new(event)));
+        let reader = state.reader.take();
+        drop(state);
+        reader.into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Methods for the receiver.
+impl Mailbox {
+    pub(super) fn new(
+        number: u64,
+        client: Client,
+        (user, account): (String, Arc<Account>),
+        spawn: Spawner,
+    ) -> Self {
+        Self {
+            number,
+            client,
+            account,
+            user,
+            spawn,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Removes entries until their messages total at least `max_bytes`.
+    pub(crate) fn poll_mail(&self, cx: &Context<'_>, max_bytes: u64) -> Poll<Vec<Mail>> {
+        let mut state = self.state.lock();
+        if state.mail.is_empty() {
+            state.reader = Some(cx.waker().clone());
+            // An idle receiver should not keep the buffer of its busiest moment.
+            state.mail.shrink_to(16);
+            return Poll::Pending;
+        }
+        let (mut taken, mut bytes) = (Vec::with_capacity(state.mail.len()), 0);
+        while bytes < max_bytes.max(1)
+            && let Some(mail) = state.mail.pop_front()
+        {
+            if let Mail::Message(_, message) = &mail {
+                bytes += size_of(message);
+            }
+            taken.push(mail);
+        }
+        state.buffered_bytes -= bytes;
+        self.account.refund(bytes);
+        Poll::Ready(taken)
+    }
+
+    /// Refuses further events, and returns the messages that the client never received.
+    pub(super) fn close(&self) -> Vec<Held> {
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        self.account
+            .refund(std::mem::take(&mut state.buffered_bytes));
+        let unsent = |mail| match mail {
+            Mail::Message(held, _) => Some(held),
+            Mail::Event(_) => None,
+        };
+        let mail = std::mem::take(&mut state.mail);
+        mail.into_iter().filter_map(unsent).collect()
+    }
+
+    pub(crate) fn is_within_share(&self) -> bool {
+        self.account.has_room()
+    }
+
+    /// Returns whether the receiver may get another message.
+    pub(crate) fn may_get(&self) -> bool {
+        self.account.has_room() || self.state.lock().held < GUARANTEED_MESSAGES
+    }
+
+    /// Counts a message that the client has received through a get.
+    pub(crate) fn hold(&self, held: &Held, now: Timestamp) {
+        self.state.lock().hold(held, now);
+        self.account.charge(HELD_BYTES);
+    }
+
+    pub(crate) fn held(&self) -> u64 {
+        self.state.lock().held
+    }
+
+    pub(crate) fn set_shared_prefetch(&self, prefetch: u32) {
+        self.state.lock().shared_prefetch = prefetch;
+    }
+
+    pub(crate) fn set_flow(&self, is_active: bool) {
+        self.state.lock().is_flow_stopped = !is_active;
+    }
+
+    /// Returns whether a consumer was passed over since the last call.
+    pub(crate) fn take_passed_over(&self) -> bool {
+        std::mem::take(&mut self.state.lock().was_passed_over)
+    }
+
+    /// Resolves when no settlement that the client must wait for is in progress.
+    pub(crate) fn poll_settled(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.state.lock();
+        if state.settling == 0 {
+            return Poll::Ready(());
+        }
+        state.settler = Some(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+/// Methods for settlements.
+impl Mailbox {
+    /// Stops counting messages against prefetch limits.
+    pub(super) fn restore_credit<'a>(&self, messages: impl Iterator<Item = &'a Held>) {
+        let mut state = self.state.lock();
+        for held in messages {
+            if let Some(consumer) = held.creditor() {
+                consumer.unacked.fetch_sub(1, Ordering::SeqCst);
+                state.unacked -= 1;
+            }
+            state.suspects -= u32::from(held.is_suspect());
+        }
+    }
+
+    /// Stops charging for messages whose settlement has ended.
+    pub(super) fn forget(&self, messages: usize) {
+        self.state.lock().held -= messages as u64;
+        self.account.refund(messages as u64 * HELD_BYTES);
+    }
+
+    /// Wakes the receiver if one of its consumers was passed over, because it may have room now.
+    pub(super) fn wake_if_passed_over(&self) {
+        let mut state = self.state.lock();
+        let was_passed_over = state.was_passed_over;
+        let reader = state.reader.take_if(|_| was_passed_over);
+        drop(state);
+        reader.into_iter().for_each(Waker::wake);
+    }
+
+    pub(super) fn begin_settling(&self) {
+        self.state.lock().settling += 1;
+    }
+
+    pub(super) fn end_settling(&self) {
+        let mut state = self.state.lock();
+        state.settling -= 1;
+        let is_done = state.settling == 0;
+        let settler = state.settler.take_if(|_| is_done);
+        drop(state);
+        settler.into_iter().for_each(Waker::wake);
+    }
+}

@@ -1,0 +1,214 @@
+//! Subscriptions: which consumer gets which message, and what becomes of it afterwards.
+//!
+//! A delivery writes nothing. The message is only marked as in flight in the store's memory, so a
+//! crash returns it to its place. Nothing here passes through the scheduler's loop.
+//!
+//! Locks are taken in this order: a queue's [`Subscribers`], then a receiver's [`Mailbox`] or the
+//! store.
+
+mod budget;
+mod dispatch;
+pub(crate) mod held;
+pub(crate) mod mailbox;
+mod redeliveries;
+mod repeated_returns;
+pub(crate) mod settlement;
+pub(crate) mod subscribers;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use oncue_core::message::{MessageId, Sequence};
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::OwnerId;
+use parking_lot::{Mutex, RwLock};
+
+use self::budget::Budget;
+use self::mailbox::Mailbox;
+use self::repeated_returns::RepeatedReturns;
+use self::subscribers::Subscribers;
+use super::{ManagerState, QueueState};
+use crate::contract::consumer::{Client, ConsumerId, ConsumerTotals, ConsumerUsage, Spawner};
+use crate::contract::error::ApiError;
+use crate::observe::metrics::Count;
+
+/// The consumers of all queues.
+#[derive(Default)]
+pub(crate) struct ConsumerTable {
+    /// The queues that have had a consumer, a get or a pause since the host started.
+    queues: RwLock<BTreeMap<QueueName, Arc<Subscribers>>>,
+    /// The id under which all consumers hold their messages in the store. They share it because a
+    /// unit of work has one owner, and a transaction may acknowledge messages of several queues.
+    owner: OnceLock<OwnerId>,
+    /// The first sequence number of this run of the store. An older message may have been delivered
+    /// by an earlier run.
+    first_sequence: AtomicU64,
+    last_id: AtomicU64,
+    last_mailbox: AtomicU64,
+    is_host_paused: AtomicBool,
+    budget: Budget,
+    /// The mailboxes of the open receivers, by connection and serial number.
+    mailboxes: Mutex<BTreeMap<(u64, u64), Weak<Mailbox>>>,
+    pub(crate) repeated_returns: RepeatedReturns,
+    delivered: Count,
+    redelivered: Count,
+    returned: Count,
+    rejected: Count,
+}
+
+impl ConsumerTable {
+    /// Restores the state that consumers depend on when the host starts.
+    pub(crate) fn recover(&self, first_sequence: Sequence) {
+        self.first_sequence
+            .store(first_sequence.0, Ordering::SeqCst);
+    }
+
+    pub(crate) fn next_id(&self) -> ConsumerId {
+        ConsumerId(self.last_id.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    /// Creates and registers the mailbox of a new receiver.
+    pub(crate) fn open(&self, client: Client, user: String, spawn: Spawner) -> Arc<Mailbox> {
+        let number = self.last_mailbox.fetch_add(1, Ordering::Relaxed);
+        let account = self.budget.account(&user);
+        let mailbox = Arc::new(Mailbox::new(number, client, (user, account), spawn));
+        let mut mailboxes = self.mailboxes.lock();
+        mailboxes.insert((client.connection, number), Arc::downgrade(&mailbox));
+        mailbox
+    }
+
+    /// Unregisters a receiver's mailbox, and returns the messages that its client never received.
+    /// The receiver's consumers must already be cancelled.
+    pub(crate) fn close(&self, mailbox: &Mailbox) -> Vec<held::Held> {
+        let key = (mailbox.client.connection, mailbox.number);
+        self.mailboxes.lock().remove(&key);
+        mailbox.close()
+    }
+
+    /// Returns the number of messages that a connection's receivers hold.
+    pub(crate) fn held_by(&self, connection: u64) -> u64 {
+        let mailboxes = self.mailboxes.lock();
+        let own = mailboxes.range((connection, 0)..=(connection, u64::MAX));
+        own.filter_map(|it| Some(it.1.upgrade()?.held())).sum()
+    }
+
+    pub(crate) fn get(&self, queue: &QueueName) -> Option<Arc<Subscribers>> {
+        self.queues.read().get(queue).cloned()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Subscribers>> {
+        self.queues.read().values().cloned().collect()
+    }
+
+    /// Returns a queue's subscribers, or `None` if the queue has been deleted.
+    pub(crate) fn of(&self, queue: &Arc<QueueState>) -> Option<Arc<Subscribers>> {
+        if let Some(known) = self.get(&queue.name) {
+            return Arc::ptr_eq(&known.queue, queue).then_some(known);
+        }
+        let mut queues = self.queues.write();
+        // Checked under the lock, so that the entry cannot be added after its removal.
+        if queue.is_gone() {
+            return None;
+        }
+        let first = Sequence(self.first_sequence.load(Ordering::SeqCst));
+        let entry = queues.entry(queue.name.clone());
+        let new = || Subscribers::new(Arc::clone(queue), first);
+        Some(Arc::clone(entry.or_insert_with(new)))
+    }
+
+    /// Returns the number of a queue's consumers.
+    pub(crate) fn count(&self, queue: &QueueName) -> u32 {
+        self.get(queue).map_or(0, |it| it.count())
+    }
+
+    /// Returns how many consumers a queue has, how many messages they hold and how many more they
+    /// would take.
+    pub(crate) fn usage(&self, queue: &QueueName) -> ConsumerUsage {
+        let usage = self.get(queue).map(|it| it.usage(self));
+        usage.unwrap_or_default()
+    }
+
+    pub(crate) fn totals(&self) -> ConsumerTotals {
+        let mut totals = ConsumerTotals {
+            bytes: self.budget.used(),
+            delivered: self.delivered.read(),
+            redelivered: self.redelivered.read(),
+            returned: self.returned.read(),
+            rejected: self.rejected.read(),
+            ..ConsumerTotals::default()
+        };
+        for subscribers in self.all() {
+            totals.consumers += u64::from(subscribers.count());
+            totals.unacked += subscribers.unacked();
+        }
+        totals
+    }
+
+    /// Records that a queue's messages up to `last` come from another manager, which may have
+    /// delivered them.
+    pub(crate) fn note_moved_in(&self, queue: &Arc<QueueState>, last: Sequence) {
+        if let Some(subscribers) = self.of(queue) {
+            subscribers.state.lock().redeliveries.assume_delivered(last);
+        }
+    }
+
+    /// Records that the holder of a lease has returned a message without a failed attempt.
+    pub(crate) fn note_returned(&self, queue: &Arc<QueueState>, id: MessageId, now: Timestamp) {
+        if let Some(subscribers) = self.of(queue) {
+            let record = &mut subscribers.state.lock().redeliveries;
+            let mut past = record.of(id.sequence).unwrap_or_default();
+            past.returns = past.returns.saturating_add(1);
+            record.remember(id.sequence, past, queue.depth());
+            self.repeated_returns
+                .note(&queue.name, id, past.returns, now);
+        }
+    }
+
+    /// Stops or resumes deliveries to all subscriptions.
+    pub(crate) fn pause_host(&self, is_paused: bool) {
+        self.is_host_paused.store(is_paused, Ordering::SeqCst);
+        for subscribers in self.all() {
+            subscribers.queue.arrivals.notify_waiters();
+        }
+    }
+
+    /// Stops or resumes deliveries to a queue's subscriptions.
+    pub(crate) fn pause_queue(&self, queue: &Arc<QueueState>, is_paused: bool) {
+        if let Some(subscribers) = self.of(queue) {
+            subscribers.is_paused.store(is_paused, Ordering::SeqCst);
+            queue.arrivals.notify_waiters();
+        }
+    }
+}
+
+impl ManagerState {
+    fn consumers_owner(&self) -> OwnerId {
+        *self.consumers.owner.get_or_init(|| self.new_owner())
+    }
+
+    /// Cancels a queue's consumers and takes their unacknowledged messages back, so that the queue
+    /// can be deleted. The clients may still settle those messages, which then has no effect.
+    ///
+    /// An acknowledgement that is already being committed keeps its message in flight until the
+    /// commit completes.
+    pub(crate) fn evict_consumers(&self, queue: &QueueName, reason: ApiError) {
+        if let Some(subscribers) = self.consumers.get(queue) {
+            subscribers.evict(self, &reason);
+        }
+    }
+
+    /// Ends the subscriptions of a queue that has been deleted.
+    pub(super) fn forget_consumers(&self, queue: &QueueName) {
+        self.evict_consumers(queue, deleted(queue));
+        self.consumers.queues.write().remove(queue);
+        self.consumers.repeated_returns.forget(queue);
+    }
+}
+
+/// Returns the reason that consumers get when their queue is deleted.
+pub(crate) fn deleted(queue: &QueueName) -> ApiError {
+    let text = format!("queue \"{queue}\" was deleted");
+    ApiError::new(oncue_core::code::Code::UnknownQueue, text)
+}

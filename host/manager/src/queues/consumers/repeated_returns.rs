@@ -1,0 +1,49 @@
+//! The queues on which consumers keep returning a message. A return counts no failed attempt, so
+//! nothing else would show that such a message is never processed.
+
+use std::collections::BTreeMap;
+
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use parking_lot::Mutex;
+
+/// The number of returns of one message that raises the alarm.
+const RETURNS: u32 = 25;
+
+/// How long the alarm stays raised after the last such return, in milliseconds.
+const ALARM_TIME: Millis = 300_000;
+
+/// The message, its number of returns and the time of the last return, for each queue.
+#[derive(Default)]
+pub(crate) struct RepeatedReturns(Mutex<BTreeMap<QueueName, (MessageId, u32, Timestamp)>>);
+
+impl RepeatedReturns {
+    pub(super) fn note(&self, queue: &QueueName, id: MessageId, returns: u32, now: Timestamp) {
+        if returns >= RETURNS {
+            self.0.lock().insert(queue.clone(), (id, returns, now));
+        }
+    }
+
+    /// Clears the alarm of a deleted queue at the next check.
+    pub(super) fn forget(&self, queue: &QueueName) {
+        if let Some((.., time)) = self.0.lock().get_mut(queue) {
+            *time = Timestamp(0);
+        }
+    }
+
+    /// Returns each queue with the description of its alarm. A queue whose alarm must be cleared is
+    /// returned once with `None`.
+    pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
+        let mut alarms = Vec::new();
+        self.0.lock().retain(|queue, (id, returns, time)| {
+            let is_recent = now.since(*time) < ALARM_TIME;
+            let detail = is_recent.then(|| {
+                format!("queue \"{queue}\": consumers have returned message {id} {returns} times")
+            });
+            alarms.push((queue.clone(), detail));
+            is_recent
+        });
+        alarms
+    }
+}

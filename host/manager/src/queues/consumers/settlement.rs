@@ -1,0 +1,420 @@
+//! Applies what clients decide about the messages that they hold.
+//!
+//! Most returns only change memory and take effect at once. Everything else is written in as few
+//! units of work as possible. If a unit is refused, its messages go back to their queues.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use oncue_core::backout::Trouble;
+use oncue_core::canary::canary;
+use oncue_core::code::Code;
+use oncue_core::declared::{DeathReason, QueueKind};
+use oncue_core::lineage::{Event, EventKind};
+use oncue_core::message::{Attempts, Message};
+use oncue_core::unit_of_work::{Disposition, Settle, Unit};
+use oncue_store::{Commit, StoreError};
+
+use super::held::{Held, without_body};
+use super::mailbox::Mailbox;
+use super::redeliveries::Past;
+use super::subscribers::Subscribers;
+use crate::contract::consumer::ConsumerEvent;
+use crate::contract::error::ApiError;
+use crate::observe::metrics::By;
+use crate::observe::traces::consumer::ConsumerAction;
+use crate::queues::consumer_trace::ConsumerStep;
+use crate::queues::lease_end::consumer_failed;
+use crate::queues::{ManagerState, Settler};
+
+/// A unit of work is closed once it has this many settlements and dead letters.
+const UNIT_MESSAGES: usize = 10_000;
+
+/// A unit of work is closed once the bodies of its dead letters total this many bytes.
+const UNIT_BYTES: u64 = 16 << 20;
+
+/// Why a client no longer holds a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Ack,
+    Reject,
+    /// The client returned the message, or closed without settling it.
+    Return,
+    /// The client disappeared. `is_charged` says that this was its only message that had been lost
+    /// before.
+    Lost {
+        is_charged: bool,
+    },
+    /// The host is the cause, so nothing is counted against the message.
+    Interrupted,
+    /// The client never received the message.
+    Unsent,
+}
+
+impl Verdict {
+    /// Returns whether the store must record this verdict on a message.
+    fn is_written(self, held: &Held) -> bool {
+        match self {
+            Self::Ack | Self::Reject => true,
+            Self::Return => held.is_on_quorum_queue(),
+            Self::Lost { is_charged } => is_charged || held.is_on_quorum_queue(),
+            Self::Interrupted | Self::Unsent => false,
+        }
+    }
+
+    /// Returns whether the message leaves its queue, so that no later message can overtake it.
+    fn is_final(self) -> bool {
+        matches!(self, Self::Ack | Self::Reject)
+    }
+
+    /// Returns what to remember about a message that goes back to its queue.
+    fn past(self, held: &Held) -> Option<Past> {
+        let before = held.past.unwrap_or_default();
+        let returns = before.returns.saturating_add(1);
+        match self {
+            Self::Unsent => held.past,
+            Self::Lost { .. } if held.subscribers.queue.declaration().is_none() => {
+                let losses = before.losses.saturating_add(1);
+                Some(Past { returns, losses })
+            }
+            Self::Return | Self::Lost { .. } => Some(Past { returns, losses: 0 }),
+            Self::Ack | Self::Reject | Self::Interrupted => Some(before),
+        }
+    }
+}
+
+impl Held {
+    fn is_on_quorum_queue(&self) -> bool {
+        let declaration = self.subscribers.queue.declaration();
+        declaration.is_some_and(|it| it.arguments.kind == QueueKind::Quorum)
+    }
+
+    /// Returns whether the message is on the queue that it was put to, and so is no dead letter.
+    fn is_on_origin(&self) -> bool {
+        self.history.queue == *self.queue()
+    }
+
+    /// Returns the number of earlier deliveries. Only a quorum queue counts them.
+    pub(crate) fn delivery_count(&self) -> u32 {
+        match self.is_on_quorum_queue() {
+            true => self.attempts.backout_count,
+            false => 0,
+        }
+    }
+}
+
+/// The verdicts of one receiver, from their submission until they are committed.
+pub(crate) struct Settlement {
+    shared: Arc<ManagerState>,
+    mailbox: Arc<Mailbox>,
+    /// The verdicts that are not yet in a unit of work.
+    waiting: VecDeque<(Held, Verdict)>,
+    /// The verdicts of the current unit of work.
+    submitted: Vec<(Held, Verdict, Disposition)>,
+    began: u64,
+}
+
+impl Settlement {
+    /// Applies the verdicts that need no write, and keeps the others.
+    pub(crate) fn begin(
+        shared: &Arc<ManagerState>,
+        mailbox: &Arc<Mailbox>,
+        verdicts: Vec<(Held, Verdict)>,
+    ) -> Self {
+        let mut settlement = Self {
+            shared: Arc::clone(shared),
+            mailbox: Arc::clone(mailbox),
+            waiting: VecDeque::with_capacity(verdicts.len()),
+            submitted: Vec::new(),
+            began: shared.trace_time(),
+        };
+        let (mut verdicts, mut touched) = (VecDeque::from(verdicts), Touched::default());
+        let mut ended = Vec::new();
+        while let Some((first, _)) = verdicts.front() {
+            let subscribers = Arc::clone(&first.subscribers);
+            settlement.sort(&subscribers, &mut verdicts, &mut ended);
+            touched.add(&subscribers);
+        }
+        // A message that returns through a commit keeps its credit until it is back. Otherwise the
+        // next message would overtake it.
+        let leaving = settlement.waiting.iter().filter(|it| it.1.is_final());
+        mailbox.restore_credit(ended.iter().chain(leaving.map(|it| &it.0)));
+        mailbox.forget(ended.len());
+        touched.dispatch(shared);
+        settlement
+    }
+
+    /// Processes the verdicts at the front that belong to one queue.
+    fn sort(
+        &mut self,
+        subscribers: &Arc<Subscribers>,
+        verdicts: &mut VecDeque<(Held, Verdict)>,
+        ended: &mut Vec<Held>,
+    ) {
+        let (shared, queue) = (&self.shared, &subscribers.queue);
+        let (mut state, mut released) = (subscribers.state.lock(), Vec::new());
+        let is_here = |it: &mut (Held, Verdict)| Arc::ptr_eq(&it.0.subscribers, subscribers);
+        while let Some((held, verdict)) = verdicts.pop_front_if(is_here) {
+            let sequence = held.id.sequence;
+            if !state.end_hold(&held) {
+                ended.push(held);
+                continue;
+            }
+            if verdict.is_final() {
+                state.redeliveries.forget(sequence);
+            } else if let Some(past) = verdict.past(&held)
+                && !canary("return-not-flagged")
+            {
+                state.redeliveries.remember(sequence, past, queue.depth());
+                if matches!(verdict, Verdict::Return | Verdict::Lost { .. }) {
+                    shared.consumers.returned.add(1);
+                    let repeated = &shared.consumers.repeated_returns;
+                    repeated.note(&queue.name, held.id, past.returns, shared.now());
+                }
+            }
+            if verdict.is_written(&held) {
+                self.waiting.push_back((held, verdict));
+            } else {
+                released.push(sequence);
+                ended.push(held);
+            }
+        }
+        state.trim();
+        subscribers.release(shared, released);
+    }
+
+    /// Submits the remaining verdicts, and completes them in the background. If `is_awaited`, the
+    /// mailbox reports the settlement as in progress until then.
+    pub(crate) fn submit(mut self, is_awaited: bool) {
+        if self.waiting.is_empty() {
+            return;
+        }
+        let mailbox = Arc::clone(&self.mailbox);
+        if is_awaited {
+            mailbox.begin_settling();
+        }
+        // The first unit is submitted here, so that settlements are committed in order.
+        let mut commit = self.commit_next();
+        (mailbox.spawn)(Box::pin(async move {
+            loop {
+                let result = match commit {
+                    Ok(commit) => commit.await.map(drop).map_err(|error| {
+                        self.shared.note_refusal(&error);
+                        ApiError::from(error)
+                    }),
+                    Err(error) => Err(error),
+                };
+                self.complete(result.is_ok());
+                if let Err(error) = result {
+                    self.mailbox.report(ConsumerEvent::Failed(error));
+                }
+                if self.waiting.is_empty() {
+                    break;
+                }
+                commit = self.commit_next();
+            }
+            if is_awaited {
+                self.mailbox.end_settling();
+            }
+        }));
+    }
+
+    fn commit_next(&mut self) -> Result<Commit, ApiError> {
+        let unit = self.next_unit(UNIT_MESSAGES)?;
+        Ok(self.shared.store.commit(unit))
+    }
+
+    /// Returns one unit of work with all remaining verdicts. The caller must commit it and then
+    /// call [`Self::complete`], also after an error.
+    pub(crate) fn whole_unit(&mut self) -> Result<Unit, ApiError> {
+        let unit = self.next_unit(usize::MAX)?;
+        if !self.waiting.is_empty() {
+            let text = format!(
+                "the transaction dead-letters more than {UNIT_BYTES} bytes; commit more often"
+            );
+            return Err(ApiError::new(Code::UnitTooLarge, text));
+        }
+        Ok(unit)
+    }
+
+    fn next_unit(&mut self, max_messages: usize) -> Result<Unit, ApiError> {
+        let count = self.waiting.len().min(max_messages);
+        let mut unit = Unit {
+            owner: Some(self.shared.consumers_owner()),
+            settles: Vec::with_capacity(count),
+            ..Unit::default()
+        };
+        self.submitted.reserve(count);
+        let mut bytes = 0;
+        while unit.settles.len() + unit.puts.len() < max_messages
+            && bytes < UNIT_BYTES
+            && let Some((held, verdict)) = self.waiting.front_mut()
+        {
+            let puts = unit.puts.len();
+            let disposition = decide(&self.shared, held, *verdict, &mut unit)?;
+            let new = unit.puts.iter().skip(puts);
+            bytes += new.map(|put| put.header.size).sum::<u64>();
+            unit.settles.push(Settle {
+                queue: held.queue().clone(),
+                sequence: held.id.sequence,
+                disposition: disposition.clone(),
+            });
+            if let Some((held, verdict)) = self.waiting.pop_front() {
+                self.submitted.push((held, verdict, disposition));
+            }
+        }
+        Ok(unit)
+    }
+
+    /// Records the result of the current unit of work. After a failure, all messages that have not
+    /// been committed go back to their queues.
+    pub(crate) fn complete(&mut self, is_committed: bool) {
+        let submitted = std::mem::take(&mut self.submitted);
+        let (mut returned, mut touched) = (Vec::new(), Touched::default());
+        let mut count = submitted.len();
+        if is_committed {
+            let now = self.shared.now();
+            for (held, verdict, disposition) in submitted {
+                self.record(&held, verdict, &disposition, now);
+                returned.extend((!verdict.is_final()).then_some(held));
+            }
+        } else {
+            count += self.waiting.len();
+            let submitted = submitted.into_iter().map(|it| (it.0, it.1));
+            for (held, verdict) in submitted.chain(std::mem::take(&mut self.waiting)) {
+                self.give_back(&held, verdict);
+                returned.extend((!verdict.is_final()).then_some(held));
+            }
+        }
+        self.mailbox.forget(count);
+        if !returned.is_empty() {
+            self.mailbox.restore_credit(returned.iter());
+            returned.iter().for_each(|it| touched.add(&it.subscribers));
+            touched.dispatch(&self.shared);
+        }
+        self.mailbox.wake_if_passed_over();
+    }
+
+    fn give_back(&self, held: &Held, verdict: Verdict) {
+        if canary("refused-ack-keeps-message") {
+            return;
+        }
+        let (subscribers, sequence) = (&held.subscribers, held.id.sequence);
+        let mut state = subscribers.state.lock();
+        let (past, depth) = (verdict.past(held), subscribers.queue.depth());
+        state
+            .redeliveries
+            .remember(sequence, past.unwrap_or_default(), depth);
+        subscribers.release(&self.shared, vec![sequence]);
+    }
+
+    /// Updates the metrics, history and trace of a message whose verdict is durable.
+    fn record(
+        &self,
+        held: &Held,
+        verdict: Verdict,
+        disposition: &Disposition,
+        now: oncue_core::time::Timestamp,
+    ) {
+        let (shared, queue) = (&self.shared, &held.subscribers.queue);
+        queue.settled([held.id.sequence]);
+        if verdict == Verdict::Ack {
+            queue.note_success();
+            let event = Event::once(EventKind::Acknowledged, now, None);
+            let has_failed = held.attempts.backout_count > 0 || !held.is_on_origin();
+            shared.history.note_end(&held.history, has_failed, event);
+        }
+        shared
+            .consumers
+            .rejected
+            .add(u64::from(verdict == Verdict::Reject));
+        // A declared queue has counted the messages that it discarded.
+        let is_discarded = verdict != Verdict::Ack && *disposition == Disposition::Remove;
+        if !is_discarded {
+            shared.metrics.settled(By::Application, disposition);
+        }
+        let Some(message) = held.summary.as_deref() else {
+            return;
+        };
+        if verdict != Verdict::Ack && !is_discarded {
+            shared.remember(&queue.name, message, disposition, Settler::Consumer);
+        }
+        let step = ConsumerStep {
+            queue: &queue.name,
+            message,
+            step: match verdict {
+                Verdict::Ack => ConsumerAction::Ack,
+                _ => ConsumerAction::Nack,
+            },
+            disposition: Some(disposition),
+            began: self.began,
+            caller: None,
+        };
+        step.emit(shared);
+    }
+}
+
+/// Returns how the store settles a message, and adds its dead letters to `unit`.
+fn decide(
+    shared: &ManagerState,
+    held: &mut Held,
+    verdict: Verdict,
+    unit: &mut Unit,
+) -> Result<Disposition, ApiError> {
+    if verdict == Verdict::Ack {
+        return Ok(Disposition::Remove);
+    }
+    let subscribers = Arc::clone(&held.subscribers);
+    let queue = &subscribers.queue;
+    let Some(declaration) = queue.declaration() else {
+        let trouble = match verdict {
+            Verdict::Reject => Trouble::Rejected("rejected by the consumer".to_owned()),
+            _ => Trouble::Nack("the consumer's connection was lost again".to_owned()),
+        };
+        let message = without_body(read(shared, held)?);
+        let disposition = consumer_failed(shared, &queue.name, &message, &trouble, None);
+        held.summary = Some(message);
+        return Ok(disposition.unwrap_or(Disposition::Requeue(held.attempts)));
+    };
+    let backout_count = held.attempts.backout_count.saturating_add(1);
+    let reason = match declaration.delivery_limit() {
+        _ if verdict == Verdict::Reject => DeathReason::Rejected,
+        Some(limit) if backout_count > limit => DeathReason::DeliveryLimit,
+        _ => {
+            return Ok(Disposition::Requeue(Attempts {
+                backout_count,
+                ..held.attempts
+            }));
+        }
+    };
+    shared.discard(queue, &read(shared, held)?, reason, unit)?;
+    Ok(Disposition::Remove)
+}
+
+fn read(shared: &ManagerState, held: &Held) -> Result<Message, StoreError> {
+    let found = shared.store.find(held.queue(), held.id)?;
+    Ok(found.ok_or(StoreError::Gone)?.message)
+}
+
+/// The queues on which consumers have gained room or messages have come back.
+#[derive(Default)]
+struct Touched(Vec<Arc<Subscribers>>);
+
+impl Touched {
+    fn add(&mut self, subscribers: &Arc<Subscribers>) {
+        if !self.0.last().is_some_and(|it| Arc::ptr_eq(it, subscribers)) {
+            self.0.push(Arc::clone(subscribers));
+        }
+    }
+
+    fn dispatch(mut self, shared: &ManagerState) {
+        if canary("credit-wakes-no-consumer") {
+            return;
+        }
+        self.0.sort_by(|a, b| a.queue.name.cmp(&b.queue.name));
+        self.0.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        for subscribers in self.0 {
+            subscribers.dispatch(shared);
+        }
+    }
+}

@@ -1,0 +1,389 @@
+//! The consumers of one queue, and the messages that they hold.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+
+use oncue_core::canary::canary;
+use oncue_core::code::Code;
+use oncue_core::message::{Message, Sequence};
+use oncue_core::quick_hash::QuickMap;
+use oncue_core::time::Timestamp;
+use parking_lot::Mutex;
+
+use super::held::Held;
+use super::mailbox::{Mailbox, Offer};
+use super::redeliveries::Redeliveries;
+use super::{ConsumerTable, deleted};
+use crate::contract::consumer::{
+    ConsumerEvent, ConsumerId, ConsumerState, ConsumerUsage, ConsumerView, Subscribe,
+};
+use crate::contract::error::ApiError;
+use crate::observe::history::Entry;
+use crate::queues::{ManagerState, QueueState};
+
+/// The memory that is charged for a subscription, in bytes.
+const CONSUMER_BYTES: u64 = 2_048;
+
+/// The message size that is assumed before the first message is seen, in bytes. It is large, so
+/// that the first take is small.
+const FIRST_SIZE: u64 = 64 << 10;
+
+/// One subscription.
+pub(crate) struct Consumer {
+    pub(crate) id: ConsumerId,
+    pub(crate) subscribers: Arc<Subscribers>,
+    pub(super) mailbox: Arc<Mailbox>,
+    tag: String,
+    pub(crate) auto_ack: bool,
+    exclusive: bool,
+    priority: i32,
+    since: Timestamp,
+    prefetch: AtomicU32,
+    pub(super) unacked: AtomicU32,
+    pub(crate) delivered: AtomicU64,
+}
+
+impl Consumer {
+    /// Returns how many more messages the consumer's own prefetch allows, if any.
+    pub(super) fn credit(&self) -> Option<u64> {
+        let prefetch = self.prefetch.load(Ordering::SeqCst);
+        if prefetch == 0 || self.auto_ack || canary("prefetch-ignored") {
+            return Some(u64::MAX);
+        }
+        let credit = prefetch.saturating_sub(self.unacked.load(Ordering::SeqCst));
+        (credit > 0).then_some(credit.into())
+    }
+
+    /// Raises the prefetch limit. A lower limit is ignored, and 0 means no limit.
+    pub(crate) fn raise_prefetch(&self, prefetch: u32) {
+        let current = self.prefetch.load(Ordering::SeqCst);
+        if current != 0 && (prefetch == 0 || prefetch > current) {
+            self.prefetch.store(prefetch, Ordering::SeqCst);
+        }
+    }
+}
+
+pub(crate) struct Subscribers {
+    pub(crate) queue: Arc<QueueState>,
+    pub(super) is_paused: AtomicBool,
+    /// The number of consumers, readable without waiting for a distribution to end.
+    count: AtomicU32,
+    pub(super) state: Mutex<State>,
+}
+
+pub(super) struct State {
+    /// All consumers, oldest first.
+    all: Vec<Arc<Consumer>>,
+    /// The consumers that are offered messages, highest priority first. Among equals, the one that
+    /// has waited longest is first.
+    pub(super) active: VecDeque<Arc<Consumer>>,
+    /// The consumers that had no room when it was their turn.
+    pub(super) blocked: Vec<Arc<Consumer>>,
+    /// The body size of each message that is assigned or unacknowledged.
+    held: QuickMap<Sequence, u64>,
+    held_bytes: u64,
+    /// The number of evictions.
+    epoch: u64,
+    pub(super) redeliveries: Redeliveries,
+    /// The size of the largest message of the last take, from which the next take is sized.
+    pub(super) message_size: u64,
+    /// Whether the next message was lost with a connection, and no consumer could take it.
+    pub(super) is_suspect_next: bool,
+    pub(super) has_dispatcher: bool,
+}
+
+impl State {
+    /// Puts a consumer behind all active consumers of the same or a higher priority.
+    pub(super) fn activate(&mut self, consumer: Arc<Consumer>) {
+        let is_ahead = |it: &Arc<Consumer>| it.priority >= consumer.priority;
+        let place = self.active.partition_point(is_ahead);
+        self.active.insert(place, consumer);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Returns the description of the next message, with which consumers are asked for room.
+    pub(super) fn offer(&self, now: Timestamp) -> Offer {
+        Offer {
+            size: self.message_size,
+            suspect_at: self.is_suspect_next.then_some(now),
+        }
+    }
+
+    /// Records that a message which was just taken from the store goes to a client.
+    pub(super) fn hold(
+        &mut self,
+        subscribers: &Arc<Subscribers>,
+        consumer: Option<&Arc<Consumer>>,
+        message: &Message,
+    ) -> Held {
+        let header = &message.header;
+        self.held.insert(header.id.sequence, header.size);
+        self.held_bytes += header.size;
+        Held {
+            subscribers: Arc::clone(subscribers),
+            epoch: self.epoch,
+            consumer: consumer.cloned(),
+            id: header.id,
+            attempts: message.attempts,
+            past: self.redeliveries.of(header.id.sequence),
+            history: Entry::of(&subscribers.queue.name, message),
+            summary: None,
+        }
+    }
+
+    /// Passes a message on to its settlement. Returns false if an eviction has taken it back.
+    pub(super) fn end_hold(&mut self, held: &Held) -> bool {
+        let is_current = held.epoch == self.epoch;
+        if is_current && let Some(size) = self.held.remove(&held.id.sequence) {
+            self.held_bytes -= size;
+        }
+        is_current
+    }
+
+    /// Frees the table of held messages after a burst.
+    pub(super) fn trim(&mut self) {
+        if self.held.is_empty() {
+            self.held.shrink_to(256);
+        }
+    }
+}
+
+impl Subscribers {
+    pub(super) fn new(queue: Arc<QueueState>, first_sequence: Sequence) -> Arc<Self> {
+        Arc::new(Self {
+            queue,
+            is_paused: AtomicBool::new(false),
+            count: AtomicU32::new(0),
+            state: Mutex::new(State {
+                all: Vec::new(),
+                active: VecDeque::new(),
+                blocked: Vec::new(),
+                held: QuickMap::default(),
+                held_bytes: 0,
+                epoch: 0,
+                redeliveries: Redeliveries::new(first_sequence),
+                message_size: FIRST_SIZE,
+                is_suspect_next: false,
+                has_dispatcher: false,
+            }),
+        })
+    }
+
+    pub(crate) fn count(&self) -> u32 {
+        self.count.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn unacked(&self) -> u64 {
+        self.state.lock().held.len() as u64
+    }
+
+    pub(crate) fn has(&self, id: ConsumerId) -> bool {
+        self.state.lock().all.iter().any(|it| it.id == id)
+    }
+
+    fn has_single_active_consumer(&self) -> bool {
+        let declaration = self.queue.declaration();
+        declaration.is_some_and(|it| it.arguments.single_active_consumer)
+    }
+
+    /// Returns whether an operator has stopped deliveries to subscriptions.
+    pub(super) fn is_held_by_operator(&self, table: &ConsumerTable) -> bool {
+        let is_paused =
+            self.is_paused.load(Ordering::SeqCst) || table.is_host_paused.load(Ordering::SeqCst);
+        (is_paused && !canary("pause-misses-consumers")) || !self.queue.attributes.load().get
+    }
+
+    /// Checks that the queue exists and that its messages are here to stay.
+    pub(super) fn check_present(&self, shared: &ManagerState) -> Result<(), ApiError> {
+        let queue = &self.queue;
+        if queue.is_gone() || queue.is_deleting() {
+            return Err(deleted(&queue.name));
+        }
+        shared.check_home(&queue.name, &queue.attributes.load())?;
+        shared.check_no_move(&queue.name)
+    }
+
+    /// Adds a consumer, and starts the queue's dispatcher if there is none.
+    pub(crate) fn subscribe(
+        self: &Arc<Self>,
+        shared: &Arc<ManagerState>,
+        mailbox: &Arc<Mailbox>,
+        request: Subscribe,
+    ) -> Result<Arc<Consumer>, ApiError> {
+        let mut state = self.state.lock();
+        self.check_present(shared)?;
+        self.check_exclusive(&state, request.exclusive)?;
+        let consumer = Arc::new(Consumer {
+            id: shared.consumers.next_id(),
+            subscribers: Arc::clone(self),
+            mailbox: Arc::clone(mailbox),
+            tag: request.tag,
+            auto_ack: request.auto_ack,
+            exclusive: request.exclusive,
+            priority: request.priority,
+            since: shared.now(),
+            prefetch: AtomicU32::new(request.prefetch),
+            unacked: AtomicU32::new(0),
+            delivered: AtomicU64::new(0),
+        });
+        if state.all.is_empty() || !self.has_single_active_consumer() {
+            state.activate(Arc::clone(&consumer));
+        }
+        state.all.push(Arc::clone(&consumer));
+        self.count.fetch_add(1, Ordering::SeqCst);
+        mailbox.account.charge(CONSUMER_BYTES);
+        self.queue.waiting_inputs.fetch_add(1, Ordering::SeqCst);
+        let has_dispatcher = std::mem::replace(&mut state.has_dispatcher, true);
+        drop(state);
+        shared.mark(&self.queue);
+        if !has_dispatcher {
+            let dispatcher = Arc::clone(self).run_dispatcher(Arc::clone(shared));
+            (mailbox.spawn)(Box::pin(dispatcher));
+        }
+        Ok(consumer)
+    }
+
+    fn check_exclusive(&self, state: &State, is_exclusive: bool) -> Result<(), ApiError> {
+        let problem = match state.all.first() {
+            Some(first) if first.exclusive => "has an exclusive consumer; wait until it has left",
+            Some(_) if is_exclusive => "already has a consumer, so this one cannot be exclusive",
+            None if is_exclusive && self.has_single_active_consumer() => {
+                "has a single active consumer; subscribe without the exclusive flag"
+            }
+            _ => return Ok(()),
+        };
+        let text = format!("queue \"{}\" {problem}", self.queue.name);
+        Err(ApiError::new(Code::ConsumerConflict, text))
+    }
+
+    /// Ends a subscription, and returns whether it existed. The client is notified if there is a
+    /// `reason`. Messages that were already assigned to the consumer stay with its receiver.
+    pub(crate) fn cancel(
+        &self,
+        shared: &ManagerState,
+        id: ConsumerId,
+        reason: Option<ApiError>,
+    ) -> bool {
+        let mut state = self.state.lock();
+        let Ok(place) = state.all.binary_search_by_key(&id, |it| it.id) else {
+            return false;
+        };
+        let consumer = state.all.remove(place);
+        state.active.retain(|it| it.id != id);
+        state.blocked.retain(|it| it.id != id);
+        if place == 0
+            && self.has_single_active_consumer()
+            && let Some(next) = state.all.first().cloned()
+        {
+            state.activate(next);
+        }
+        self.detach(shared, &consumer, reason);
+        let was_last = state.all.is_empty();
+        drop(state);
+        if was_last {
+            shared.last_consumer_left(&self.queue);
+        }
+        true
+    }
+
+    /// Ends all subscriptions. The clients may still settle the messages that they hold.
+    pub(super) fn cancel_all(&self, shared: &ManagerState, state: &mut State, reason: &ApiError) {
+        state.active.clear();
+        state.blocked.clear();
+        for consumer in std::mem::take(&mut state.all) {
+            self.detach(shared, &consumer, Some(reason.clone()));
+        }
+    }
+
+    fn detach(&self, shared: &ManagerState, consumer: &Consumer, reason: Option<ApiError>) {
+        if let Some(reason) = reason {
+            let id = consumer.id;
+            consumer.mailbox.report(ConsumerEvent::Cancelled {
+                consumer: id,
+                reason,
+            });
+        }
+        consumer.mailbox.account.refund(CONSUMER_BYTES);
+        self.count.fetch_sub(1, Ordering::SeqCst);
+        let (queue, now) = (&self.queue, shared.now());
+        queue.last_input_closed.store(now.0, Ordering::SeqCst);
+        queue.waiting_inputs.fetch_sub(1, Ordering::SeqCst);
+        shared.mark(queue);
+        // The dispatcher must serve the next active consumer, or end.
+        queue.arrivals.notify_waiters();
+    }
+
+    pub(super) fn evict(&self, shared: &ManagerState, reason: &ApiError) {
+        let mut state = self.state.lock();
+        self.cancel_all(shared, &mut state, reason);
+        state.epoch += 1;
+        state.held_bytes = 0;
+        let mut held: Vec<_> = std::mem::take(&mut state.held).into_keys().collect();
+        held.sort_unstable();
+        for &sequence in &held {
+            // The deletion can still fail, and then these messages are delivered again.
+            let past = state.redeliveries.of(sequence).unwrap_or_default();
+            let depth = self.queue.depth();
+            state.redeliveries.remember(sequence, past, depth);
+        }
+        self.release(shared, held);
+    }
+
+    /// Returns messages to their places in the queue, without writing anything.
+    pub(super) fn release(&self, shared: &ManagerState, messages: Vec<Sequence>) {
+        if !messages.is_empty() {
+            let place = |sequence| (self.queue.name.clone(), sequence);
+            let places: Vec<_> = messages.into_iter().map(place).collect();
+            shared.store.release(shared.consumers_owner(), &places);
+        }
+    }
+
+    pub(super) fn usage(&self, table: &ConsumerTable) -> ConsumerUsage {
+        let state = self.state.lock();
+        let offer = Offer {
+            size: super::held::HELD_BYTES,
+            suspect_at: None,
+        };
+        let room = |it: &Arc<Consumer>| it.mailbox.room(it, offer).unwrap_or(0);
+        let credit = match self.is_held_by_operator(table) {
+            true => 0,
+            false => state.active.iter().chain(&state.blocked).map(room).sum(),
+        };
+        ConsumerUsage {
+            consumers: self.count(),
+            credit,
+            unacked: state.held.len() as u64,
+            unacked_bytes: state.held_bytes,
+        }
+    }
+
+    pub(crate) fn views(&self, shared: &ManagerState) -> Vec<ConsumerView> {
+        let state = self.state.lock();
+        let offer = state.offer(shared.now());
+        let is_held = self.is_held_by_operator(&shared.consumers);
+        let view = |(place, it): (usize, &Arc<Consumer>)| ConsumerView {
+            id: it.id,
+            queue: self.queue.name.clone(),
+            tag: it.tag.clone(),
+            client: it.mailbox.client,
+            user: it.mailbox.user.clone(),
+            prefetch: it.prefetch.load(Ordering::SeqCst),
+            unacked: it.unacked.load(Ordering::SeqCst),
+            delivered: it.delivered.load(Ordering::Relaxed),
+            auto_ack: it.auto_ack,
+            exclusive: it.exclusive,
+            priority: it.priority,
+            state: match it.mailbox.room(it, offer) {
+                _ if place > 0 && self.has_single_active_consumer() => ConsumerState::Standby,
+                _ if is_held => ConsumerState::Paused,
+                room => room.err().unwrap_or(ConsumerState::Ready),
+            },
+            since: shared.to_wall(it.since),
+        };
+        state.all.iter().enumerate().map(view).collect()
+    }
+}

@@ -1,0 +1,185 @@
+//! Subscribes to queues, and lists and cancels consumers.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use oncue_access::identity::Right;
+use oncue_core::names::QueueName;
+use oncue_manager::api::{self, unknown_consumer};
+use oncue_manager::contract::consumer::{
+    Client, ConsumerEvent, ConsumerId, ConsumerTotals, ConsumerView, Delivery, Ending, Outcome,
+    Subscribe, UnknownTag,
+};
+use oncue_manager::contract::routing::{Publish, Published};
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::journal::Record;
+use crate::operation::Operation::*;
+use crate::session::Session;
+use crate::session::Subject::*;
+
+facet!(Consumers, consumers, "consumers");
+
+impl Consumers<'_> {
+    /// Opens a receiver for the caller.
+    ///
+    /// # Panics
+    /// Panics if it is called outside an async runtime.
+    pub fn open(self, client: Client) -> Receiver {
+        let runtime = tokio::runtime::Handle::current();
+        let spawn = Arc::new(move |task| drop(runtime.spawn(task)));
+        let user = self.identity().name.clone();
+        Receiver {
+            inner: self.handle().consumers().open(client, user, spawn),
+            session: self.0.clone(),
+        }
+    }
+
+    /// Returns the number of a queue's consumers, after assigning them the messages that they can
+    /// take. Returns 0 for a queue that the caller may not see.
+    pub fn count(self, queue: &QueueName) -> u32 {
+        let allowed = self.authorize(ShowQueue, OnQueue(queue));
+        allowed.map_or(0, |()| self.handle().consumers().count(queue))
+    }
+
+    /// Lists the consumers of one queue, or of all queues that the caller may observe.
+    pub fn list(self, queue: Option<&QueueName>) -> Result<Vec<ConsumerView>> {
+        self.authorize(ListConsumers, OnHost)?;
+        let observed = self.queues_with(Right::Observe);
+        Ok(self.handle().consumers().list(queue, &observed))
+    }
+
+    /// Ends a subscription and notifies its client.
+    pub async fn cancel(self, id: ConsumerId) -> Result<()> {
+        let consumers = self.handle().consumers();
+        let work = async {
+            let queue = consumers.queue_of(id);
+            let queue = queue.filter(|queue| self.identity().sees(queue));
+            let queue = queue.ok_or_else(|| unknown_consumer(id))?;
+            self.require(Right::Operate, &queue)?;
+            consumers.cancel(&queue, id)
+        };
+        self.perform(CancelConsumer, OnObject(&id.to_string()), work)
+            .await
+    }
+
+    /// Returns the numbers of consumers, unacknowledged messages and deliveries of the whole host.
+    pub fn totals(self) -> Result<ConsumerTotals> {
+        self.authorize(Metrics, OnHost)?;
+        Ok(self.handle().consumers().totals())
+    }
+
+    /// Returns the number of messages that a connection holds.
+    pub fn unacked_of(self, connection: u64) -> Result<u64> {
+        self.authorize(ShowStatus, OnHost)?;
+        Ok(self.handle().consumers().unacked_of(connection))
+    }
+}
+
+/// One client's subscriptions and unacknowledged messages, limited by the caller's rights.
+/// [`api::Receiver`] describes the methods in full.
+pub struct Receiver {
+    inner: api::Receiver,
+    session: Session,
+}
+
+impl Receiver {
+    /// Checks the right `get`, and writes a refusal to the audit log.
+    fn authorize(&self, action: &str, queue: &QueueName) -> Result<()> {
+        let allowed = self.session.authorize(GetMessages, OnQueue(queue));
+        if let Err(error) = &allowed {
+            let record = Record::of_result(action, queue.as_str(), Some(error));
+            self.session.write(record);
+        }
+        allowed
+    }
+
+    /// Subscribes to a queue.
+    pub fn subscribe(&mut self, request: Subscribe) -> Result<ConsumerId> {
+        self.authorize("consume", &request.queue)?;
+        let subscribed = self.inner.subscribe(request);
+        subscribed.map_err(|error| self.session.redact(error))
+    }
+
+    /// Ends a subscription. The messages that were already assigned to it are still reported.
+    pub fn cancel(&mut self, id: ConsumerId) {
+        self.inner.cancel(id);
+    }
+
+    /// Raises the prefetch limit of the running subscriptions.
+    pub fn raise_prefetch(&mut self, prefetch: u32) {
+        self.inner.raise_prefetch(prefetch);
+    }
+
+    /// Sets the prefetch limit that all subscriptions share.
+    pub fn set_shared_prefetch(&mut self, prefetch: u32) {
+        self.inner.set_shared_prefetch(prefetch);
+    }
+
+    /// Stops or resumes deliveries to the subscriptions.
+    pub fn set_flow(&mut self, is_active: bool) {
+        self.inner.set_flow(is_active);
+    }
+
+    /// Takes one message, and returns how many more are ready.
+    pub fn get(&mut self, queue: &QueueName, auto_ack: bool) -> Result<Option<(Delivery, u64)>> {
+        self.authorize("get", queue)?;
+        let got = self.inner.get(queue, auto_ack);
+        got.map_err(|error| self.session.redact(error))
+    }
+
+    /// Appends the next events to `events`, stopping once their messages total `max_bytes`.
+    pub fn poll_events(
+        &mut self,
+        cx: &mut Context<'_>,
+        max_bytes: usize,
+        events: &mut Vec<ConsumerEvent>,
+    ) -> Poll<()> {
+        self.inner.poll_events(cx, max_bytes, events)
+    }
+
+    /// Stages the outcome of one delivery, or of all deliveries up to `tag`.
+    pub fn settle(
+        &mut self,
+        tag: u64,
+        multiple: bool,
+        outcome: Outcome,
+    ) -> std::result::Result<(), UnknownTag> {
+        self.inner.settle(tag, multiple, outcome)
+    }
+
+    /// Submits the staged outcomes.
+    pub fn flush(&mut self) {
+        self.inner.flush();
+    }
+
+    /// Resolves when everything that has been flushed is visible to other operations.
+    pub fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.inner.poll_flushed(cx)
+    }
+
+    /// Returns all unacknowledged messages that have no staged outcome to their queues.
+    pub fn recover(&mut self) {
+        self.inner.recover();
+    }
+
+    /// Discards the staged outcomes.
+    pub fn rollback(&mut self) {
+        self.inner.rollback();
+    }
+
+    /// Commits the staged outcomes and `publishes` in one unit of work.
+    pub async fn commit(&mut self, publishes: Vec<Publish>) -> Result<Vec<Published>> {
+        for publish in &publishes {
+            self.session.exchanges().check_publish(publish)?;
+        }
+        let committed = self.inner.commit(publishes, self.session.putter()).await;
+        committed.map_err(|error| self.session.redact(error))
+    }
+
+    /// Ends all subscriptions and returns all messages to their queues.
+    pub fn close(&mut self, ending: Ending) {
+        self.inner.close(ending);
+    }
+}
