@@ -277,6 +277,7 @@ impl Manager {
             targets: Default::default(),
             databases: Default::default(),
             schedules: Default::default(),
+            declared: Default::default(),
             homes: Default::default(),
             channels: Default::default(),
             notes: Default::default(),

@@ -222,6 +222,12 @@ operations! {
     DefineQueue => change(OnQueue(Define), "queue-define"),
     /// Alters a queue. Some attributes need further rights.
     AlterQueue => change(OnQueue(Define), "queue-alter"),
+    /// Creates a queue that a client declares. The log omits a queue that deletes itself.
+    DeclareQueue => change(OnQueue(Define), "queue-declare"),
+    /// Creates an exclusive queue that the server names. The log records only a refusal.
+    DeclarePrivateQueue => change(Identity, "queue-declare"),
+    /// Removes the waiting messages of a queue that a client declared.
+    PurgeQueue => bulk(OnQueue(Get), "queue-clear").at_home(Refuse),
     /// Deletes a queue.
     DeleteQueue => bulk(OnQueue(Define), "queue-delete"),
     /// Removes all messages of a queue.

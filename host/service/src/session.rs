@@ -146,7 +146,18 @@ impl Session {
 
     /// Requires a right on a queue, in addition to the operation's own.
     pub(crate) fn require(&self, right: Right, queue: &QueueName) -> Result<()> {
-        Need::OnQueue(right).check(self.identity(), Scope::Queue(queue))
+        let checked = Need::OnQueue(right).check(self.identity(), Scope::Queue(queue));
+        checked.or_else(|error| self.unless_private(right, queue, error))
+    }
+
+    /// Waives a missing right on a queue that the server named for the caller's exclusive use.
+    #[cold]
+    fn unless_private(&self, right: Right, queue: &QueueName, error: ApiError) -> Result<()> {
+        let is_own = |name| self.handle().declared().is_private_to(queue, name);
+        match right {
+            Right::Put | Right::Get | Right::Define if self.name().is_some_and(is_own) => Ok(()),
+            _ => Err(error),
+        }
     }
 
     /// Requires a right on all queues, in addition to the operation's own.
@@ -170,7 +181,11 @@ impl Session {
             Subject::OnHost => Scope::Invalid(""),
             Subject::OnObject(name) => Scope::Invalid(name),
         };
-        need.check(self.identity(), scope)
+        let checked = need.check(self.identity(), scope);
+        checked.or_else(|error| match (need, scope) {
+            (Need::OnQueue(right), Scope::Queue(queue)) => self.unless_private(right, queue, error),
+            _ => Err(error),
+        })
     }
 
     /// Authorises an operation, runs `work`, records the outcome and redacts the error.

@@ -5,6 +5,7 @@
 //! letters. These rules are the only ones under which a message is deleted at a limit.
 
 mod arguments;
+mod death;
 mod length;
 #[cfg(test)]
 mod tests;
@@ -12,8 +13,10 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 pub use arguments::{ArgumentValue, Arguments, DeclarationError, Overflow, QueueKind};
+pub use death::{Death, Republished};
 pub use length::Length;
 
+use crate::amqp::{FieldTable, FieldValue};
 use crate::definition::limits::MAX_DEPTH;
 use crate::definition::{Change, Delivery, QueueAttributes, QueuePatch};
 use crate::message::MAX_PRIORITY;
@@ -110,6 +113,28 @@ impl Declaration {
             auto_delete,
             arguments,
         })
+    }
+
+    /// Works like [`Self::new`] for arguments in an AMQP field table.
+    ///
+    /// # Errors
+    /// Returns the first argument that is invalid or not supported.
+    pub fn from_table(
+        durable: bool,
+        exclusive: bool,
+        auto_delete: bool,
+        arguments: &FieldTable,
+    ) -> Result<Self, DeclarationError> {
+        let arguments = arguments.0.iter().map(|(name, value)| {
+            let value = match value {
+                FieldValue::Int(number) => ArgumentValue::Integer(*number),
+                FieldValue::Text(text) => ArgumentValue::Text(text),
+                FieldValue::Bool(flag) => ArgumentValue::Boolean(*flag),
+                _ => ArgumentValue::Other,
+            };
+            (name.as_str(), value)
+        });
+        Self::new(durable, exclusive, auto_delete, arguments)
     }
 
     /// Returns whether the queue deletes itself sooner or later.

@@ -1,5 +1,6 @@
 use super::ArgumentValue::{Boolean, Integer, Other, Text};
 use super::*;
+use crate::amqp::{Properties, Publication};
 use crate::definition::QueueDefinition;
 
 const QUORUM: (&str, ArgumentValue<'_>) = ("x-queue-type", Text("quorum"));
@@ -111,4 +112,60 @@ fn extreme_arguments_give_attributes_that_can_be_stored() {
         assert_eq!(QueueDefinition::from_operator(&patch).check(), []);
         assert_eq!(QueuePatch::parse(&patch.to_raw()), Ok(patch));
     }
+}
+
+fn die(message: &Publication, queue: &str, reason: DeathReason, has_history: bool) -> Republished {
+    let death = Death {
+        queue,
+        reason,
+        time: crate::time::Timestamp(7_000),
+        has_history,
+    };
+    let arguments = valid(&[("x-dead-letter-exchange", Text("dlx"))]).arguments;
+    death.republish(message, &arguments).expect("short names")
+}
+
+fn published() -> Publication {
+    let properties = Properties {
+        expiration: Some(b"500"),
+        ..Properties::default()
+    };
+    Publication::new("orders", "order.new", &properties.encode()).expect("valid properties")
+}
+
+#[test]
+fn a_death_is_recorded_once_per_queue_and_reason() {
+    let first = die(&published(), "work", DeathReason::Rejected, false).publication;
+    let second = die(&first, "wait", DeathReason::Expired, true).publication;
+    let third = die(&second, "work", DeathReason::Rejected, true).publication;
+    assert_eq!(
+        (third.exchange(), third.routing_key()),
+        ("dlx", "order.new")
+    );
+    assert_eq!(third.properties().expiration, None);
+    assert_eq!(
+        third.header("x-first-death-exchange"),
+        Some("orders".into())
+    );
+    assert_eq!(third.header("x-last-death-exchange"), Some("dlx".into()));
+    let Some(FieldValue::Array(history)) = third.header("x-death") else {
+        panic!("no history");
+    };
+    let [FieldValue::Table(work), FieldValue::Table(wait)] = &history[..] else {
+        panic!("{history:?}");
+    };
+    assert_eq!(work.get("count"), Some(&FieldValue::Int(2)));
+    assert_eq!(work.get("original-expiration"), Some(&"500".into()));
+    assert_eq!(wait.get("reason"), Some(&"expired".into()));
+}
+
+#[test]
+fn only_a_loop_without_a_client_in_it_is_a_cycle() {
+    let expired = die(&published(), "a", DeathReason::Expired, false).publication;
+    let from_b = |reason, has_history| die(&expired, "b", reason, has_history);
+    assert!(from_b(DeathReason::MaxLength, true).would_cycle("a"));
+    assert!(from_b(DeathReason::Expired, true).would_cycle("b"));
+    assert!(!from_b(DeathReason::Expired, true).would_cycle("c"));
+    assert!(!from_b(DeathReason::Rejected, true).would_cycle("a"));
+    assert!(!from_b(DeathReason::Expired, false).would_cycle("a"));
 }

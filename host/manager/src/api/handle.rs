@@ -316,6 +316,8 @@ resources! {
     dead_letters: DeadLetters,
     /// Defines, controls and inspects queues.
     queues: Queues,
+    /// Declares, deletes and purges queues as AMQP clients do.
+    declared: Declared,
     /// Defines, controls and inspects process definitions.
     processes: Processes,
     /// Inspects plugins, and promotes or rolls back their versions.

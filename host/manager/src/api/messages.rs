@@ -16,6 +16,7 @@ use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::observe::traces::{Sending, Span, What};
+use crate::queues::declared::Reservations;
 use crate::queues::pending::settlement;
 use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState, Settler};
@@ -106,6 +107,9 @@ impl Handle {
             let id = self.shared.store.next_id();
             let mut put = put::build(request, attributes, now, id, putter.clone())?;
             put.max_depth = Some(attributes.max_depth);
+            if route.queue.declared.is_some() {
+                (self.shared).admit_put(&route.queue, &mut put, &mut queue_states.reservations)?;
+            }
             amend(&mut put, &mut unit);
             route.address(&mut put);
             unit.puts.push(put);
@@ -316,6 +320,8 @@ impl Messages<'_> {
 struct QueueStates {
     first: Option<Arc<QueueState>>,
     more: Vec<Arc<QueueState>>,
+    /// The room that the puts take up on declared queues with a length limit.
+    reservations: Reservations,
 }
 
 impl QueueStates {

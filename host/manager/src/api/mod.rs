@@ -12,6 +12,7 @@ mod consumers;
 mod databases;
 mod dead_letter_counts;
 mod dead_letters;
+mod declared;
 mod failures;
 mod handle;
 mod homes;
@@ -46,8 +47,8 @@ pub use consumers::unknown_consumer;
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};
 pub use failures::Failure;
 pub use handle::{
-    Alarms, Backups, Channels, Consumers, Databases, DeadLetters, Handle, Homes, Leases, Messages,
-    Metrics, Plugins, Processes, Queues, State, Targets, Tasks, Workers,
+    Alarms, Backups, Channels, Consumers, Databases, DeadLetters, Declared, Handle, Homes, Leases,
+    Messages, Metrics, Plugins, Processes, Queues, State, Targets, Tasks, Workers,
 };
 pub use homes::SWITCH_WAIT;
 pub use import::{ExportedLetter, Imported};

@@ -40,6 +40,8 @@ pub enum Command {
     AlterQueue(QueueName, QueuePatch, Answer<Result<QueueView, ApiError>>),
     /// Deletes an empty queue.
     DeleteQueue(QueueName, Answer<Result<(), ApiError>>),
+    /// Creates or deletes queues that clients declare.
+    Declared(super::declared::DeclaredCommand),
     /// Creates a process definition, or applies the patch if the definition exists.
     DefineProcess(
         ProcessName,
@@ -141,6 +143,7 @@ impl Command {
             Self::DefineQueue(..)
                 | Self::AlterQueue(..)
                 | Self::DeleteQueue(..)
+                | Self::Declared(..)
                 | Self::DefineProcess(..)
                 | Self::AlterProcess(..)
                 | Self::DeleteProcess(..)

@@ -9,6 +9,7 @@ pub mod command;
 pub mod consumer;
 pub mod database;
 pub mod database_command;
+pub mod declared;
 pub mod definition_set;
 pub mod error;
 pub mod failures;

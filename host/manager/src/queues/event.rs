@@ -22,6 +22,7 @@ use super::databases::intent::Doubt;
 use super::pending::Pending;
 use super::state::QueueState;
 use crate::contract::command::{Answer, Command};
+use crate::contract::error::ApiError;
 use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
 use crate::observe::stored_recordings::StoredRecordings;
@@ -59,6 +60,8 @@ pub enum Event {
     InDoubt(Vec<Doubt>),
     /// A task could not begin a transaction on this database.
     DatabaseFailed(DatabaseName),
+    /// A declared queue is to be emptied and deleted. The answer is sent once it is gone.
+    DeleteDeclared(Arc<QueueState>, Option<Answer<Result<(), ApiError>>>),
     /// A command from an operator, an application or the plugins directory.
     Command(Box<Command>),
     /// The store stopped accepting writes for the given reason, or resumed (`None`).

@@ -12,6 +12,7 @@ pub(crate) mod consumers;
 pub(crate) mod database_definitions;
 pub mod databases;
 pub mod dead_letters;
+pub(crate) mod declared;
 pub mod event;
 pub(crate) mod failing;
 mod history;
@@ -129,6 +130,7 @@ pub struct ManagerState {
     pub(crate) plugin_pins: plugin_pins::PluginPins,
     pub(crate) expiring_plugins: state_expiry::ExpiringPlugins,
     pub(crate) database_definitions: database_definitions::DatabaseDefinitions,
+    pub(crate) declared: declared::DeclaredQueues,
     pub(crate) homes: homes::Homes,
     pub(crate) consumers: consumers::ConsumerTable,
     pub(crate) channels: channel::Channels,
@@ -237,6 +239,7 @@ impl ManagerState {
             plugin_pins: plugin_pins::PluginPins::default(),
             expiring_plugins: Default::default(),
             database_definitions: Default::default(),
+            declared: Default::default(),
             homes: homes::Homes::default(),
             consumers: consumers::ConsumerTable::default(),
             channels: parts.channels,
@@ -357,6 +360,9 @@ impl ManagerState {
         queue_state
             .wakeups()
             .changed(change, &ToLoop(self, queue_state));
+        if (queue_state.declared.as_ref()).is_some_and(|it| it.changed(delta)) {
+            self.mark(queue_state);
+        }
         change.arrived.then(|| Arc::clone(queue_state))
     }
 

@@ -17,6 +17,7 @@ use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::declared::DeclaredQueue;
 use super::wake::Wakeups;
 
 /// The state of one queue that all threads share.
@@ -25,6 +26,8 @@ pub struct QueueState {
     pub name: QueueName,
     /// The queue's current attributes.
     pub attributes: ArcSwap<QueueAttributes>,
+    /// The declaration and its state, if a client declared the queue.
+    pub(crate) declared: Option<Box<DeclaredQueue>>,
     /// The number of get requests from external consumers that are waiting for any message.
     pub waiting_inputs: AtomicU32,
     /// The time at which the last get request of an external consumer ended, in milliseconds since
@@ -88,8 +91,19 @@ impl QueueState {
     /// Creates the state of a queue with the given message counts.
     #[must_use]
     pub fn new(name: QueueName, attributes: Arc<QueueAttributes>, counts: &Counts) -> Arc<Self> {
+        Self::declared_as(name, attributes, counts, None)
+    }
+
+    /// Creates the state of a queue that a client may have declared.
+    pub(crate) fn declared_as(
+        name: QueueName,
+        attributes: Arc<QueueAttributes>,
+        counts: &Counts,
+        declared: Option<Box<DeclaredQueue>>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             name,
+            declared,
             attributes: ArcSwap::new(attributes),
             waiting_inputs: AtomicU32::new(0),
             last_input_closed: AtomicU64::new(0),

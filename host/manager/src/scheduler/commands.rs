@@ -80,6 +80,7 @@ impl Manager {
                 answering(self.alter_queue(name, &patch, now), answer)
             }
             Command::DeleteQueue(name, answer) => answering(self.delete_queue(name, now), answer),
+            Command::Declared(command) => self.declared_command(command),
             Command::DefineProcess(name, patch, answer) => {
                 answering(self.define_process(name, &patch, now), answer)
             }

@@ -80,6 +80,9 @@ impl DueMessages {
             if next.is_none_or(|due| due > now) {
                 return next;
             }
+            if cx.shared.declared.is_backlog_full() {
+                return Some(now.after(super::declared::RECHECK));
+            }
             let owner = cx.shared.new_owner();
             let dues = match cx.shared.store.claim_due(owner, now, DUE_BATCH) {
                 Ok(dues) if dues.is_empty() => return next,
@@ -91,9 +94,12 @@ impl DueMessages {
                 }
             };
             let mut spans = Vec::new();
-            let settle = |due| self.settle(cx, stalls, due, &mut spans);
-            let settles = dues.into_iter().map(settle).collect();
-            cx.commits.settle(owner, settles, spans);
+            let dues = dues.into_iter();
+            let dues = dues.filter_map(|due| cx.shared.unless_declared_expiry(owner, due));
+            let settles = Vec::from_iter(dues.map(|due| self.settle(cx, stalls, due, &mut spans)));
+            if !settles.is_empty() {
+                cx.commits.settle(owner, settles, spans);
+            }
         }
         cx.shared.store.next_due()
     }

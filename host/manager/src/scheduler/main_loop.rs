@@ -18,6 +18,7 @@ use super::clock_steps::check_clock_alarm;
 use super::context::Context;
 use super::databases::DatabaseTable;
 use super::dead_letter_alarms::DeadLetterAlarms;
+use super::declared::DeclaredTable;
 use super::due::DueMessages;
 use super::expired_state::ExpiredState;
 use super::homes::HomeTable;
@@ -49,6 +50,7 @@ pub struct Manager {
     pub(crate) targets: Targets,
     pub(crate) databases: DatabaseTable,
     pub(crate) schedules: Schedules,
+    pub(crate) declared: DeclaredTable,
     pub(crate) homes: HomeTable,
     pub(crate) channels: ChannelTable,
     pub(crate) notes: Notes,
@@ -99,6 +101,9 @@ impl Manager {
         let mut begun = Vec::new();
         for event in events.drain(..) {
             self.handle(event, now, &mut begun);
+        }
+        if self.declared.is_used() {
+            self.advance_declared(now);
         }
         self.advance_commands(now);
         if self.databases.is_used() {
@@ -180,6 +185,11 @@ impl Manager {
         {
             next = next.min(attempt);
         }
+        if self.declared.is_used()
+            && let Some(work) = self.declared.next_turn(now)
+        {
+            next = next.min(work);
+        }
         if !self.suspects.blocked.is_empty() || self.store_state.is_unreported() {
             next = next.min(now.after(super::suspects::LOOK_PERIOD));
         }
@@ -216,6 +226,8 @@ impl Manager {
         }
         if entry.counts.depth() <= 0 {
             queue_state.lift_limit();
+        } else if queue_state.declared.is_some() {
+            self.declared.check_length(queue_state);
         }
         let (watch, counts) = (&entry.watch, &entry.counts);
         if watch.needs_check(&queue_state.name, &entry.attributes, counts)
@@ -248,6 +260,9 @@ impl Manager {
                 }
                 self.channels
                     .task_ended(&mut self.cx, &mut self.notes, task, &queue, sent, now);
+            }
+            Event::DeleteDeclared(queue, answer) => {
+                self.declared.deletions.begin(queue, answer, now);
             }
             Event::Command(command) => self.command(*command, now),
             Event::StoreStopped(why) => {
@@ -324,7 +339,10 @@ impl Manager {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let Context { commits, tasks, .. } = &self.cx;
-        commits.pending.is_empty() && self.commands.is_idle() && tasks.running.is_empty()
+        commits.pending.is_empty()
+            && self.commands.is_idle()
+            && self.declared.is_idle()
+            && tasks.running.is_empty()
     }
 
     /// Advances the periodic check of all queues by one batch of queues, if a batch is due. Returns
@@ -398,6 +416,7 @@ impl Manager {
         let is_known = entry.counted() > 0 && !self.cx.catalog.plugins_awaited;
         let unserved = is_known.then(|| self.cx.catalog.unserved(entry)).flatten();
         let queue_state = self.shared.queue_state(queue);
+        let is_declared = queue_state.as_ref().is_some_and(|it| it.declared.is_some());
         let mut seen = AlarmInput {
             queue,
             facts: self.cx.catalog.facts(entry),
@@ -405,6 +424,10 @@ impl Manager {
             refused: queue_state.is_some_and(|queue_state| queue_state.take_refused()),
             unserved: unserved.as_ref(),
         };
+        if is_declared && entry.attributes.process.is_none() {
+            // Clients consume such a queue, so the lack of a process is no error.
+            (seen.facts.held, seen.unserved) = (None, None);
+        }
         if self.channels.is_retrying(queue) {
             seen.facts.running = 0;
         }

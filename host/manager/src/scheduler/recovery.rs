@@ -36,6 +36,7 @@ impl Manager {
         in_flight: &[Mark],
     ) -> Result<(), ApiError> {
         self.shared.consumers.recover(recovered.first_sequence);
+        self.declared.read_rows(recovered)?;
         self.recover(recovered)?;
         recover_databases(&mut self.cx, recovered)?;
         self.machines.recover(recovered)?;
@@ -139,7 +140,9 @@ impl Manager {
         self.cx.catalog.queues.share(&mut entry);
         entry.paused = row.paused;
         entry.counts = counts.into();
-        let queue_state = QueueState::new(name, Arc::clone(&entry.attributes), &counts);
+        let declared = self.declared.recover(&name, &counts);
+        let attributes = Arc::clone(&entry.attributes);
+        let queue_state = QueueState::declared_as(name, attributes, &counts, declared);
         if row.paused {
             self.shared.consumers.pause_queue(&queue_state, true);
         }
@@ -151,6 +154,7 @@ impl Manager {
         self.shared.add_queue_state(Arc::clone(&queue_state));
         self.cx.catalog.queues.insert(entry);
         self.update_memberships(&queue_state.name, self.stats.started);
+        self.declared.install_recovered(&self.shared, &queue_state);
         self.sweep.add(queue_state);
     }
 
@@ -181,6 +185,7 @@ impl Manager {
             .records
             .push(row(RecordKind::Host, HOST_ROW, &host));
         staged.unit.records.push(checkpoint);
+        staged.unit.records.extend(self.declared.orphans());
         self.carry_out_now(staged).await
     }
 }

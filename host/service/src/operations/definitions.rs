@@ -87,17 +87,23 @@ impl Definitions<'_> {
     /// Deletes a queue, and returns how many messages it held.
     pub async fn delete_queue(self, queue: &QueueName, force: bool) -> Result<u64> {
         let work = async {
-            // Deleting resets every attribute, and these two affect more than this queue.
-            if let Ok(view) = self.handle().queues().get(queue.clone()).await
-                && (view.attributes.target.is_set() || view.attributes.home.is_some())
-            {
-                self.require_everywhere(Right::Define)?;
-            }
+            self.check_deletion(queue).await?;
             self.handle().queues().delete(queue.clone(), force).await
         };
         let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
         self.perform_with(DeleteQueue, OnQueue(queue), work, count)
             .await
+    }
+
+    /// Checks that the caller has any right besides `define` that is needed to delete this queue.
+    pub(super) async fn check_deletion(self, queue: &QueueName) -> Result<()> {
+        // Deleting resets every attribute, and these two affect more than this queue.
+        if let Ok(view) = self.handle().queues().get(queue.clone()).await
+            && (view.attributes.target.is_set() || view.attributes.home.is_some())
+        {
+            self.require_everywhere(Right::Define)?;
+        }
+        Ok(())
     }
 
     /// Returns what a set of definitions would change, if the caller may make those changes.

@@ -24,7 +24,7 @@ use crate::contract::status::QueueView;
 pub(super) mod channels;
 pub(super) mod databases;
 pub(super) mod processes;
-mod queues;
+pub(super) mod queues;
 
 impl Manager {
     /// Creates or replaces validated definitions in one write. Processes take effect first, because

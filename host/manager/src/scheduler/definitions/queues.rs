@@ -21,6 +21,7 @@ use crate::queues::QueueState;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::channels::ChannelTable;
 use crate::scheduler::context::Context;
+use crate::scheduler::declared;
 use crate::scheduler::homes::holds::home_fault;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{delete_row, queue_row, row};
@@ -93,7 +94,7 @@ impl Manager {
     }
 
     /// Puts new, durable queues into effect.
-    pub(super) fn install_new_queues(&mut self, made: Vec<NewQueue>, now: Timestamp) {
+    pub(crate) fn install_new_queues(&mut self, made: Vec<NewQueue>, now: Timestamp) {
         for (entry, queue_state) in made {
             let schedule = entry.attributes.schedule.as_deref();
             self.schedules
@@ -209,13 +210,25 @@ impl Manager {
     }
 
     pub(super) fn stage_deletion(&self, queue: QueueName, now: Timestamp) -> Staged<()> {
-        let name = &queue;
-        let delete = |kind| delete_row(kind, name.to_string());
-        let mut rows = vec![delete(RecordKind::Queue), delete(RecordKind::Control)];
-        rows.extend(self.schedules.change(name, None, now));
-        rows.extend(self.homes.deletion(name));
-        let staged = Staged::write(rows).freezing(name);
-        staged.after(move |manager, now| manager.forget_queue(&queue, now))
+        self.stage_deletions(vec![queue], now)
+    }
+
+    /// Prepares one write that deletes several empty queues.
+    pub(crate) fn stage_deletions(&self, queues: Vec<QueueName>, now: Timestamp) -> Staged<()> {
+        let mut rows = Vec::new();
+        for name in &queues {
+            let delete = |kind| delete_row(kind, name.to_string());
+            rows.extend([delete(RecordKind::Queue), delete(RecordKind::Control)]);
+            rows.extend(self.schedules.change(name, None, now));
+            rows.extend(self.homes.deletion(name));
+            rows.extend(declared::row_deletion(&self.shared, name));
+        }
+        let staged = queues.iter().fold(Staged::write(rows), Staged::freezing);
+        staged.after(move |manager, now| {
+            for queue in &queues {
+                manager.forget_queue(queue, now);
+            }
+        })
     }
 
     fn forget_queue(&mut self, name: &QueueName, now: Timestamp) {
@@ -226,15 +239,25 @@ impl Manager {
             self.cx.report_alarms(name, cleared, now);
         }
         self.update_memberships(name, now);
+        let queue_state = self.shared.queue_state(name);
         self.shared.remove_queue_state(name);
         self.cx.ready.forget(name);
         self.machines.forget(name);
         self.notes.by_queue.remove(name);
-        self.cx.announce("queue", name.as_str(), now);
+        if let Some(queue_state) = &queue_state {
+            self.declared.forget(queue_state);
+        }
+        if !queue_state.is_some_and(|it| declared::is_temporary(&it)) {
+            self.cx.announce("queue", name.as_str(), now);
+        }
     }
 }
 
-fn new_definition(catalog: &Catalog, name: &QueueName, patch: &QueuePatch) -> QueueDefinition {
+pub(crate) fn new_definition(
+    catalog: &Catalog,
+    name: &QueueName,
+    patch: &QueuePatch,
+) -> QueueDefinition {
     let mut definition = catalog.queue_of_manifest(name);
     definition.alter(patch);
     definition
@@ -287,7 +310,7 @@ pub(super) fn queue_rows(
     rows
 }
 
-fn check_queue(
+pub(crate) fn check_queue(
     cx: &Context,
     channels: &ChannelTable,
     name: &QueueName,
@@ -299,6 +322,7 @@ fn check_queue(
     let mut faults = definition.check_for(stands_in.as_ref().unwrap_or(name));
     faults.extend(cx.catalog.backout_cycle(name, definition));
     faults.extend(home_fault(cx, name, definition));
+    faults.extend(declared::home_fault(&cx.shared, name, definition));
     faults.extend(channels.usage_fault(name, definition));
     if faults.is_empty() {
         return Ok(());
@@ -306,7 +330,7 @@ fn check_queue(
     Err(invalid(format!("queue \"{name}\" is not valid"), faults))
 }
 
-fn reserved(name: &QueueName) -> ApiError {
+pub(crate) fn reserved(name: &QueueName) -> ApiError {
     let text = format!(
         "queue \"{name}\" is reserved for the queue manager; choose a name without \"oncue.\""
     );

@@ -39,6 +39,9 @@ impl Manager {
                 "it is a reserved or transmission queue, which belongs to this queue manager",
             ));
         }
+        if let Some(reason) = crate::scheduler::declared::pinned_because(&self.shared, queue) {
+            return Err(refused(queue, reason));
+        }
         let own = ManagerName::new(&self.shared.name).map_err(|error| refused(queue, error))?;
         if order.to != own {
             self.shared.channels.named(&order.to)?;

@@ -1,0 +1,144 @@
+//! Rewrites a message for a dead-letter exchange, with RabbitMQ's `x-death` history.
+
+use super::{Arguments, DeathReason};
+use crate::amqp::{FieldTable, FieldValue, Malformed, Properties, Publication};
+use crate::time::Timestamp;
+
+const HISTORY: &str = "x-death";
+
+/// The header that lists further routing keys.
+const COPIES: &str = "CC";
+
+const FIRST: [&str; 3] = [
+    "x-first-death-reason",
+    "x-first-death-queue",
+    "x-first-death-exchange",
+];
+const LAST: [&str; 3] = [
+    "x-last-death-reason",
+    "x-last-death-queue",
+    "x-last-death-exchange",
+];
+
+/// The event that makes a message a dead letter.
+#[derive(Clone, Copy, Debug)]
+pub struct Death<'a> {
+    /// The AMQP name of the queue that the message leaves.
+    pub queue: &'a str,
+    pub reason: DeathReason,
+    /// The wall-clock time.
+    pub time: Timestamp,
+    /// Whether the message is itself a dead letter. If not, an `x-death` header comes from a client
+    /// that republished it, and is replaced so that a deliberate retry is not taken for a cycle.
+    pub has_history: bool,
+}
+
+/// A message that is ready to be routed by a dead-letter exchange.
+#[derive(Debug)]
+pub struct Republished {
+    pub publication: Publication,
+    /// The routing keys. The first is the publication's own.
+    pub keys: Vec<String>,
+    /// One entry for each pair of queue and reason, the most recent first.
+    history: Vec<FieldTable>,
+}
+
+fn has(entry: &FieldTable, name: &str, text: &str) -> bool {
+    entry.get(name).and_then(FieldValue::as_str) == Some(text)
+}
+
+fn items(header: Option<FieldValue>) -> Vec<FieldValue> {
+    match header {
+        Some(FieldValue::Array(items)) => items,
+        _ => Vec::new(),
+    }
+}
+
+impl Death<'_> {
+    /// Returns the message as the dead-letter exchange of `arguments` receives it. It loses its
+    /// expiration, so that it does not expire again on the next queue.
+    ///
+    /// # Errors
+    /// Fails if the exchange or the routing key is too long, which a valid declaration excludes.
+    pub fn republish(
+        &self,
+        message: &Publication,
+        arguments: &Arguments,
+    ) -> Result<Republished, Malformed> {
+        let copies = items(message.header(COPIES));
+        let copies = copies.iter().filter_map(FieldValue::as_str);
+        let own_keys = std::iter::once(message.routing_key()).chain(copies);
+        let mut keys = Vec::from_iter(own_keys.map(str::to_owned));
+        let history = self.history(message, &keys);
+        let entries = history.iter().cloned().map(FieldValue::Table).collect();
+        let mut changes = vec![(HISTORY, Some(FieldValue::Array(entries)))];
+        let summary = [self.reason.as_str(), self.queue, message.exchange()];
+        let summary = summary.map(|text| Some(FieldValue::from(text)));
+        if !self.has_history {
+            changes.extend(FIRST.into_iter().zip(summary.clone()));
+        }
+        changes.extend(LAST.into_iter().zip(summary));
+        let key = arguments.dead_letter_routing_key.as_deref();
+        if let Some(key) = key {
+            keys = vec![key.to_owned()];
+            changes.push((COPIES, None));
+        }
+        let exchange = arguments.dead_letter_exchange.as_deref().unwrap_or("");
+        let edited = message.with_headers(&changes);
+        let edited = edited.with_properties(&Properties {
+            expiration: None,
+            ..edited.properties()
+        });
+        Ok(Republished {
+            publication: edited.with_route(exchange, key.unwrap_or(message.routing_key()))?,
+            keys,
+            history,
+        })
+    }
+
+    /// Returns the message's history with this death at its front.
+    fn history(&self, message: &Publication, keys: &[String]) -> Vec<FieldTable> {
+        let earlier = items(message.header(HISTORY).filter(|_| self.has_history));
+        let mut history = Vec::from_iter(earlier.into_iter().filter_map(|entry| match entry {
+            FieldValue::Table(entry) => Some(entry),
+            _ => None,
+        }));
+        let reason = self.reason.as_str();
+        let is_same = |it: &FieldTable| has(it, "queue", self.queue) && has(it, "reason", reason);
+        let mut entry = match history.iter().position(is_same) {
+            Some(place) => history.remove(place),
+            None => self.first_entry(message, keys),
+        };
+        let count = entry.get("count").and_then(FieldValue::as_int).unwrap_or(0);
+        entry.insert("count", count.saturating_add(1));
+        history.insert(0, entry);
+        history
+    }
+
+    fn first_entry(&self, message: &Publication, keys: &[String]) -> FieldTable {
+        let keys = keys.iter().cloned().map(FieldValue::Text).collect();
+        let mut entry = FieldTable::default();
+        entry.insert("reason", self.reason.as_str());
+        entry.insert("queue", self.queue);
+        entry.insert("time", FieldValue::Timestamp(self.time.0 / 1000));
+        entry.insert("exchange", message.exchange());
+        entry.insert("routing-keys", FieldValue::Array(keys));
+        let expiration = message.properties().expiration;
+        if let Some(expiration) = expiration.and_then(|it| str::from_utf8(it).ok()) {
+            entry.insert("original-expiration", expiration);
+        }
+        entry
+    }
+}
+
+impl Republished {
+    /// Returns whether the message would circulate for ever if it went to `queue`, because it has
+    /// already left that queue and no consumer has rejected it since.
+    #[must_use]
+    pub fn would_cycle(&self, queue: &str) -> bool {
+        let rejected = DeathReason::Rejected.as_str();
+        let history = self.history.iter();
+        let mut automatic = history.take_while(|entry| !has(entry, "reason", rejected));
+        automatic.any(|entry| has(entry, "queue", queue))
+    }
+}

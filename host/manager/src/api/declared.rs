@@ -1,0 +1,239 @@
+//! Declares, deletes and purges queues as AMQP clients do.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use oncue_core::code::Code;
+use oncue_core::declared::{DeathReason, Declaration, SERVER_PREFIX};
+use oncue_core::names::QueueName;
+use tokio::sync::oneshot;
+
+use super::handle::{Declared, stopping};
+use crate::contract::command::Command;
+use crate::contract::declared::{
+    Connection, DeclaredCommand, DeleteIf, Discarded, NewQueue, QueueSummary,
+};
+use crate::contract::error::ApiError;
+use crate::queues::QueueState;
+
+impl Declared<'_> {
+    /// Returns a queue as clients see it, which excludes one that is being created or deleted.
+    fn find(self, name: &QueueName) -> Option<Arc<QueueState>> {
+        let queue = self.shared.look_up(name, Arc::clone)?;
+        let declared = queue.declared.as_ref();
+        let is_created = declared.is_none_or(|it| it.is_created.load(Ordering::SeqCst));
+        (is_created && !queue.is_deleting()).then_some(queue)
+    }
+
+    fn open(self, name: &QueueName, by: &Connection) -> Result<Option<Arc<QueueState>>, ApiError> {
+        self.handle.check_owner()?;
+        let queue = self.find(name);
+        let declared = queue.as_ref().and_then(|it| it.declared.as_ref());
+        match declared.and_then(|it| it.owner.as_ref()) {
+            Some(owner) if owner != by => Err(locked(name)),
+            _ => Ok(queue),
+        }
+    }
+
+    /// Checks that a queue, if it exists, is not exclusive to another connection.
+    ///
+    /// # Errors
+    /// `queue-locked`.
+    pub fn check_access(self, name: &QueueName, by: &Connection) -> Result<(), ApiError> {
+        self.open(name, by).map(drop)
+    }
+
+    /// Returns a queue's declaration, or `None` if the queue is missing or was not declared.
+    #[must_use]
+    pub fn declaration(self, name: &QueueName) -> Option<Declaration> {
+        self.find(name)?.declaration().cloned()
+    }
+
+    /// Returns whether a queue exists and does not delete itself.
+    #[must_use]
+    pub fn is_lasting(self, name: &QueueName) -> bool {
+        let queue = self.find(name);
+        queue.is_some_and(|it| !it.declaration().is_some_and(Declaration::is_temporary))
+    }
+
+    /// Returns whether the queue is exclusive, was named by the server, and belongs to `token`.
+    #[must_use]
+    pub fn is_private_to(self, name: &QueueName, token: &str) -> bool {
+        let is_private = |queue: &Arc<QueueState>| {
+            (queue.declared.as_ref()).is_some_and(|it| it.owner.is_some() && it.token == token)
+        };
+        name.as_str().starts_with(SERVER_PREFIX)
+            && self.shared.look_up(name, is_private) == Some(true)
+    }
+
+    /// Returns a name that no queue has and that no client can guess.
+    ///
+    /// # Errors
+    /// `invalid-name` if `prefix` is not the start of a valid name.
+    pub fn unique_name(self, prefix: &str) -> Result<QueueName, ApiError> {
+        let name = QueueName::new(&format!("{prefix}{:032x}", self.shared.random.secret()));
+        name.map_err(|error| ApiError::verbatim(error.code(), error.to_string()))
+    }
+
+    fn summary(self, queue: &Arc<QueueState>) -> QueueSummary {
+        self.shared.queue_used(queue);
+        let consumers = self.shared.consumers.count(&queue.name);
+        QueueSummary {
+            name: queue.name.clone(),
+            messages: u64::try_from(queue.wakeups().ready()).unwrap_or(0),
+            consumers,
+        }
+    }
+
+    /// Returns the numbers of a queue's ready messages and consumers, and renews its `x-expires`.
+    ///
+    /// # Errors
+    /// `unknown-queue` or `queue-locked`.
+    pub fn inspect(self, name: &QueueName, by: &Connection) -> Result<QueueSummary, ApiError> {
+        let queue = self.open(name, by)?;
+        Ok(self.summary(&queue.ok_or_else(|| ApiError::unknown_queue(name))?))
+    }
+
+    /// Declares an existing queue again, which changes nothing. Returns `None` if it is missing.
+    ///
+    /// # Errors
+    /// `queue-locked` or `inequivalent-declaration`.
+    pub fn redeclare(
+        self,
+        name: &QueueName,
+        declaration: &Declaration,
+        by: &Connection,
+    ) -> Result<Option<QueueSummary>, ApiError> {
+        let Some(queue) = self.open(name, by)? else {
+            return Ok(None);
+        };
+        let (checked, fix) = match queue.declaration() {
+            current if current.is_some_and(|it| it.exclusive) != declaration.exclusive => {
+                return Err(locked(name));
+            }
+            Some(current) => (current.check_equivalent(declaration), "delete it first"),
+            None => (
+                declaration.check_provided_by(&queue.attributes.load()),
+                "declare it passively, because an operator or a manifest defined it",
+            ),
+        };
+        checked.map_err(|difference| {
+            let text = format!(
+                "inequivalent arg '{}' for queue \"{name}\": {difference}; declare the queue as it \
+                 is, or {fix}",
+                difference.argument
+            );
+            ApiError::new(Code::InequivalentDeclaration, text)
+        })?;
+        Ok(Some(self.summary(&queue)))
+    }
+
+    /// Creates a queue. Returns false, and changes nothing, if a queue of that name exists.
+    ///
+    /// # Errors
+    /// `reserved-name`, `too-many-definitions`, or a failed write.
+    pub async fn create(self, queue: NewQueue) -> Result<bool, ApiError> {
+        self.shared.require_amqp()?;
+        self.await_deletion(&queue.name).await?;
+        let create = |answer| Command::Declared(DeclaredCommand::Create(Box::new(queue), answer));
+        self.try_ask(create).await
+    }
+
+    /// Waits until a queue that is being deleted is gone. Returns at once for any other name.
+    ///
+    /// # Errors
+    /// `queue-in-use` if the deletion has stalled, or a failed write.
+    pub async fn await_deletion(self, name: &QueueName) -> Result<(), ApiError> {
+        match self.shared.queue_state(name) {
+            Some(queue) if queue.is_deleting() => self.delete_declared(&queue).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn delete_declared(self, queue: &Arc<QueueState>) -> Result<(), ApiError> {
+        let (answer, deleted) = oneshot::channel();
+        self.shared.begin_deletion(queue, Some(answer));
+        // A scheduler that has already exited would never drop the sender.
+        if self.shared.inbox.is_closed() {
+            return Err(self.refusal(stopping()));
+        }
+        let deleted = deleted.await.map_err(|_| stopping())?;
+        deleted.map_err(|error| self.refusal(error))
+    }
+
+    /// Deletes a queue with its messages, and cancels its consumers. Returns the number of ready
+    /// messages, or 0 if the queue is missing.
+    ///
+    /// # Errors
+    /// `queue-locked`, `queue-in-use`, `queue-not-empty`, `reserved-name`, or a failed write.
+    pub async fn delete(
+        self,
+        name: &QueueName,
+        only_if: DeleteIf,
+        by: &Connection,
+    ) -> Result<u64, ApiError> {
+        let Some(queue) = self.open(name, by)? else {
+            return self.await_deletion(name).await.map(|()| 0);
+        };
+        let found = self.summary(&queue);
+        if only_if.unused && found.consumers > 0 {
+            let text = format!("queue \"{name}\" is in use by consumers; cancel them first");
+            return Err(ApiError::new(Code::QueueInUse, text));
+        }
+        if only_if.empty && found.messages > 0 {
+            let text = format!("queue \"{name}\" is not empty; purge it first");
+            return Err(ApiError::new(Code::QueueNotEmpty, text));
+        }
+        // Where possible the store checks for emptiness, so that no concurrent put is lost.
+        let must_be_empty = only_if.empty && self.shared.consumers.usage(name).unacked == 0;
+        let queues = self.handle.queues();
+        let mut deleted = match queue.declared.is_some() && !must_be_empty {
+            true => self.delete_declared(&queue).await,
+            false => queues.delete(name.clone(), false).await.map(drop),
+        };
+        if !must_be_empty && matches!(&deleted, Err(error) if error.code == Code::QueueNotEmpty) {
+            self.shared.evict_for_deletion(&queue);
+            deleted = queues.delete(name.clone(), true).await.map(drop);
+        }
+        match deleted {
+            Err(error) if error.code != Code::UnknownQueue => Err(error),
+            _ => Ok(found.messages),
+        }
+    }
+
+    /// Removes a queue's messages, except those that are in flight. Returns their number.
+    ///
+    /// # Errors
+    /// `unknown-queue`, `queue-locked`, or a failed write.
+    pub async fn purge(self, name: &QueueName, by: &Connection) -> Result<u64, ApiError> {
+        self.inspect(name, by)?;
+        self.handle.messages().clear(name).await
+    }
+
+    /// Begins to delete the exclusive queues of a connection that has ended, and returns their
+    /// names.
+    pub fn close(self, connection: &Connection) -> Vec<QueueName> {
+        let names = Vec::from_iter(connection.close());
+        for queue in names.iter().filter_map(|it| self.shared.queue_state(it)) {
+            let owner = queue.declared.as_ref().and_then(|it| it.owner.as_ref());
+            if owner == Some(connection) {
+                self.shared.begin_deletion(&queue, None);
+            }
+        }
+        names
+    }
+
+    /// Returns the numbers of messages that declared queues have dropped or dead-lettered.
+    #[must_use]
+    pub fn discarded(self) -> [Discarded; DeathReason::ALL.len()] {
+        self.shared.declared.totals()
+    }
+}
+
+fn locked(name: &QueueName) -> ApiError {
+    let text = format!(
+        "cannot obtain exclusive access to locked queue \"{name}\": another connection declared it, \
+         or the exclusive flag differs from the first declaration; use another name"
+    );
+    ApiError::new(Code::QueueLocked, text)
+}

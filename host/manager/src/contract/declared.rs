@@ -1,0 +1,106 @@
+//! The requests and results for queues that clients declare.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use oncue_core::declared::{DeathReason, Declaration};
+use oncue_core::names::QueueName;
+use parking_lot::Mutex;
+
+use super::command::Answer;
+use super::error::ApiError;
+
+/// The reply to `queue.declare`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueSummary {
+    pub name: QueueName,
+    /// The number of ready messages.
+    pub messages: u64,
+    pub consumers: u32,
+}
+
+/// The conditions under which a client deletes a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeleteIf {
+    /// The queue must have no consumers.
+    pub unused: bool,
+    /// The queue must have no messages other than unacknowledged ones.
+    pub empty: bool,
+}
+
+/// A connection as the owner of exclusive queues. Clones refer to the same connection.
+#[derive(Clone, Debug, Default)]
+pub struct Connection(Arc<Mutex<ExclusiveQueues>>);
+
+#[derive(Debug, Default)]
+struct ExclusiveQueues {
+    names: BTreeSet<QueueName>,
+    is_closed: bool,
+}
+
+impl PartialEq for Connection {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Connection {
+    /// Adds a new exclusive queue. Returns false if the connection closed while the queue was being
+    /// created, in which case the caller must delete the queue.
+    #[must_use]
+    pub(crate) fn adopt(&self, queue: &QueueName) -> bool {
+        let mut queues = self.0.lock();
+        !queues.is_closed && queues.names.insert(queue.clone())
+    }
+
+    pub(crate) fn forget(&self, queue: &QueueName) {
+        self.0.lock().names.remove(queue);
+    }
+
+    /// Marks the connection as closed, and returns its exclusive queues.
+    pub(crate) fn close(&self) -> BTreeSet<QueueName> {
+        let mut queues = self.0.lock();
+        queues.is_closed = true;
+        queues.names.clone()
+    }
+}
+
+/// A request to create a declared queue.
+#[derive(Clone, Debug)]
+pub struct NewQueue {
+    pub name: QueueName,
+    pub declaration: Declaration,
+    /// The name of the token against whose quota the queue counts.
+    pub token: String,
+    /// The connection that owns the queue if it is exclusive.
+    pub connection: Connection,
+    pub quota: Quota,
+}
+
+/// The limit on the number of declared queues.
+#[derive(Clone, Copy, Debug)]
+pub struct Quota {
+    /// The maximum for all tokens together.
+    pub total: usize,
+    /// Returns the maximum for one token, given the number that the other tokens leave free.
+    pub share: fn(usize) -> usize,
+}
+
+/// A change to the set of declared queues.
+#[derive(Debug)]
+pub enum DeclaredCommand {
+    /// Creates a queue. The reply is false if a queue of that name already exists.
+    Create(Box<NewQueue>, Answer<Result<bool, ApiError>>),
+    /// Deletes the queues that the scheduler has emptied for deletion.
+    DeleteEmptied,
+}
+
+/// The numbers of messages that left declared queues for one reason, since the host started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Discarded {
+    pub reason: DeathReason,
+    /// The messages that reached at least one queue through a dead-letter exchange.
+    pub dead_lettered: u64,
+    /// The messages that were deleted.
+    pub dropped: u64,
+}

@@ -1,0 +1,149 @@
+//! Applies a declared queue's rules to a new message: priority, persistence, time to live and the
+//! length limit.
+
+use std::sync::atomic::Ordering;
+
+use oncue_core::code::Code;
+use oncue_core::declared::{DeathReason, Overflow, QueueKind};
+use oncue_core::time::Millis;
+use oncue_core::unit_of_work::Put;
+
+use super::{DeclaredQueue, Reservations, SHORT_TTL};
+use crate::contract::error::ApiError;
+use crate::queues::{ManagerState, QueueState};
+
+/// The longest time to live that asks for delivery at once or not at all, in milliseconds.
+const IMMEDIATE_TTL: Millis = 10;
+
+/// The time to live that such a message gets instead if a consumer is waiting for it. The message
+/// would otherwise expire while it is being written.
+const DELIVERY_TTL: Millis = 250;
+
+/// The delivery mode of a persistent message.
+const PERSISTENT: u8 = 2;
+
+/// Whether a queue takes its copy of a published message.
+#[derive(Debug)]
+pub enum Admission {
+    /// Commit the put.
+    Accept,
+    /// Leave the put out, because the queue is being deleted.
+    Missing,
+    /// Leave the put out and tell the publisher, because the queue is at its length limit. Commit
+    /// these dead letters in its place.
+    Reject(Vec<Put>),
+}
+
+impl ManagerState {
+    /// Applies the queue's declaration, if it has one, to its copy of a published message.
+    #[inline]
+    pub(crate) fn admit(
+        &self,
+        queue: &QueueState,
+        put: &mut Put,
+        reservations: &mut Reservations,
+    ) -> Admission {
+        match &queue.declared {
+            None => Admission::Accept,
+            Some(declared) => self.admit_to((queue, declared), put, reservations, 0),
+        }
+    }
+
+    /// Works like [`Self::admit`]. `hops` is the number of full queues that the message has passed.
+    pub(super) fn admit_to(
+        &self,
+        (queue, declared): (&QueueState, &DeclaredQueue),
+        put: &mut Put,
+        reservations: &mut Reservations,
+        hops: u8,
+    ) -> Admission {
+        if queue.is_deleting() {
+            return Admission::Missing;
+        }
+        let declaration = &declared.declaration;
+        if !self.has_room(queue, declared, put, reservations) {
+            let mut letters = Vec::new();
+            if declaration.arguments.overflow == Some(Overflow::RejectPublishDlx) {
+                let source = (queue, declared);
+                let reason = DeathReason::MaxLength;
+                let message = (&put.header, &put.body);
+                letters = self.dead_letters_of(source, message, reason, reservations, hops + 1);
+            }
+            return Admission::Reject(letters);
+        }
+        if let Some(own) = put.header.amqp.as_ref().filter(|it| it.has_properties()) {
+            let properties = own.properties();
+            // The queue's default is persistent, for the sake of producers that do not use AMQP.
+            put.header.persistent = properties.delivery_mode == Some(PERSISTENT);
+            put.header.priority = declaration.priority(properties.priority.unwrap_or(0));
+        }
+        // The limit counts ready messages, so `max-depth` applies only if an operator changed it.
+        put.max_depth = put.max_depth.filter(|max| *max != declaration.max_depth());
+        self.apply_lifetime(queue, declared, put);
+        Admission::Accept
+    }
+
+    /// Applies the queue's declaration to a put that names the queue itself.
+    ///
+    /// # Errors
+    /// `unknown-queue` if the queue is being deleted, or `queue-full`.
+    #[cold]
+    pub(crate) fn admit_put(
+        &self,
+        queue: &QueueState,
+        put: &mut Put,
+        reservations: &mut Reservations,
+    ) -> Result<(), ApiError> {
+        let Some(declared) = &queue.declared else {
+            return Ok(());
+        };
+        if queue.is_deleting() {
+            return Err(ApiError::unknown_queue(&queue.name));
+        }
+        // The store decides on a put with a key, because a retry must get its original result.
+        if !self.has_room(queue, declared, put, reservations) && put.key.is_none() {
+            let text = format!(
+                "queue \"{}\" is at the length limit that it was declared with; drain it",
+                queue.name
+            );
+            return Err(ApiError::new(Code::QueueFull, text));
+        }
+        self.apply_lifetime(queue, declared, put);
+        Ok(())
+    }
+
+    fn has_room(
+        &self,
+        queue: &QueueState,
+        declared: &DeclaredQueue,
+        put: &Put,
+        reservations: &mut Reservations,
+    ) -> bool {
+        let Some(limit) = &declared.limit else {
+            return true;
+        };
+        let (arguments, size) = (&declared.declaration.arguments, put.header.size);
+        if arguments.max_length_bytes.is_some() {
+            limit.note_size(size);
+        }
+        !arguments.rejects_publishes()
+            || self.reserve(queue, (limit, arguments), size, reservations)
+    }
+
+    /// Sets whether the message is persistent, and when it expires.
+    fn apply_lifetime(&self, queue: &QueueState, declared: &DeclaredQueue, put: &mut Put) {
+        let (arguments, header) = (&declared.declaration.arguments, &mut put.header);
+        header.persistent |= arguments.kind == QueueKind::Quorum;
+        let own = header.expires.map(|time| time.since(header.put_time));
+        let Some(mut ttl) = own.into_iter().chain(arguments.message_ttl).min() else {
+            return;
+        };
+        if ttl <= IMMEDIATE_TTL && self.consumers.usage(&queue.name).credit > 0 {
+            ttl = DELIVERY_TTL;
+        }
+        if ttl <= SHORT_TTL && !declared.has_short_ttl.load(Ordering::Relaxed) {
+            declared.has_short_ttl.store(true, Ordering::Relaxed);
+        }
+        header.expires = Some(header.put_time.after(ttl));
+    }
+}

@@ -1,0 +1,174 @@
+//! Builds the puts that carry a message of a declared queue to its dead-letter exchange.
+//!
+//! These are not oncue's own dead letters, which keep their id and can be redriven. As in RabbitMQ,
+//! they are new messages whose history is in their headers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use oncue_core::amqp::Publication;
+use oncue_core::channel::envelope;
+use oncue_core::declared::{Death, DeathReason};
+use oncue_core::exchange::{ExchangeName, MessageHeaders};
+use oncue_core::message::{Body, Header, MAX_PRIORITY, Message};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::{Put, Unit};
+
+use super::{Admission, DeclaredQueue, Reservations};
+use crate::contract::error::ApiError;
+use crate::queues::{ManagerState, QueueState};
+
+/// The prefix of a dead letter's `put-by`, which names the queue that it left. No client can set
+/// that field, so it proves that the `x-death` header is genuine.
+const PUT_BY_QUEUE: &str = "queue/";
+
+/// The maximum number of full queues that pass one message on with `reject-publish-dlx`. Each may
+/// multiply the work for a single publish.
+const MAX_HOPS: u8 = 3;
+
+type Source<'a> = (&'a QueueState, &'a DeclaredQueue);
+
+impl ManagerState {
+    /// Counts a message that leaves a declared queue unacknowledged, and adds its dead letters to
+    /// `unit`. The caller removes the message in the same unit, and holds no lock of any consumers.
+    ///
+    /// # Errors
+    /// The body cannot be read. Nothing is added in that case.
+    pub(crate) fn discard(
+        &self,
+        queue: &Arc<QueueState>,
+        message: &Message,
+        reason: DeathReason,
+        unit: &mut Unit,
+    ) -> Result<(), ApiError> {
+        self.discard_reserving(queue, message, reason, unit, &mut Reservations::default())
+    }
+
+    /// Works like [`Self::discard`], and reserves the dead letters' room on limited queues.
+    pub(crate) fn discard_reserving(
+        &self,
+        queue: &QueueState,
+        message: &Message,
+        reason: DeathReason,
+        unit: &mut Unit,
+        reservations: &mut Reservations,
+    ) -> Result<(), ApiError> {
+        let Some(declared) = queue.declared.as_deref() else {
+            return Ok(());
+        };
+        if declared
+            .declaration
+            .arguments
+            .dead_letter_exchange
+            .is_none()
+        {
+            self.declared.count(declared, reason, false);
+            return Ok(());
+        }
+        let body = match &message.body {
+            Body::Whole(bytes) => bytes.clone(),
+            stored => self.store.read_body(stored, 0, message.header.size)?,
+        };
+        let message = (&message.header, &body);
+        let letters = self.dead_letters_of((queue, declared), message, reason, reservations, 0);
+        unit.puts.extend(letters);
+        Ok(())
+    }
+
+    /// Counts a message that leaves a queue, and returns a put for each queue that takes it.
+    pub(super) fn dead_letters_of(
+        &self,
+        source: Source<'_>,
+        (header, body): (&Header, &Bytes),
+        reason: DeathReason,
+        reservations: &mut Reservations,
+        hops: u8,
+    ) -> Vec<Put> {
+        let mut puts = Vec::new();
+        let routed = self.route_dead_letter(source, header, reason);
+        if let Some((header, queues)) = routed.filter(|_| hops <= MAX_HOPS) {
+            for queue in &queues {
+                puts.extend(self.copy_to(queue, (&header, body), reservations, hops));
+            }
+        }
+        self.declared.count(source.1, reason, !puts.is_empty());
+        puts
+    }
+
+    /// Returns the header of a message's dead letters and the queues that they go to, or `None` if
+    /// there is no dead-letter exchange.
+    fn route_dead_letter(
+        &self,
+        (queue, declared): Source<'_>,
+        header: &Header,
+        reason: DeathReason,
+    ) -> Option<(Header, Vec<QueueName>)> {
+        let arguments = &declared.declaration.arguments;
+        let exchange = ExchangeName::new(arguments.dead_letter_exchange.as_deref()?).ok()?;
+        let mut header = header.clone();
+        header.put_time = self.to_wall(header.put_time);
+        header.expires = header.expires.map(|time| self.to_wall(time));
+        let death = Death {
+            queue: &queue.name.to_amqp(),
+            reason,
+            time: self.wall(),
+            has_history: (header.put_by.as_ref()).is_some_and(|by| by.starts_with(PUT_BY_QUEUE)),
+        };
+        let original = Publication::of(&header, &queue.name);
+        let letter = death.republish(&original, arguments).ok()?;
+        envelope::keep_correlation(&mut header);
+        header.amqp = Some(letter.publication.clone());
+        header.put_by = Some(format!("{PUT_BY_QUEUE}{}", queue.name));
+        header.put_time = self.now();
+        let keys = Vec::from_iter(letter.keys.iter().map(String::as_str));
+        let queues = self.destinations(&exchange, &keys, &MessageHeaders::of(&header));
+        let mut queues = queues.ok()?;
+        queues.retain(|to| {
+            // Publishers choose the routing key, and must not reach the manager's queues with it.
+            let is_forbidden = to.is_reserved() && arguments.dead_letter_routing_key.is_none();
+            !(letter.would_cycle(&to.to_amqp()) || (is_forbidden && exchange.is_default()))
+        });
+        Some((header, queues))
+    }
+
+    /// Returns the put of a dead letter to one queue, or what replaces it if that queue is full.
+    fn copy_to(
+        &self,
+        queue: &QueueName,
+        (header, body): (&Header, &Bytes),
+        reservations: &mut Reservations,
+        hops: u8,
+    ) -> Vec<Put> {
+        let Ok(route) = self.route(queue) else {
+            return Vec::new();
+        };
+        let priority = header.amqp.as_ref().and_then(|it| it.properties().priority);
+        let mut put = Put {
+            queue: queue.clone(),
+            header: Header {
+                id: self.store.next_id(),
+                priority: priority.unwrap_or(0).min(MAX_PRIORITY),
+                expires: (route.attributes.default_expiry).map(|ttl| header.put_time.after(ttl)),
+                ..header.clone()
+            },
+            body: body.clone(),
+            due: None,
+            dead_letter: None,
+            key: None,
+            // No publisher could be told of a refusal, so a defined queue takes it at any depth.
+            max_depth: None,
+        };
+        if let Some(declared) = route.queue.declared.as_deref() {
+            match self.admit_to((&route.queue, declared), &mut put, reservations, hops) {
+                Admission::Accept => {}
+                Admission::Missing => return Vec::new(),
+                Admission::Reject(letters) => return letters,
+            }
+        }
+        // A quorum queue made its message persistent, whatever the delivery mode says.
+        put.header.persistent |= header.persistent || self.declared.spills.load(Ordering::Relaxed);
+        route.address(&mut put);
+        vec![put]
+    }
+}

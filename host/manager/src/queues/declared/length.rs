@@ -1,0 +1,235 @@
+//! Enforces `x-max-length` and `x-max-length-bytes`, which count only ready messages.
+
+use std::sync::Arc;
+
+use oncue_core::declared::{Arguments, DeathReason, Length};
+use oncue_core::definition::Delivery;
+use oncue_core::queue::Counts;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_store::{Select, Take};
+use parking_lot::Mutex;
+
+use super::Discard;
+use crate::queues::{ManagerState, QueueState};
+
+/// How long a queue may stay beyond its limit because consumers have credit, in milliseconds. After
+/// that, the consumers are evidently not taking the messages.
+const DELIVERY_GRACE: Millis = 250;
+
+/// The maximum number of messages that are claimed at once to be dropped.
+const DROP_BATCH: u64 = 1_000;
+
+/// The state of one queue's length limit.
+#[derive(Debug)]
+pub(super) struct Limit {
+    /// The store locks this when it reports a change, so its holder must not call the store or the
+    /// queue's consumers.
+    gauge: Mutex<Gauge>,
+    /// Held while messages are dropped, so that two threads do not both drop the same excess.
+    dropping: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Gauge {
+    ready: i64,
+    depth: i64,
+    /// The size of all bodies, whether their messages are ready or not.
+    bytes: i64,
+    /// The size of the largest body that was admitted.
+    largest: u64,
+    /// The admitted messages whose publishers do not have the result of the commit yet.
+    reserved: Length,
+    /// The part of `reserved` that the store has already counted.
+    arrived: Length,
+    /// Since when the queue has been beyond its limit.
+    over_since: Option<Timestamp>,
+}
+
+/// What a queue's consumers hold, and how many more messages they would take.
+#[derive(Clone, Copy)]
+struct Demand {
+    unacked: Length,
+    credit: u64,
+}
+
+fn unsigned(count: i64) -> u64 {
+    u64::try_from(count).unwrap_or(0)
+}
+
+impl Gauge {
+    /// Returns the length of the ready messages. The store does not count their bytes, so the size
+    /// of a message that is neither ready nor held by a consumer is estimated. The estimate is high,
+    /// so that the limit errs towards keeping messages.
+    fn ready(&self, unacked: Length) -> Length {
+        let (depth, bytes) = (unsigned(self.depth), unsigned(self.bytes));
+        let (messages, not_ready) = (unsigned(self.ready), unsigned(self.depth - self.ready));
+        let size = self.largest.max(bytes.div_ceil(depth.max(1)));
+        let others = not_ready.saturating_sub(unacked.messages);
+        let held = others.saturating_mul(size).saturating_add(unacked.bytes);
+        let bytes = bytes.saturating_sub(held);
+        Length { messages, bytes }
+    }
+
+    /// Returns the length of the ready messages, and the credit that still excuses an excess.
+    fn measure(&mut self, arguments: &Arguments, demand: Demand, now: Timestamp) -> (Length, u64) {
+        let ready = self.ready(demand.unacked);
+        if arguments.excess(ready, 0) == 0 {
+            self.over_since = None;
+            return (ready, demand.credit);
+        }
+        let is_in_time = now.since(*self.over_since.get_or_insert(now)) < DELIVERY_GRACE;
+        (ready, if is_in_time { demand.credit } else { 0 })
+    }
+
+    fn cap_arrived(&mut self) {
+        self.arrived.messages = self.arrived.messages.min(self.reserved.messages);
+        self.arrived.bytes = self.arrived.bytes.min(self.reserved.bytes);
+    }
+}
+
+impl Limit {
+    pub(super) fn new(counts: &Counts) -> Arc<Self> {
+        let gauge = Gauge {
+            ready: counts.counted(0),
+            depth: counts.depth(),
+            bytes: counts.bytes,
+            ..Gauge::default()
+        };
+        Arc::new(Self {
+            gauge: Mutex::new(gauge),
+            dropping: Mutex::new(()),
+        })
+    }
+
+    /// Records a change of the queue's counts. Returns whether messages may have to be dropped.
+    pub(super) fn changed(&self, arguments: &Arguments, delta: &Counts) -> bool {
+        let (ready, depth) = (delta.counted(0), delta.depth());
+        let mut gauge = self.gauge.lock();
+        gauge.ready += ready;
+        gauge.depth += depth;
+        gauge.bytes += delta.bytes;
+        gauge.arrived.messages += unsigned(ready.max(depth));
+        gauge.arrived.bytes += unsigned(delta.bytes);
+        gauge.cap_arrived();
+        let at_most = Length {
+            messages: unsigned(gauge.ready),
+            bytes: unsigned(gauge.bytes),
+        };
+        let may_be_over = arguments.excess(at_most, 0) > 0;
+        if !may_be_over {
+            gauge.over_since = None;
+        }
+        may_be_over && ready > 0 && !arguments.rejects_publishes()
+    }
+
+    pub(super) fn note_size(&self, size: u64) {
+        let mut gauge = self.gauge.lock();
+        gauge.largest = gauge.largest.max(size);
+    }
+}
+
+/// The room that admitted messages take up on limited queues until their commit has completed.
+/// Drop it then, whether the commit succeeded or not.
+#[derive(Debug, Default)]
+pub struct Reservations(Vec<(Arc<Limit>, u64)>);
+
+impl Drop for Reservations {
+    fn drop(&mut self) {
+        let without = |length: Length, size| Length {
+            messages: length.messages.saturating_sub(1),
+            bytes: length.bytes.saturating_sub(size),
+        };
+        for (limit, size) in &self.0 {
+            let mut gauge = limit.gauge.lock();
+            gauge.reserved = without(gauge.reserved, *size);
+            gauge.arrived = without(gauge.arrived, *size);
+        }
+    }
+}
+
+impl ManagerState {
+    fn demand(&self, queue: &QueueState) -> Demand {
+        let usage = self.consumers.usage(&queue.name);
+        Demand {
+            unacked: Length {
+                messages: usage.unacked,
+                bytes: usage.unacked_bytes,
+            },
+            credit: usage.credit,
+        }
+    }
+
+    /// Reserves room for a message of `size` bytes. Returns false if it would exceed the limit.
+    pub(super) fn reserve(
+        &self,
+        queue: &QueueState,
+        (limit, arguments): (&Arc<Limit>, &Arguments),
+        size: u64,
+        reservations: &mut Reservations,
+    ) -> bool {
+        let (demand, now) = (self.demand(queue), self.now());
+        let mut gauge = limit.gauge.lock();
+        let (ready, credit) = gauge.measure(arguments, demand, now);
+        let expected = Length {
+            messages: ready.messages + gauge.reserved.messages - gauge.arrived.messages,
+            bytes: ready.bytes + gauge.reserved.bytes - gauge.arrived.bytes,
+        };
+        let fits_alone = arguments.excess(Length::default().with(size), 0) == 0;
+        if !fits_alone || arguments.excess(expected.with(size), credit) > 0 {
+            return false;
+        }
+        gauge.reserved = gauge.reserved.with(size);
+        reservations.0.push((Arc::clone(limit), size));
+        true
+    }
+
+    /// Claims the messages beyond the limit of a `drop-head` queue, and leaves them to the scheduler
+    /// to discard. Returns true if the queue is still too long and must be checked again soon.
+    pub(crate) fn drop_head(&self, queue: &Arc<QueueState>) -> bool {
+        let Some(declared) = &queue.declared else {
+            return false;
+        };
+        let arguments = &declared.declaration.arguments;
+        let limit = declared.limit.as_ref();
+        let Some(limit) = limit.filter(|_| !arguments.rejects_publishes()) else {
+            return false;
+        };
+        let _dropping = limit.dropping.lock();
+        // The store reports each take before it returns, so the next round sees the new length.
+        let mut claimed = Length::default();
+        let owner = self.new_owner();
+        while !queue.is_deleting() && !queue.is_gone() {
+            let (mut demand, now) = (self.demand(queue), self.now());
+            demand.unacked.messages += claimed.messages;
+            demand.unacked.bytes += claimed.bytes;
+            let (ready, credit) = limit.gauge.lock().measure(arguments, demand, now);
+            let excess = arguments.excess(ready, credit);
+            if excess == 0 || self.declared.is_backlog_full() {
+                return arguments.excess(ready, 0) > 0;
+            }
+            let taken = self.store.take(&Take {
+                queue: queue.name.clone(),
+                owner,
+                select: Select::Next,
+                max: usize::try_from(excess.min(DROP_BATCH)).unwrap_or(1),
+                fifo: queue.attributes.load().delivery == Delivery::Fifo,
+                skip_suspects: true,
+                now,
+            });
+            // After an error, the periodic check of all queues tries again.
+            let Some(taken) = taken.ok().filter(|it| !it.is_empty()) else {
+                break;
+            };
+            claimed = (taken.iter()).fold(claimed, |length, it| length.with(it.header.size));
+            let discards = taken.into_iter().map(|message| Discard {
+                queue: Arc::clone(queue),
+                owner,
+                message,
+                reason: DeathReason::MaxLength,
+            });
+            self.declared.add_to_backlog(discards);
+            self.inbox.wake_loop();
+        }
+        false
+    }
+}

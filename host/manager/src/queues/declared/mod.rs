@@ -1,0 +1,237 @@
+//! The shared state of queues that clients declare, and the hooks through which publishers and
+//! consumers apply a declaration's rules.
+//!
+//! Nothing here waits for the disk. Work that needs a commit of its own, such as dropping messages
+//! or deleting a queue, is left to the scheduler.
+
+mod admission;
+mod dead_lettering;
+mod length;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use oncue_core::declared::{DeathReason, Declaration};
+use oncue_core::message::Message;
+use oncue_core::queue::Counts;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::OwnerId;
+use oncue_store::count::Count;
+use oncue_store::{Due, DueWhat};
+use parking_lot::Mutex;
+
+pub use admission::Admission;
+use length::Limit;
+pub use length::Reservations;
+
+use super::event::Event;
+use super::{ManagerState, QueueState};
+use crate::contract::command::Answer;
+use crate::contract::declared::{Connection, Discarded};
+use crate::contract::error::ApiError;
+
+/// The longest time to live for which the scheduler must be woken, in milliseconds. It finds a
+/// later expiry in time, because it never sleeps for more than a second.
+const SHORT_TTL: Millis = 1_100;
+
+/// The number of claimed messages that may wait to be discarded before no more are claimed.
+const MAX_BACKLOG: usize = 4_096;
+
+/// The part of a queue's shared state that only a declared queue has.
+#[derive(Debug)]
+pub struct DeclaredQueue {
+    pub declaration: Declaration,
+    /// The name of the token that declared the queue.
+    pub token: String,
+    /// The connection that owns the queue, if it is exclusive and was declared in this run.
+    pub(crate) owner: Option<Connection>,
+    /// Whether the queue's creation is durable.
+    pub(crate) is_created: AtomicBool,
+    pub(crate) is_deleting: AtomicBool,
+    /// When a client last used the queue, for `x-expires`.
+    last_used: AtomicU64,
+    /// Whether messages have been put with a time to live of at most [`SHORT_TTL`].
+    has_short_ttl: AtomicBool,
+    limit: Option<Arc<Limit>>,
+    pub(crate) discards: Discards,
+}
+
+impl DeclaredQueue {
+    pub(crate) fn new(
+        declaration: Declaration,
+        token: String,
+        owner: Option<Connection>,
+        counts: &Counts,
+    ) -> Box<Self> {
+        let arguments = &declaration.arguments;
+        let has_short_ttl = arguments.message_ttl.is_some_and(|ttl| ttl <= SHORT_TTL);
+        Box::new(Self {
+            limit: arguments.is_limited().then(|| Limit::new(counts)),
+            declaration,
+            token,
+            owner,
+            is_created: AtomicBool::new(false),
+            is_deleting: AtomicBool::new(false),
+            last_used: AtomicU64::new(0),
+            has_short_ttl: AtomicBool::new(has_short_ttl),
+            discards: Discards::default(),
+        })
+    }
+
+    /// Records a change of the queue's counts. Returns whether the scheduler must be woken, because
+    /// the queue may be too long or a message may expire soon.
+    #[inline(never)]
+    pub(super) fn changed(&self, delta: &Counts) -> bool {
+        let arguments = &self.declaration.arguments;
+        let is_over = (self.limit.as_ref()).is_some_and(|limit| limit.changed(arguments, delta));
+        let arrived = || delta.ready.iter().any(|count| *count > 0);
+        is_over || (self.has_short_ttl.load(Ordering::Relaxed) && arrived())
+    }
+
+    pub(crate) fn note_use(&self, now: Timestamp) {
+        self.last_used.fetch_max(now.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn last_used(&self) -> Timestamp {
+        Timestamp(self.last_used.load(Ordering::Relaxed))
+    }
+}
+
+impl QueueState {
+    /// Returns the queue's declaration, or `None` if an operator or a manifest defined the queue.
+    #[inline]
+    #[must_use]
+    pub fn declaration(&self) -> Option<&Declaration> {
+        self.declared.as_ref().map(|it| &it.declaration)
+    }
+
+    /// Returns whether the queue is being emptied for deletion. Clients must find it missing.
+    #[inline]
+    #[must_use]
+    pub fn is_deleting(&self) -> bool {
+        (self.declared.as_ref()).is_some_and(|it| it.is_deleting.load(Ordering::SeqCst))
+    }
+}
+
+/// Counters of the messages that left without an acknowledgement.
+#[derive(Debug, Default)]
+pub(crate) struct Discards {
+    pub(crate) dead_lettered: AtomicU64,
+    pub(crate) dropped: AtomicU64,
+}
+
+/// A claimed message that the scheduler has yet to discard.
+#[derive(Debug)]
+pub(crate) struct Discard {
+    pub(crate) queue: Arc<QueueState>,
+    pub(crate) owner: OwnerId,
+    pub(crate) message: Message,
+    pub(crate) reason: DeathReason,
+}
+
+/// The state that all declared queues share.
+#[derive(Debug, Default)]
+pub(crate) struct DeclaredQueues {
+    pub(crate) backlog: Mutex<VecDeque<Discard>>,
+    /// Whether `backlog` may have entries, so that the scheduler need not lock it in each turn.
+    pub(crate) has_backlog: AtomicBool,
+    /// Whether dead letters are written to disk even if they are not persistent. This is set while
+    /// memory is full, because a copy could otherwise never replace its original.
+    pub(crate) spills: AtomicBool,
+    dead_lettered: [Count; DeathReason::ALL.len()],
+    dropped: [Count; DeathReason::ALL.len()],
+}
+
+impl DeclaredQueues {
+    pub(crate) fn add_to_backlog(&self, discards: impl IntoIterator<Item = Discard>) {
+        self.backlog.lock().extend(discards);
+        self.has_backlog.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_backlog_full(&self) -> bool {
+        self.has_backlog.load(Ordering::SeqCst) && self.backlog.lock().len() >= MAX_BACKLOG
+    }
+
+    /// Counts a message that left `queue`, either as a dead letter or for good.
+    pub(crate) fn count(&self, queue: &DeclaredQueue, reason: DeathReason, is_routed: bool) {
+        let (own, all) = match is_routed {
+            true => (&queue.discards.dead_lettered, &self.dead_lettered),
+            false => (&queue.discards.dropped, &self.dropped),
+        };
+        own.fetch_add(1, Ordering::Relaxed);
+        all[reason as usize].add(1);
+    }
+
+    pub(crate) fn totals(&self) -> [Discarded; DeathReason::ALL.len()] {
+        DeathReason::ALL.map(|reason| Discarded {
+            reason,
+            dead_lettered: self.dead_lettered[reason as usize].read(),
+            dropped: self.dropped[reason as usize].read(),
+        })
+    }
+}
+
+impl ManagerState {
+    /// Renews a queue's `x-expires` and applies its length limit. Call this before a client takes
+    /// or counts messages, and hold no lock of the queue's consumers.
+    #[inline]
+    pub(crate) fn queue_used(&self, queue: &Arc<QueueState>) {
+        if let Some(declared) = &queue.declared {
+            declared.note_use(self.now());
+            self.drop_head(queue);
+        }
+    }
+
+    /// Starts the time after which an unused queue expires, and deletes an auto-delete queue.
+    pub(crate) fn last_consumer_left(&self, queue: &Arc<QueueState>) {
+        let Some(declared) = &queue.declared else {
+            return;
+        };
+        declared.note_use(self.now());
+        // A stopping host disconnects consumers that will come back for their messages.
+        if declared.declaration.auto_delete && self.phase() == super::Phase::Running {
+            self.begin_deletion(queue, None);
+        }
+    }
+
+    /// Takes over a message that has expired on a declared queue, and returns any other message.
+    pub(crate) fn unless_declared_expiry(&self, owner: OwnerId, due: Due) -> Option<Due> {
+        // A failed message that an operator's backout queue keeps is not for the client to delete.
+        if due.what != DueWhat::Expiry || due.message.dead_letter.is_some() {
+            return Some(due);
+        }
+        let queue = self.queue_state(&due.queue);
+        let Some(queue) = queue.filter(|it| it.declared.is_some()) else {
+            return Some(due);
+        };
+        self.declared.add_to_backlog([Discard {
+            queue,
+            owner,
+            message: due.message,
+            reason: DeathReason::Expired,
+        }]);
+        None
+    }
+
+    /// Hides a declared queue from clients, and has the scheduler delete it with its messages.
+    pub(crate) fn begin_deletion(
+        &self,
+        queue: &Arc<QueueState>,
+        answer: Option<Answer<Result<(), ApiError>>>,
+    ) {
+        let Some(declared) = &queue.declared else {
+            return;
+        };
+        let was_deleting = declared.is_deleting.swap(true, Ordering::SeqCst);
+        if !was_deleting || answer.is_some() {
+            let event = Event::DeleteDeclared(Arc::clone(queue), answer);
+            self.inbox.push(event);
+        }
+    }
+
+    /// Cancels the consumers of a queue that is being deleted, and takes back their messages.
+    pub(crate) fn evict_for_deletion(&self, queue: &QueueState) {
+        self.evict_consumers(&queue.name, super::consumers::deleted(&queue.name));
+    }
+}

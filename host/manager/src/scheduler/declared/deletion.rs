@@ -1,0 +1,275 @@
+//! Deletes declared queues together with their messages.
+//!
+//! The store deletes only empty queues. A queue is therefore hidden from clients first, then
+//! emptied in batches, and finally deleted by a command that many queues can share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Poll;
+
+use oncue_core::code::Code;
+use oncue_core::message::Sequence;
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle};
+use oncue_store::{Browse, Commit, MessageState, Select, Take};
+
+use super::RECHECK;
+use crate::contract::command::{Answer, Command};
+use crate::contract::declared::DeclaredCommand;
+use crate::contract::error::ApiError;
+use crate::queues::pending::{HeldBy, settlement};
+use crate::queues::{ManagerState, QueueState};
+use crate::scheduler::context::Context;
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::staged::{CommandQueue, Staged};
+
+/// The maximum number of messages that one commit removes.
+const CLEAR_BATCH: usize = 500;
+
+/// The maximum number of queues that are being emptied at once, or deleted by one command.
+const QUEUES_AT_ONCE: usize = 64;
+
+/// How long a client waits for a deletion that makes no progress, in milliseconds.
+const CLIENT_TIMEOUT: Millis = 30_000;
+
+/// The delay after a failed write, and between checks of a stalled deletion, in milliseconds.
+const RETRY_DELAY: Millis = 1_000;
+
+enum Step {
+    /// The queue is checked for messages at this time.
+    Check(Timestamp),
+    /// A batch of messages is being removed.
+    Clearing(Commit, HeldBy),
+    /// The queue is empty, and waits for the command that deletes it.
+    Emptied,
+    /// The command is being written.
+    Deleting,
+}
+
+struct Deletion {
+    queue: Arc<QueueState>,
+    step: Step,
+    /// When the deletion began or last removed a message.
+    progressed: Timestamp,
+    /// The position of the search for messages that are not ready.
+    cursor: Option<String>,
+    waiters: Vec<Answer<Result<(), ApiError>>>,
+}
+
+/// The declared queues that are being deleted. A deletion is never given up, because clients
+/// already find the queue missing.
+#[derive(Default)]
+pub(crate) struct Deletions {
+    by_queue: BTreeMap<QueueName, Deletion>,
+    /// Whether a command to delete the emptied queues is waiting.
+    is_commanded: bool,
+}
+
+impl Deletions {
+    /// Begins to delete a queue, or adds a waiter to the deletion in progress.
+    pub(crate) fn begin(
+        &mut self,
+        queue: Arc<QueueState>,
+        waiter: Option<Answer<Result<(), ApiError>>>,
+        now: Timestamp,
+    ) {
+        if queue.is_gone() {
+            let _ = waiter.map(|it| it.send(Ok(())));
+            return;
+        }
+        let deletion = self.by_queue.entry(queue.name.clone()).or_insert(Deletion {
+            queue,
+            step: Step::Check(now),
+            progressed: now,
+            cursor: None,
+            waiters: Vec::new(),
+        });
+        deletion.waiters.retain(|waiter| !waiter.is_closed());
+        deletion.waiters.extend(waiter);
+    }
+
+    /// Notifies the waiters of a queue that has been deleted.
+    pub(super) fn finish(&mut self, queue: &QueueName) {
+        if let Some(mut deletion) = self.by_queue.remove(queue) {
+            deletion.reply(&Ok(()));
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_queue.is_empty()
+    }
+
+    pub(super) fn next_turn(&self) -> Option<Timestamp> {
+        let checks = self.by_queue.values().filter_map(|it| match it.step {
+            Step::Check(time) => Some(time),
+            _ => None,
+        });
+        checks.min()
+    }
+
+    pub(super) fn advance(&mut self, cx: &Context, commands: &mut CommandQueue, now: Timestamp) {
+        let (mut clearing, mut has_emptied) = (0, false);
+        for deletion in self.by_queue.values_mut() {
+            deletion.poll(&cx.shared, now);
+            if matches!(deletion.step, Step::Check(time) if time <= now) {
+                deletion.step = match clearing < QUEUES_AT_ONCE {
+                    true => deletion.check(cx, now),
+                    false => Step::Check(now.after(RECHECK)),
+                };
+                deletion.poll(&cx.shared, now);
+            }
+            clearing += usize::from(matches!(deletion.step, Step::Clearing(..)));
+            has_emptied |= matches!(deletion.step, Step::Emptied);
+        }
+        if has_emptied && !std::mem::replace(&mut self.is_commanded, true) {
+            let command = Command::Declared(DeclaredCommand::DeleteEmptied);
+            commands.waiting.push_back(command);
+        }
+    }
+}
+
+impl Deletion {
+    fn reply(&mut self, result: &Result<(), ApiError>) {
+        for waiter in self.waiters.drain(..) {
+            let _ = waiter.send(result.clone());
+        }
+    }
+
+    /// Reports a failure to the waiters, and returns the step that tries again.
+    fn failed(&mut self, error: ApiError, now: Timestamp) -> Step {
+        // A put that was already on its way has arrived, and is simply removed too.
+        if error.code == Code::QueueNotEmpty {
+            return Step::Check(now.after(RECHECK));
+        }
+        tracing::debug!(queue = %self.queue.name, %error, "a queue cannot be deleted yet");
+        self.reply(&Err(error));
+        Step::Check(now.after(RETRY_DELAY))
+    }
+
+    fn poll(&mut self, shared: &ManagerState, now: Timestamp) {
+        let Step::Clearing(commit, (owner, places)) = &mut self.step else {
+            return;
+        };
+        match shared.inbox.poll(commit) {
+            Poll::Pending => {}
+            Poll::Ready(Ok(_)) => (self.step, self.progressed) = (Step::Check(now), now),
+            Poll::Ready(Err(error)) => {
+                shared.store.release(*owner, places);
+                self.step = self.failed(error.into(), now);
+            }
+        }
+    }
+
+    /// Removes the next batch of messages, or finds the queue empty.
+    fn check(&mut self, cx: &Context, now: Timestamp) -> Step {
+        let (shared, name) = (&cx.shared, self.queue.name.clone());
+        shared.evict_for_deletion(&self.queue);
+        if cx.catalog.running(&name) != Some(0) {
+            cx.tasks.stop_where(|task| task.queue == name);
+        } else if self.queue.depth() == 0 {
+            return Step::Emptied;
+        }
+        let owner = shared.new_owner();
+        let mut claimed = Vec::new();
+        let result = self.claim(shared, owner, &mut claimed);
+        if claimed.is_empty() {
+            return match result {
+                Ok(()) => self.wait(now),
+                Err(error) => self.failed(error, now),
+            };
+        }
+        let settles = claimed.iter().map(|sequence| Settle {
+            queue: name.clone(),
+            sequence: *sequence,
+            disposition: Disposition::Remove,
+        });
+        let commit = shared.store.commit(settlement(owner, settles.collect()));
+        let places = claimed.into_iter().map(|it| (name.clone(), it));
+        Step::Clearing(commit, (owner, places.collect()))
+    }
+
+    /// Returns the step that waits for messages which a task or another commit still holds.
+    fn wait(&mut self, now: Timestamp) -> Step {
+        let stalled = now.since(self.progressed);
+        if stalled >= CLIENT_TIMEOUT {
+            let text = format!(
+                "queue \"{}\" is deleted once its messages are no longer in use by a task or in \
+                 doubt; try again later",
+                self.queue.name
+            );
+            self.reply(&Err(ApiError::new(Code::QueueInUse, text)));
+        }
+        Step::Check(now.after(stalled.clamp(1, RETRY_DELAY)))
+    }
+
+    /// Claims ready messages, or if there are none, messages that are delayed, leased or parked.
+    fn claim(
+        &mut self,
+        shared: &ManagerState,
+        owner: OwnerId,
+        claimed: &mut Vec<Sequence>,
+    ) -> Result<(), ApiError> {
+        let (queue, now) = (&self.queue.name, shared.now());
+        let ready = shared.store.take(&Take {
+            queue: queue.clone(),
+            owner,
+            select: Select::Next,
+            max: CLEAR_BATCH,
+            fifo: true,
+            skip_suspects: true,
+            now,
+        })?;
+        claimed.extend(ready.iter().map(|message| message.header.id.sequence));
+        if !claimed.is_empty() {
+            return Ok(());
+        }
+        let page = shared.store.browse(&Browse {
+            queue: queue.clone(),
+            cursor: self.cursor.take(),
+            max: CLEAR_BATCH,
+            now,
+            ready_only: false,
+        })?;
+        self.cursor = page.next;
+        for browsed in page.messages {
+            let id = browsed.message.header.id;
+            if browsed.state != MessageState::InUnit
+                && shared.store.take_any(owner, queue, id)?.is_some()
+            {
+                claimed.push(id.sequence);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Manager {
+    /// Prepares the write that deletes the emptied queues.
+    pub(super) fn delete_emptied(&mut self) -> Staged<()> {
+        let deletions = &mut self.declared.deletions;
+        deletions.is_commanded = false;
+        let all = deletions.by_queue.values_mut();
+        let mut names = Vec::new();
+        for deletion in all.filter(|it| matches!(it.step, Step::Emptied)) {
+            if self.cx.catalog.running(&deletion.queue.name) != Some(0) {
+                deletion.step = Step::Check(self.shared.now());
+            } else if names.len() < QUEUES_AT_ONCE {
+                deletion.step = Step::Deleting;
+                names.push(deletion.queue.name.clone());
+            }
+        }
+        let staged = self.stage_deletions(names.clone(), self.shared.now());
+        staged.finally(move |manager, written, now| {
+            // Other queues may have been emptied meanwhile.
+            manager.shared.inbox.wake_loop();
+            let Err(error) = written else { return Ok(()) };
+            for name in &names {
+                if let Some(deletion) = manager.declared.deletions.by_queue.get_mut(name) {
+                    deletion.step = deletion.failed(error.clone(), now);
+                }
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,156 @@
+//! Commits the removal of messages that expired or were pushed out of a declared queue. A message
+//! and its dead letters change places in one unit of work, so a crash loses neither.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+
+use oncue_core::declared::DeathReason;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{Disposition, Settle};
+use oncue_store::{Commit, CommitError};
+
+use crate::queues::declared::{Discard, Reservations};
+use crate::queues::pending::{HeldBy, settlement};
+use crate::queues::{ManagerState, Settler};
+
+/// The number of messages, or of dead letters, at which a unit of work is closed.
+const UNIT_MESSAGES: usize = 1_000;
+
+/// The size of dead letters at which a unit of work is closed, in bytes.
+const UNIT_BYTES: u64 = 4 << 20;
+
+/// The maximum number of units of work that wait for the disk.
+const MAX_UNITS: usize = 4;
+
+/// How long messages stay claimed after a failed write, in milliseconds. They would otherwise be
+/// claimed again at once, in a busy loop.
+const RETRY_DELAY: Millis = 1_000;
+
+/// How long dead letters are written to disk after memory was found full, in milliseconds.
+const SPILL_PERIOD: Millis = 10_000;
+
+struct Submitted {
+    commit: Commit,
+    held: HeldBy,
+    _reservations: Reservations,
+}
+
+/// The discarded messages whose removal is not durable yet.
+#[derive(Default)]
+pub(super) struct Discarding {
+    submitted: Vec<Submitted>,
+    /// The messages whose removal failed, with the time at which they are released.
+    failed: VecDeque<(Timestamp, HeldBy)>,
+    spills_until: Option<Timestamp>,
+}
+
+impl Discarding {
+    pub(super) fn is_idle(&self) -> bool {
+        self.submitted.is_empty()
+    }
+
+    pub(super) fn next_turn(&self) -> Option<Timestamp> {
+        self.failed.front().map(|(time, _)| *time)
+    }
+
+    pub(super) fn advance(&mut self, shared: &ManagerState, now: Timestamp) {
+        while let Some((_, (owner, places))) = self.failed.pop_front_if(|it| it.0 <= now) {
+            shared.store.release(owner, &places);
+        }
+        if self.spills_until.take_if(|until| *until <= now).is_some() {
+            shared.declared.spills.store(false, Ordering::Relaxed);
+        }
+        self.poll(shared, now);
+        let has_backlog = &shared.declared.has_backlog;
+        while self.submitted.len() < MAX_UNITS && has_backlog.load(Ordering::SeqCst) {
+            self.submit(shared, now);
+            self.poll(shared, now);
+        }
+    }
+
+    fn poll(&mut self, shared: &ManagerState, now: Timestamp) {
+        self.submitted.retain_mut(|it| {
+            match shared.inbox.poll(&mut it.commit) {
+                Poll::Pending => return true,
+                Poll::Ready(Ok(_)) => {}
+                Poll::Ready(Err(error)) => {
+                    tracing::warn!(%error, "messages of a declared queue cannot be discarded yet");
+                    if error == CommitError::Full {
+                        shared.declared.spills.store(true, Ordering::Relaxed);
+                        self.spills_until = Some(now.after(SPILL_PERIOD));
+                    }
+                    let held = (it.held.0, std::mem::take(&mut it.held.1));
+                    self.failed.push_back((now.after(RETRY_DELAY), held));
+                }
+            }
+            false
+        });
+    }
+
+    /// Submits one unit of work for the first messages of the backlog that have the same owner.
+    fn submit(&mut self, shared: &ManagerState, now: Timestamp) {
+        let Some(first) = next_discard(shared, |_| true) else {
+            return;
+        };
+        let owner = first.owner;
+        let mut unit = settlement(owner, Vec::new());
+        let (mut reservations, mut bytes) = (Reservations::default(), 0);
+        let mut next = Some(first);
+        while let Some(Discard {
+            queue,
+            message,
+            reason,
+            ..
+        }) = next
+        {
+            let (sequence, before) = (message.header.id.sequence, unit.puts.len());
+            match shared.discard_reserving(&queue, &message, reason, &mut unit, &mut reservations) {
+                Ok(()) => {
+                    let disposition = Disposition::Remove;
+                    if reason == DeathReason::Expired {
+                        shared.metrics.expired.add(1);
+                        shared.remember(&queue.name, &message, &disposition, Settler::Timer);
+                    }
+                    queue.settled([sequence]);
+                    let queue = queue.name.clone();
+                    unit.settles.push(Settle {
+                        queue,
+                        sequence,
+                        disposition,
+                    });
+                }
+                Err(error) => {
+                    let (queue, id) = (&queue.name, message.header.id);
+                    tracing::warn!(%queue, %id, %error, "a message cannot be dead-lettered yet");
+                    let held = (owner, vec![(queue.clone(), sequence)]);
+                    self.failed.push_back((now.after(RETRY_DELAY), held));
+                }
+            }
+            bytes += message.header.size * (unit.puts.len() - before) as u64;
+            let has_room = unit.settles.len().max(unit.puts.len()) < UNIT_MESSAGES;
+            next = next_discard(shared, |it| {
+                has_room && bytes < UNIT_BYTES && it.owner == owner
+            });
+        }
+        let places = unit
+            .settles
+            .iter()
+            .map(|it| (it.queue.clone(), it.sequence));
+        self.submitted.push(Submitted {
+            held: (owner, places.collect()),
+            commit: shared.store.commit(unit),
+            _reservations: reservations,
+        });
+    }
+}
+
+/// Takes the first message of the backlog if `wanted` accepts it.
+fn next_discard(shared: &ManagerState, wanted: impl FnOnce(&Discard) -> bool) -> Option<Discard> {
+    let mut backlog = shared.declared.backlog.lock();
+    let next = backlog.pop_front_if(|it| wanted(it));
+    if backlog.is_empty() {
+        shared.declared.has_backlog.store(false, Ordering::SeqCst);
+    }
+    next
+}

@@ -1,0 +1,268 @@
+//! Creates and recovers the queues that clients declare, and runs their timers.
+//!
+//! A declaration is stored in a row of its own, which is written and deleted together with the
+//! queue's definition.
+
+mod creation;
+mod deletion;
+mod discarding;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use oncue_core::declared::Declaration;
+use oncue_core::definition::{Fault, QueueDefinition};
+use oncue_core::names::QueueName;
+use oncue_core::queue::Counts;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_store::Recovered;
+use serde::{Deserialize, Serialize};
+
+use self::deletion::Deletions;
+use self::discarding::Discarding;
+use super::context::Context;
+use super::main_loop::Manager;
+use super::rows::{delete_row, host_rows, read};
+use super::staged::Staged;
+use crate::contract::declared::DeclaredCommand;
+use crate::contract::error::ApiError;
+use crate::queues::declared::DeclaredQueue;
+use crate::queues::{ManagerState, Phase, QueueState};
+
+/// The prefix of the name of the row that holds a queue's declaration.
+const ROW_PREFIX: &str = "declared/";
+
+/// How soon the scheduler checks again on work that it could not finish, in milliseconds.
+pub(super) const RECHECK: Millis = 10;
+
+/// The stored form of a declaration.
+#[derive(Serialize, Deserialize)]
+struct DeclaredRow {
+    declaration: Declaration,
+    token: String,
+}
+
+fn row_name(queue: &QueueName) -> String {
+    format!("{ROW_PREFIX}{queue}")
+}
+
+/// Returns the change that deletes a queue's declaration, if it has one.
+pub(super) fn row_deletion(shared: &ManagerState, queue: &QueueName) -> Option<RecordChange> {
+    let is_declared = shared.queue_state(queue)?.declared.is_some();
+    is_declared.then(|| delete_row(RecordKind::Host, row_name(queue)))
+}
+
+/// Returns why a queue must stay on this manager, if it must. A declaration does not move with its
+/// queue, so only a durable queue without arguments can have another home.
+pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option<&'static str> {
+    let plain = Declaration {
+        durable: true,
+        ..Declaration::default()
+    };
+    let has_rules = *shared.queue_state(queue)?.declaration()? != plain;
+    has_rules.then_some("a client declared it with rules that only this manager applies")
+}
+
+/// Returns a validation error if a definition gives a home to a queue that must stay here.
+pub(super) fn home_fault(
+    shared: &ManagerState,
+    queue: &QueueName,
+    definition: &QueueDefinition,
+) -> Option<Fault> {
+    let reason = pinned_because(shared, queue)?;
+    definition.resolve().home_elsewhere(&shared.name)?;
+    let message = format!("cannot be set for this queue, because {reason}; remove it");
+    Some(Fault::new("home", message))
+}
+
+/// Returns whether a queue is too short-lived for its creation and deletion to be announced.
+pub(super) fn is_temporary(queue: &QueueState) -> bool {
+    queue.declaration().is_some_and(Declaration::is_temporary)
+}
+
+/// The scheduler's state of all declared queues.
+#[derive(Default)]
+pub(crate) struct DeclaredTable {
+    /// Whether a declared queue has existed in this run. Until then, a turn skips this feature.
+    is_used: bool,
+    /// The stored declarations whose queues have not been recovered yet.
+    recovered: BTreeMap<QueueName, DeclaredRow>,
+    /// The number of declared queues of each token.
+    by_token: BTreeMap<String, usize>,
+    /// When each queue with `x-expires` is next checked, by queue and by time.
+    checks: BTreeMap<QueueName, Timestamp>,
+    timers: BTreeSet<(Timestamp, QueueName)>,
+    /// The queues that may be beyond their length limit.
+    too_long: BTreeMap<QueueName, Arc<QueueState>>,
+    pub(super) deletions: Deletions,
+    discarding: Discarding,
+}
+
+impl DeclaredTable {
+    #[inline]
+    pub(super) fn is_used(&self) -> bool {
+        self.is_used
+    }
+
+    /// Reads the stored declarations. This must happen before their queues are recovered.
+    pub(super) fn read_rows(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
+        for (queue, name, bytes) in host_rows(recovered, ROW_PREFIX) {
+            let row = read(RecordKind::Host, name, bytes)?;
+            self.recovered.insert(queue, row);
+        }
+        Ok(())
+    }
+
+    /// Returns the state of a recovered queue's declaration, if it has one.
+    pub(super) fn recover(
+        &mut self,
+        queue: &QueueName,
+        counts: &Counts,
+    ) -> Option<Box<DeclaredQueue>> {
+        let row = self.recovered.remove(queue)?;
+        Some(DeclaredQueue::new(row.declaration, row.token, None, counts))
+    }
+
+    /// Returns the changes that delete the declarations whose queues were lost in a repair. A queue
+    /// that is later defined under the same name must not inherit one.
+    pub(super) fn orphans(&mut self) -> impl Iterator<Item = RecordChange> + use<> {
+        let queues = std::mem::take(&mut self.recovered).into_keys();
+        queues.map(|queue| delete_row(RecordKind::Host, row_name(&queue)))
+    }
+
+    /// Puts the declaration of a recovered queue into effect. Only durable queues outlive a run.
+    pub(super) fn install_recovered(&mut self, shared: &ManagerState, queue: &Arc<QueueState>) {
+        if let Some(declaration) = queue.declaration() {
+            self.install(shared, queue, shared.now());
+            if !declaration.durable {
+                shared.begin_deletion(queue, None);
+            }
+        }
+    }
+
+    fn install(&mut self, shared: &ManagerState, queue: &Arc<QueueState>, now: Timestamp) {
+        let Some(declared) = &queue.declared else {
+            return;
+        };
+        self.is_used = true;
+        *self.by_token.entry(declared.token.clone()).or_default() += 1;
+        declared.note_use(now);
+        declared.is_created.store(true, Ordering::SeqCst);
+        if let Some(expires) = declared.declaration.arguments.expires {
+            self.set_check(&queue.name, Some(now.after(expires)));
+        }
+        if (declared.owner.as_ref()).is_some_and(|owner| !owner.adopt(&queue.name)) {
+            shared.begin_deletion(queue, None);
+        }
+    }
+
+    /// Forgets a queue that was deleted, whether by a client or by an operator.
+    pub(super) fn forget(&mut self, queue: &QueueState) {
+        let Some(declared) = &queue.declared else {
+            return;
+        };
+        if let Some(count) = self.by_token.get_mut(&declared.token) {
+            *count -= 1;
+            if *count == 0 {
+                self.by_token.remove(&declared.token);
+            }
+        }
+        if let Some(owner) = &declared.owner {
+            owner.forget(&queue.name);
+        }
+        self.set_check(&queue.name, None);
+        self.too_long.remove(&queue.name);
+        self.deletions.finish(&queue.name);
+    }
+
+    /// Has the length of a declared queue checked in this turn, after its counts changed.
+    pub(super) fn check_length(&mut self, queue: &Arc<QueueState>) {
+        if (queue.declaration()).is_some_and(|it| it.arguments.is_limited()) {
+            self.too_long.insert(queue.name.clone(), Arc::clone(queue));
+        }
+    }
+
+    fn set_check(&mut self, queue: &QueueName, time: Option<Timestamp>) {
+        if let Some(before) = self.checks.remove(queue) {
+            self.timers.remove(&(before, queue.clone()));
+        }
+        if let Some(time) = time {
+            self.checks.insert(queue.clone(), time);
+            self.timers.insert((time, queue.clone()));
+        }
+    }
+
+    /// Begins to delete the queues that have been unused for as long as their `x-expires`.
+    fn expire_unused(&mut self, cx: &Context, now: Timestamp) {
+        while let Some((_, name)) = self.timers.first().filter(|it| it.0 <= now).cloned() {
+            let queue = cx.shared.queue_state(&name);
+            let next = queue.and_then(|queue| {
+                let expires = queue.declaration()?.arguments.expires?;
+                let end = last_use(cx, &queue, now)?.after(expires);
+                if end <= now {
+                    cx.shared.begin_deletion(&queue, None);
+                }
+                (end > now).then_some(end)
+            });
+            self.set_check(&name, next);
+        }
+    }
+
+    /// Returns when the next turn is needed, if that is before the scheduler's usual time.
+    pub(super) fn next_turn(&self, now: Timestamp) -> Option<Timestamp> {
+        let expiry = self.timers.first().map(|(time, _)| *time);
+        let length = (!self.too_long.is_empty()).then(|| now.after(RECHECK));
+        let times = [
+            expiry,
+            length,
+            self.deletions.next_turn(),
+            self.discarding.next_turn(),
+        ];
+        times.into_iter().flatten().min()
+    }
+
+    /// Returns whether no queue is being deleted and no message is being discarded.
+    pub(super) fn is_idle(&self) -> bool {
+        self.deletions.is_empty() && self.discarding.is_idle()
+    }
+}
+
+/// Returns when a declared queue was last used. A consumer or a plugin keeps it in use, and so does
+/// an outage, during which no client could have used it.
+fn last_use(cx: &Context, queue: &QueueState, now: Timestamp) -> Option<Timestamp> {
+    let (declared, entry) = (
+        queue.declared.as_ref()?,
+        cx.catalog.queues.get(&queue.name)?,
+    );
+    if cx.shared.consumers.count(&queue.name) > 0
+        || entry.attributes.process.is_some()
+        || entry.waiting_inputs > 0
+        || entry.counts.leased > 0
+        || cx.catalog.host.store_stopped
+        || cx.shared.phase() != Phase::Running
+    {
+        declared.note_use(now);
+    }
+    entry.last_input_closed.max(Some(declared.last_used()))
+}
+
+impl Manager {
+    pub(super) fn declared_command(&mut self, command: DeclaredCommand) -> Staged<()> {
+        match command {
+            DeclaredCommand::Create(queue, answer) => self.create_declared(*queue, answer),
+            DeclaredCommand::DeleteEmptied => self.delete_emptied(),
+        }
+    }
+
+    /// Does the work of declared queues that is due in this turn.
+    #[inline(never)]
+    pub(super) fn advance_declared(&mut self, now: Timestamp) {
+        let (table, cx) = (&mut self.declared, &self.cx);
+        table.expire_unused(cx, now);
+        table.too_long.retain(|_, queue| cx.shared.drop_head(queue));
+        table.discarding.advance(&cx.shared, now);
+        table.deletions.advance(cx, &mut self.commands, now);
+    }
+}

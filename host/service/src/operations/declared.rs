@@ -1,0 +1,265 @@
+//! Declares, deletes and purges queues for clients that manage their own, as AMQP clients do.
+//!
+//! Clients declare their queues at every start, and RPC clients one for each connection. The audit
+//! log therefore records only refusals, and changes to queues that are meant to last.
+
+use std::sync::Arc;
+
+use oncue_access::audit::Entry;
+use oncue_access::identity::{LOCAL, Right};
+use oncue_access::quota::share_of;
+use oncue_core::amqp::names::{DIRECT_REPLY, SERVER_NAMED};
+use oncue_core::code::Code;
+use oncue_core::declared::{Arguments, DeathReason, Declaration, SERVER_PREFIX};
+use oncue_core::exchange::ExchangeName;
+use oncue_core::names::QueueName;
+use oncue_manager::contract::declared::{Connection, NewQueue, Quota};
+pub use oncue_manager::contract::declared::{DeleteIf, Discarded, QueueSummary};
+use oncue_manager::{ApiError, Handle};
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::journal::{Record, is_refusal};
+use crate::operation::Operation::*;
+use crate::session::Subject::*;
+
+facet!(Declared, declared, "queues that clients declare");
+
+/// How often a declaration is tried while other clients create and delete the same queue.
+const DECLARE_ATTEMPTS: usize = 16;
+
+/// The name of a queue that is being declared.
+#[derive(Clone, Debug)]
+pub enum QueueChoice {
+    Named(QueueName),
+    /// The server chooses a name that starts with `amq.gen-`.
+    ServerNamed,
+    /// The server chooses a direct reply-to address.
+    DirectReply,
+}
+
+/// A connection as the owner of its exclusive queues. They are deleted when the last clone is
+/// dropped.
+#[derive(Clone)]
+pub struct QueueOwner(Arc<Owner>);
+
+struct Owner {
+    handle: Handle,
+    connection: Connection,
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.handle.declared().close(&self.connection);
+    }
+}
+
+impl QueueOwner {
+    /// Deletes the connection's exclusive queues, and waits until they are gone.
+    pub async fn close(&self) {
+        let declared = self.0.handle.declared();
+        for queue in declared.close(self.connection()) {
+            // The manager goes on trying after a failure, and so does the next start.
+            if declared.await_deletion(&queue).await.is_err() {
+                break;
+            }
+        }
+    }
+
+    fn connection(&self) -> &Connection {
+        &self.0.connection
+    }
+}
+
+impl Declared<'_> {
+    /// Returns the owner for a new connection.
+    #[must_use]
+    pub fn owner(self) -> QueueOwner {
+        QueueOwner(Arc::new(Owner {
+            handle: self.handle().clone(),
+            connection: Connection::default(),
+        }))
+    }
+
+    /// Creates a queue, or checks that it exists as declared. Only creating needs the right
+    /// `define`, and any caller may create an exclusive queue that the server names.
+    pub async fn declare(
+        self,
+        choice: QueueChoice,
+        declaration: Declaration,
+        owner: &QueueOwner,
+    ) -> Result<QueueSummary> {
+        let declared = self.handle().declared();
+        let is_private = declaration.exclusive && !matches!(choice, QueueChoice::Named(_));
+        let name = match choice {
+            QueueChoice::Named(name) if name.as_str().starts_with(SERVER_PREFIX) => {
+                let text = format!(
+                    "queue \"{name}\" has the reserved prefix \"{SERVER_PREFIX}\"; use another name"
+                );
+                return Err(ApiError::new(Code::ReservedName, text));
+            }
+            QueueChoice::Named(name) => name,
+            QueueChoice::ServerNamed => declared.unique_name(SERVER_NAMED)?,
+            QueueChoice::DirectReply => declared.unique_name(DIRECT_REPLY)?,
+        };
+        let queue = NewQueue {
+            name: name.clone(),
+            declaration,
+            token: self.identity().name.clone(),
+            connection: owner.connection().clone(),
+            quota: Quota {
+                total: self.limits().bounds.queues,
+                share: match self.identity().name == LOCAL {
+                    true => std::convert::identity,
+                    false => share_of,
+                },
+            },
+        };
+        let summary = self.find_or_create(queue, is_private).await;
+        self.audit_refusal("queue-declare", &name, summary)
+    }
+
+    async fn find_or_create(self, queue: NewQueue, is_private: bool) -> Result<QueueSummary> {
+        let (declared, name) = (self.handle().declared(), &queue.name);
+        match is_private {
+            true => self.authorize(DeclarePrivateQueue, OnHost)?,
+            false => self.require_any(name, Right::Define)?,
+        }
+        for _ in 0..DECLARE_ATTEMPTS {
+            if let Some(found) = declared.redeclare(name, &queue.declaration, &queue.connection)? {
+                return Ok(found);
+            }
+            if !is_private {
+                self.authorize(DeclareQueue, OnQueue(name))?;
+            }
+            self.check_dead_lettering(&queue.declaration.arguments)?;
+            if declared.create(queue.clone()).await? {
+                if !queue.declaration.is_temporary() {
+                    self.write(Record::new("queue-declare", name.as_str(), None));
+                }
+                return Ok(QueueSummary {
+                    name: name.clone(),
+                    messages: 0,
+                    consumers: 0,
+                });
+            }
+        }
+        let text = format!("other clients keep creating and deleting queue \"{name}\"; try again");
+        Err(ApiError::new(Code::QueueInUse, text))
+    }
+
+    /// Checks that the caller could itself publish to where the queue's dead letters will go.
+    fn check_dead_lettering(self, arguments: &Arguments) -> Result<()> {
+        let key = arguments.dead_letter_routing_key.as_deref();
+        match (arguments.dead_letter_exchange.as_deref(), key) {
+            (None, _) => Ok(()),
+            // Each dead letter goes to the queue that its own routing key names.
+            (Some(""), None) => self.require_everywhere(Right::Put),
+            (Some(""), Some(key)) => QueueName::from_amqp_address(key)
+                .map_or(Ok(()), |queue| self.require(Right::Put, &queue)),
+            (Some(exchange), _) => {
+                let exchange = ExchangeName::new(exchange);
+                let exchange = exchange.map_err(|it| ApiError::new(Code::InvalidDefinition, it))?;
+                self.exchanges().require_publish(&exchange)
+            }
+        }
+    }
+
+    /// Requires any right on a queue. The error names `wanted`.
+    fn require_any(self, queue: &QueueName, wanted: Right) -> Result<()> {
+        match self.identity().sees(queue) {
+            true => Ok(()),
+            false => self.require(wanted, queue),
+        }
+    }
+
+    /// Audits a result if it is a refusal, and redacts its error.
+    fn audit_refusal<T>(self, action: &str, queue: &QueueName, result: Result<T>) -> Result<T> {
+        result.map_err(|error| {
+            if is_refusal(error.code) {
+                self.write(Record::new(action, queue.as_str(), Some(error.code)));
+            }
+            self.redact(error)
+        })
+    }
+
+    /// Returns the numbers of an existing queue's ready messages and consumers.
+    pub async fn passive(self, queue: &QueueName, owner: &QueueOwner) -> Result<QueueSummary> {
+        let declared = self.handle().declared();
+        let allowed = self.require_any(queue, Right::Get);
+        let summary = allowed.and_then(|()| declared.inspect(queue, owner.connection()));
+        self.audit_refusal("queue-declare", queue, summary)
+    }
+
+    /// Fails with `queue-locked` if the queue is exclusive to another connection. A caller that may
+    /// not see the queue learns nothing, and is refused by the operation that follows.
+    pub fn check_access(self, queue: &QueueName, owner: &QueueOwner) -> Result<()> {
+        let checked = self
+            .handle()
+            .declared()
+            .check_access(queue, owner.connection());
+        checked.or_else(|error| self.require_any(queue, Right::Get).and(Err(error)))
+    }
+
+    /// Waits until a queue that is deleting itself is gone, with its bindings.
+    pub async fn settle(self, queue: &QueueName) {
+        // The queue is hidden from clients even if its deletion is delayed.
+        let _ = self.handle().declared().await_deletion(queue).await;
+    }
+
+    /// Deletes a queue with its messages, and returns how many were ready. A missing queue is no
+    /// error.
+    pub async fn delete(
+        self,
+        queue: &QueueName,
+        only_if: DeleteIf,
+        owner: &QueueOwner,
+    ) -> Result<u64> {
+        let declared = self.handle().declared();
+        let work = async {
+            self.definitions().check_deletion(queue).await?;
+            declared.delete(queue, only_if, owner.connection()).await
+        };
+        if declared.is_lasting(queue) {
+            return self
+                .perform_with(DeleteQueue, OnQueue(queue), work, count)
+                .await;
+        }
+        let deleted = match self.authorize(DeleteQueue, OnQueue(queue)) {
+            Ok(()) => work.await,
+            Err(error) => Err(error),
+        };
+        self.audit_refusal("queue-delete", queue, deleted)
+    }
+
+    /// Removes the messages that no consumer holds, and returns their number. The right `get` is
+    /// enough for a declared queue, as in RabbitMQ. Any other queue needs `operate`.
+    pub async fn purge(self, queue: &QueueName, owner: &QueueOwner) -> Result<u64> {
+        let declared = self.handle().declared();
+        let work = declared.purge(queue, owner.connection());
+        if !declared.is_lasting(queue) {
+            let purged = match self.authorize(PurgeQueue, OnQueue(queue)) {
+                Ok(()) => work.await,
+                Err(error) => Err(error),
+            };
+            return self.audit_refusal("queue-clear", queue, purged);
+        }
+        let may_operate = self.identity().may_on(Right::Operate, queue);
+        let operation = match declared.declaration(queue) {
+            Some(_) if !may_operate => PurgeQueue,
+            _ => ClearQueue,
+        };
+        self.perform_with(operation, OnQueue(queue), work, count)
+            .await
+    }
+
+    /// Returns the numbers of messages that all declared queues have dropped or dead-lettered.
+    pub fn discarded(self) -> Result<[Discarded; DeathReason::ALL.len()]> {
+        self.require_everywhere(Right::Observe)?;
+        Ok(self.handle().declared().discarded())
+    }
+}
+
+fn count(messages: &u64, entry: &mut Entry) {
+    entry.messages = Some(*messages);
+}
