@@ -287,7 +287,7 @@ impl ProcessAttributes {
 
 /// The version number of the set of process attributes. Each worker reports its revision, and is
 /// not given tasks of a process that sets an attribute from a later revision.
-pub const ATTRIBUTES_REVISION: u32 = 1;
+pub const ATTRIBUTES_REVISION: u32 = 2;
 
 const ADDED_IN_REVISION_1: [&str; 4] = [
     "path",

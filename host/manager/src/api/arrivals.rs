@@ -80,6 +80,7 @@ fn salvage(options: &mut PutOptions) -> Option<Salvaged> {
     options
         .idempotency_key
         .take_if(|key| !put::is_valid_key(key));
+    options.amqp.take_if(|it| put::is_oversized(it));
     options.priority = options.priority.map(|it| it.min(MAX_PRIORITY));
     let mut properties = std::mem::take(&mut options.properties);
     let mut bytes = 0;
@@ -170,6 +171,9 @@ impl<'a> Arrivals<'a> {
         options.reply_to = options
             .reply_to
             .map(|queue| shared.name_here(&queue, self.from));
+        if options.uses_amqp() {
+            shared.require_amqp()?;
+        }
         let salvaged = salvage(&mut options);
         let request = PutRequest {
             queue: shared.localized(&carried.to),

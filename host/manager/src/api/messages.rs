@@ -103,6 +103,9 @@ impl Handle {
                 let sending = tracer.sending(&mut request.options.properties);
                 traced.push((request.queue.clone(), size, sending));
             }
+            if request.options.uses_amqp() {
+                self.shared.require_amqp()?;
+            }
             crate::contract::reply::mark_client_put(&mut request);
             let id = self.shared.store.next_id();
             let mut put = put::build(request, attributes, now, id, putter.clone())?;

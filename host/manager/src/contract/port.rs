@@ -87,6 +87,14 @@ pub struct PutOptions {
     pub amqp: Option<Publication>,
 }
 
+impl PutOptions {
+    /// Returns whether a version of oncue without AMQP would misread the message.
+    #[inline]
+    pub(crate) fn uses_amqp(&self) -> bool {
+        self.amqp.is_some() || self.reply_to.as_ref().is_some_and(QueueName::is_encoded)
+    }
+}
+
 /// The reason why a handler's operation failed. The first six variants are returned to the handler.
 /// The others terminate it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

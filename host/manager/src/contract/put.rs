@@ -2,6 +2,7 @@
 //!
 //! Puts of applications and of handlers both use this module. The caller checks permissions.
 
+use oncue_core::amqp::Publication;
 use oncue_core::channel::envelope::TARGET;
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, QueueAttributes};
@@ -34,6 +35,15 @@ pub const MAX_PROPERTIES: usize = 256;
 
 /// The maximum total size of a message's property names and values, in bytes.
 pub const MAX_PROPERTY_BYTES: usize = 64 << 10;
+
+/// The maximum size of a message's AMQP properties, in bytes. It is above the limit for a publish,
+/// because dead-lettering adds headers.
+const MAX_PUBLICATION_BYTES: usize = 1 << 20;
+
+/// Returns whether a message's AMQP properties are too large to be put.
+pub(crate) fn is_oversized(publication: &Publication) -> bool {
+    publication.as_stored().len() > MAX_PUBLICATION_BYTES
+}
 
 /// The maximum delivery delay (one year), in milliseconds.
 pub const MAX_DELAY: u64 = 366 * 24 * 3_600_000;
@@ -177,6 +187,10 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
             "delay",
             format!("is {delay} ms; at most {MAX_DELAY} (a year) is allowed"),
         );
+    }
+    if options.amqp.as_ref().is_some_and(is_oversized) {
+        let message = format!("is too large; at most {MAX_PUBLICATION_BYTES} bytes are allowed");
+        fault("amqp", message);
     }
     check_properties(options, fault);
     faults

@@ -16,7 +16,8 @@ use oncue_core::unit_of_work::IdempotencyKey;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::home::{HomeAnswer, HomeRequest};
+use super::home::{HomeAnswer, HomeRequest, MoveStep};
+use super::link::{WireError, decode, encode};
 use super::port::PutOptions;
 use super::put::MAX_TEXT;
 
@@ -71,6 +72,46 @@ pub struct Transfer {
     /// of messages.
     #[serde(default)]
     pub home: Option<HomeRequest>,
+}
+
+/// The form of a request that has messages with AMQP properties. An older receiver cannot decode
+/// it. Given a plain [`Transfer`], it would store the messages without those properties.
+#[derive(Serialize, Deserialize)]
+struct WithAmqp<T> {
+    amqp: T,
+}
+
+impl Transfer {
+    /// Returns whether the request has a message that only a receiver with AMQP can store.
+    pub(crate) fn uses_amqp(&self) -> bool {
+        let moved = match &self.home {
+            Some(HomeRequest::Step(_, _, MoveStep::Part(_, cargo))) => cargo.messages.as_slice(),
+            _ => &[],
+        };
+        let batched = self.batch.iter().flat_map(|batch| &batch.messages);
+        let mut messages = batched.chain(moved.iter().map(|it| &it.message));
+        messages.any(|message| message.amqp.is_some())
+    }
+
+    /// Encodes the request.
+    pub(crate) fn to_wire(&self) -> Result<Bytes, WireError> {
+        match self.uses_amqp() {
+            true => encode(&WithAmqp { amqp: self }),
+            false => encode(self),
+        }
+    }
+
+    /// Decodes a request in either of its forms.
+    ///
+    /// # Errors
+    /// The request is damaged or malformed.
+    pub fn from_wire(request: &[u8]) -> Result<Self, WireError> {
+        // In MessagePack, this starts a map whose only key is "amqp".
+        match request.starts_with(b"\x81\xa4amqp") {
+            true => decode::<WithAmqp<Self>>(request).map(|it| it.amqp),
+            false => decode(request),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

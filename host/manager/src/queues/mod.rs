@@ -28,7 +28,7 @@ mod share_refusals;
 mod state;
 pub(crate) mod state_expiry;
 mod tenure;
-mod versions;
+pub(crate) mod versions;
 pub(crate) mod wake;
 
 use std::collections::HashMap;
@@ -129,6 +129,7 @@ pub struct ManagerState {
     pub(crate) backups: backups::Backups,
     pub(crate) plugin_pins: plugin_pins::PluginPins,
     pub(crate) expiring_plugins: state_expiry::ExpiringPlugins,
+    pub(crate) amqp_gate: versions::AmqpGate,
     pub(crate) database_definitions: database_definitions::DatabaseDefinitions,
     pub(crate) declared: declared::DeclaredQueues,
     pub(crate) homes: homes::Homes,
@@ -238,6 +239,7 @@ impl ManagerState {
             backups: backups::Backups::default(),
             plugin_pins: plugin_pins::PluginPins::default(),
             expiring_plugins: Default::default(),
+            amqp_gate: Default::default(),
             database_definitions: Default::default(),
             declared: Default::default(),
             homes: homes::Homes::default(),

@@ -24,6 +24,7 @@ use crate::queues::QueueState;
 use crate::queues::databases::intent;
 use crate::queues::in_flight::Mark;
 use crate::queues::state_expiry::GUARD_ROW;
+use crate::queues::versions::AMQP_ROW;
 
 /// The maximum number of distinct parsed queue rows that are cached during recovery.
 const MAX_KNOWN_ROWS: usize = 1000;
@@ -101,6 +102,7 @@ impl Manager {
                     self.schedules.recover(&self.cx.catalog, &name, last);
                 }
                 RecordKind::Process if name == GUARD_ROW => {}
+                RecordKind::Process if name == AMQP_ROW => self.shared.amqp_gate.set_marked(),
                 RecordKind::Process => {
                     let row: ProcessRow = read(*kind, name, bytes)?;
                     let name = valid(ProcessName::new(name))?;

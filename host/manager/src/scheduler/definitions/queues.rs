@@ -325,7 +325,10 @@ pub(crate) fn check_queue(
     faults.extend(declared::home_fault(&cx.shared, name, definition));
     faults.extend(channels.usage_fault(name, definition));
     if faults.is_empty() {
-        return Ok(());
+        return match name.is_encoded() {
+            true => cx.shared.require_amqp(),
+            false => Ok(()),
+        };
     }
     Err(invalid(format!("queue \"{name}\" is not valid"), faults))
 }

@@ -21,6 +21,7 @@ use super::context::Context;
 use super::task_table::Place;
 use crate::contract::command::Answer;
 use crate::queues::ManagerState;
+use crate::queues::versions::AMQP_REVISION;
 use crate::tasks::TaskHost;
 use crate::tasks::seats::Seats;
 use crate::tasks::worker_session::{Terms, WorkerSession};
@@ -221,6 +222,10 @@ impl Machines {
                 self.departures.remove(name);
             }
         }
+        let mut offers = self.connected().map(|(_, worker)| &worker.terms.offer);
+        let old = offers.find(|offer| offer.attributes_revision < AMQP_REVISION);
+        let old = old.map(|offer| (offer.name.to_string(), offer.version.clone()));
+        self.shared.amqp_gate.set_old_worker(old);
     }
 
     /// Reacts to a change in the set of machines. Stops tasks that may no longer run on their

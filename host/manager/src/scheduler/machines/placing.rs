@@ -138,13 +138,18 @@ impl Machines {
             .shared
             .expiring_plugins
             .contains(version.plugin.as_str());
+        // An older worker would drop a message's AMQP properties, and any queue may have some.
+        let of_store = match catalog.shared.amqp_gate.is_used() {
+            true => crate::queues::versions::AMQP_REVISION,
+            false => has_expiry.into(),
+        };
         let need = Need {
             queue: &entry.name,
             labels: self.runs_on(&process.attributes),
             secrets: &process.attributes.grants.secrets,
             digest: &version.digest,
             demand,
-            attributes_revision: process.attributes.revision().max(has_expiry.into()),
+            attributes_revision: process.attributes.revision().max(of_store),
         };
         Some((name, need))
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use oncue_core::backout::retry_delay;
 use oncue_core::canary::canary;
 use oncue_core::channel::{Finding, Origins, ReceiverPosition, Stop, StopCause};
+use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, Retry};
 use oncue_core::message::Message;
 use oncue_core::names::ManagerName;
@@ -22,7 +23,7 @@ use oncue_core::quantity::format_millis;
 use self::refusals::LoneMessage;
 use crate::contract::error::ApiError;
 use crate::contract::home::HomeRequest;
-use crate::contract::link::{LinkError, decode, encode};
+use crate::contract::link::{LinkError, decode};
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{Channel, Outage};
 use crate::queues::{ManagerState, Phase};
@@ -49,6 +50,22 @@ impl From<ApiError> for Failed {
 /// Returns the text of a failed request, shortened to [`MAX_REASON`].
 fn reason(error: &LinkError) -> String {
     format!("{:.MAX_REASON$}", error.to_string())
+}
+
+/// Explains the error with which a receiver without AMQP refuses a request that needs it.
+fn with_upgrade_hint(error: LinkError, to: &ManagerName) -> LinkError {
+    match error {
+        LinkError::Refused { code, message }
+            if code == Code::InvalidMessage.as_str() && message.contains("missing field") =>
+        {
+            let message = format!(
+                "a message was published to an exchange, and \"{to}\" runs a version of oncue \
+                 that would lose its routing key and AMQP properties; upgrade \"{to}\""
+            );
+            LinkError::Refused { code, message }
+        }
+        other => other,
+    }
 }
 
 /// The sending end of a channel.
@@ -180,13 +197,18 @@ impl<'a> Sender<'a> {
             batch,
             home,
         };
-        let request = encode(&transfer).map_err(|error| NotSent(error.0))?;
+        let request = transfer.to_wire().map_err(|error| NotSent(error.0))?;
+        let uses_amqp = transfer.uses_amqp();
         drop(transfer);
         let limit = attributes.timeout + request.len() as u64 / MIN_BYTES_PER_SECOND * 1_000;
         let reply = link.send(to, &attributes, request);
         let timed_out = || Unanswered(format!("no answer within {}", format_millis(limit)));
         let answer = shared.clock.timeout(Duration::from_millis(limit), reply);
-        let answer = answer.await.ok_or_else(timed_out)??;
+        let answer = answer.await.ok_or_else(timed_out)?;
+        let answer = answer.map_err(|error| match uses_amqp {
+            true => with_upgrade_hint(error, to),
+            false => error,
+        })?;
         decode(&answer)
             .map_err(|error| Unanswered(format!("the response cannot be decoded: {error}")))
     }
