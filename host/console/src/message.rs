@@ -113,7 +113,7 @@ impl MessageRow {
         add("marked", record.and_then(marks));
         add("correlation", header.correlation_id.clone());
         add("group", header.group.clone());
-        for (name, text) in header.properties.iter().take(3) {
+        for (name, text) in header.text_properties().iter().take(3) {
             add(name, Some(text.clone()));
         }
         Self {
@@ -194,7 +194,7 @@ pub(super) async fn show(
         allowed: viewer.allowed(&queue),
         queue: queue.to_string(),
         fields,
-        properties: plain_pairs(&browsed.message.header.properties),
+        properties: plain_pairs(&browsed.message.header.text_properties()),
         may_resend: viewer.may_on(Right::Put, resend_target(&queue, &browsed.message)),
         lineage: Drawing::of(&viewer, id).await?,
         row,

@@ -147,6 +147,17 @@ impl Header {
         crate::amqp::text_properties(self)
     }
 
+    /// Replaces the AMQP properties by their text form. Recordings use this form, so that secrets
+    /// can be masked in them.
+    #[must_use]
+    pub fn into_text_form(mut self) -> Self {
+        if self.amqp.is_some() {
+            self.properties = self.text_properties().into_owned();
+            self.amqp = None;
+        }
+        self
+    }
+
     /// Returns the size of the properties, including the AMQP properties, in bytes.
     #[inline]
     #[must_use]

@@ -42,7 +42,8 @@ impl SearchText {
             &header.content_type,
             &header.put_by,
         ];
-        let mut properties = header.properties.iter();
+        let properties = header.text_properties();
+        let mut properties = properties.iter();
         has(&header.id.to_string())
             || fields.into_iter().flatten().any(|field| has(field))
             || properties.any(|(name, value)| has(&format!("{name}={value}")))

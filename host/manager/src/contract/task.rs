@@ -57,7 +57,7 @@ impl Delivered {
             Body::Whole(bytes) => bytes.len() as u64,
             Body::Stored { .. } => 0,
         };
-        body + super::put::property_bytes(&self.message.header.properties)
+        body + self.message.header.property_bytes()
     }
 }
 

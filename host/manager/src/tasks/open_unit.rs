@@ -15,7 +15,6 @@ use oncue_core::unit_of_work::{
 };
 
 use super::reads::CallReads;
-use crate::contract::put::property_bytes;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
 use crate::queues::state_expiry;
@@ -174,7 +173,7 @@ impl OpenUnit {
             // Most units have one put, and each takes several hundred bytes.
             self.puts.reserve_exact(1);
         }
-        self.output_bytes += put.body.len() as u64 + property_bytes(&put.header.properties);
+        self.output_bytes += put.body.len() as u64 + put.header.property_bytes();
         self.puts.push(put);
     }
 

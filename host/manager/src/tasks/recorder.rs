@@ -294,7 +294,7 @@ fn answer_bytes(answer: &Answer) -> usize {
     let bytes = messages.iter().map(|message| {
         let message = &message.0.message;
         let body = Some(message.body.len()).filter(|size| *size <= MAX_BODY);
-        body.unwrap_or(0) + crate::contract::put::property_bytes(&message.header.properties)
+        body.unwrap_or(0) + message.header.property_bytes()
     });
     bytes.map(|bytes| 4 * OVERHEAD + bytes as usize).sum()
 }

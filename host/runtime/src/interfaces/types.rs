@@ -137,7 +137,7 @@ pub(crate) fn metadata(message: &oncue_core::message::Message, attempts_left: u3
         priority: header.priority,
         persistent: header.persistent,
         content_type: header.content_type.clone(),
-        properties: header.properties.clone(),
+        properties: header.text_properties().into_owned(),
         put_time: header.put_time.0,
         expires: header.expires.map(|at| at.0),
         backout_count: message.attempts.backout_count,

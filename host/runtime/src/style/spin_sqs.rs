@@ -176,7 +176,7 @@ fn attributes(delivered: &Delivered) -> Vec<Attribute> {
             value: Value::Text(value),
         });
     };
-    for (name, value) in &header.properties {
+    for (name, value) in header.text_properties().iter() {
         add(name, TEXT, value.clone());
     }
     let reply_to = header.reply_to.as_ref().map(ToString::to_string);

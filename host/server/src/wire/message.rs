@@ -63,7 +63,7 @@ fn persistence(header: &Header) -> &'static str {
 /// Returns a message's properties as a JSON object. A name with several values maps to a list.
 pub(super) fn properties(header: &Header) -> Map<String, Value> {
     let mut map: Map<String, Value> = Map::new();
-    for (name, value) in &header.properties {
+    for (name, value) in header.text_properties().iter() {
         let value = Value::from(value.as_str());
         match map.get_mut(name) {
             None => {
@@ -192,7 +192,7 @@ pub(crate) fn headers(message: &Message, context: MessageContext<'_>) -> HeaderM
             Some(text::encode(record.queue.as_str())),
         );
     }
-    property_headers::add(&mut map, &header.properties);
+    property_headers::add(&mut map, &header.text_properties());
     map
 }
 

@@ -66,7 +66,7 @@ impl From<RecordedMessage> for MessageJson {
         let delivered = Arc::unwrap_or_clone(delivered);
         Self {
             queue: delivered.queue,
-            header: delivered.message.header,
+            header: delivered.message.header.into_text_form(),
             backout_count: delivered.message.attempts.backout_count,
             attempts_left: delivered.attempts_left,
             fresh: delivered.fresh,

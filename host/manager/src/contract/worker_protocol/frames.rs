@@ -245,6 +245,7 @@ impl Operation {
                 put.body.len()
                     + property_bytes(&options.properties) as usize
                     + options.properties.len() * size_of::<(String, String)>()
+                    + options.amqp.as_ref().map_or(0, |it| it.as_stored().len())
                     + length(&options.correlation_id)
                     + length(&options.group)
                     + length(&options.content_type)

@@ -20,7 +20,6 @@ use crate::contract::error::ApiError;
 use crate::contract::home::{
     Cargo, HomeAnswer, HomeOrder, HomeRequest, MoveStep, Moved, PART_KEYS, Shipped,
 };
-use crate::contract::put::property_bytes;
 use crate::contract::transfer::{Carried, CarriedKey, TransferAnswer};
 use crate::queues::{ManagerState, Phase};
 use crate::tasks::channel::Sender;
@@ -195,7 +194,7 @@ impl Mover {
         for found in store.earliest(&self.queue, PART_MESSAGES, BATCH_BYTES)? {
             let header = &found.message.header;
             let is_held = matches!(found.state, MessageState::InUnit | MessageState::Leased(_));
-            bytes += header.size + property_bytes(&header.properties);
+            bytes += header.size + header.property_bytes();
             if !shipped.is_empty() && (is_held || bytes > BATCH_BYTES) {
                 break;
             }

@@ -13,7 +13,6 @@ use super::Sender;
 use super::refusals::carried_record;
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
-use crate::contract::put::property_bytes;
 use crate::contract::transfer::{Batch, Carried};
 use crate::queues::Settler;
 use crate::queues::channel::{SENT, read_row, write_row};
@@ -194,7 +193,7 @@ impl Sender<'_> {
         let mut taken = self.shared.store.take(&take)?;
         let mut bytes = 0;
         let beyond = taken.iter().position(|Message { header, .. }| {
-            bytes += header.size + property_bytes(&header.properties);
+            bytes += header.size + header.property_bytes();
             bytes > BATCH_BYTES
         });
         if let Some(beyond) = beyond {

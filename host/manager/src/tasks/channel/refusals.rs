@@ -47,10 +47,11 @@ impl LoneMessage {
         let [only] = batch.messages.as_slice() else {
             return None;
         };
+        let amqp = only.amqp.as_ref().map_or(0, |it| it.as_stored().len());
         Some(Self {
             id: only.id,
             is_invalid: !put::faults(&only.options()).is_empty(),
-            bytes: only.body.len() as u64 + put::property_bytes(&only.properties),
+            bytes: (only.body.len() + amqp) as u64 + put::property_bytes(&only.properties),
         })
     }
 

@@ -67,7 +67,7 @@ impl Copier {
             .unwrap_or_default();
         KeptMessage {
             queue: queue.clone(),
-            header: delivered.message.header.clone(),
+            header: delivered.message.header.clone().into_text_form(),
             attempts: delivered.message.attempts,
             body: self.body(&read, delivered.message.body.len()),
         }
@@ -157,7 +157,7 @@ fn copied(
         .first(puts)
         .map(|put| KeptPut {
             queue: put.queue.clone(),
-            header: put.header.clone(),
+            header: put.header.clone().into_text_form(),
             body: copier.body(&put.body, put.body.len() as u64),
         })
         .collect();

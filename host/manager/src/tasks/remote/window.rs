@@ -13,7 +13,6 @@ use oncue_core::rollout::Side;
 
 use super::RemoteTask;
 use crate::contract::port::PortError;
-use crate::contract::put::property_bytes;
 use crate::contract::task::{CallReport, Delivered};
 use crate::contract::worker_protocol::frames::{Ids, Order, Parcel, WINDOW_BYTES, Window};
 use crate::contract::worker_protocol::stream::SEGMENT_BYTES;
@@ -180,7 +179,7 @@ fn parcel_bytes(message: &Message) -> u64 {
         let texts = record.backtrace.iter().chain(&record.log_tail);
         record.detail.len() + texts.map(String::len).sum::<usize>()
     });
-    message.header.size + property_bytes(&message.header.properties) + record as u64
+    message.header.size + message.header.property_bytes() + record as u64
 }
 
 impl RemoteTask<'_> {

@@ -25,7 +25,8 @@ pub(super) fn variables(spec: &TaskSpec, message: &Delivered) -> Vec<(String, St
         .into_iter()
         .filter_map(|(name, value)| Some((format!("ONCUE_{name}"), value?)))
         .collect();
-    let properties = message.message.header.properties.iter();
+    let properties = message.message.header.text_properties();
+    let properties = properties.iter();
     all.extend(properties.map(|(name, value)| (property(name), value.clone())));
     let granted = &spec.attributes.grants.environment;
     let mut known: BTreeSet<String> = granted.keys().cloned().collect();

@@ -110,7 +110,7 @@ fn headers(delivered: &Delivered) -> HeaderMap {
             add(named(name), &value.to_string());
         }
     }
-    for (name, value) in &header.properties {
+    for (name, value) in header.text_properties().iter() {
         let known = [trace::PARENT, trace::STATE].into_iter();
         if let Some(known) = known.into_iter().find(|known| known == name) {
             // Tracing libraries expect these headers under their standard names.

@@ -48,7 +48,6 @@ pub(super) fn of(delivered: &Delivered) -> Metadata {
         reply_to,
         group,
         priority,
-        properties,
         put_time,
         hop_count,
         put_by,
@@ -76,6 +75,7 @@ pub(super) fn of(delivered: &Delivered) -> Metadata {
         .filter_map(|(name, value)| Some((name, value?)));
     let ours = always.into_iter().chain(sometimes);
     let ours = ours.map(|(name, value)| (name.to_owned(), value));
+    let properties = delivered.message.header.text_properties();
     properties.iter().cloned().chain(ours).collect()
 }
 
