@@ -45,6 +45,10 @@ api_types! {
         /// Application-defined properties. A name that was given several times has a list of
         /// values.
         pub properties: Map<String, Value> as BTreeMap<String, Property>,
+        /// The exchange, routing key and AMQP properties of a published message, in an opaque form
+        /// that an import accepts. `properties` shows their scalar values.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub amqp: Option<String>,
         /// The time at which the message was put.
         pub put_time: u64,
         /// The time at which the message expires.

@@ -3,13 +3,14 @@
 //! Both directions are computed when the message is read, so nothing is stored twice.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::cursor::{MAX_SHORT, put_short};
 use super::properties::Properties;
 use super::publication::Publication;
 use super::table::TableRef;
-use super::value::write_string;
+use super::value::{FieldValue, write_string};
 use crate::message::Header;
 use crate::names::QueueName;
 
@@ -30,8 +31,7 @@ const MAX_SHOWN: usize = 256;
 
 /// Returns whether a text property stands for an exchange, a routing key or a basic property,
 /// instead of a header.
-#[must_use]
-pub fn is_derived_property(name: &str) -> bool {
+fn is_derived_property(name: &str) -> bool {
     const ALL: [&str; 8] = [
         EXCHANGE,
         ROUTING_KEY,
@@ -107,7 +107,9 @@ pub fn correlation_text(id: &[u8]) -> String {
     }
 }
 
-fn correlation_bytes(text: &str) -> Cow<'_, [u8]> {
+/// Reverses [`correlation_text`].
+#[must_use]
+pub fn correlation_bytes(text: &str) -> Cow<'_, [u8]> {
     let decoded = text.strip_prefix(BINARY).and_then(|digits| {
         let byte = |pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
         digits.as_bytes().chunks(2).map(byte).collect()
@@ -117,6 +119,32 @@ fn correlation_bytes(text: &str) -> Cow<'_, [u8]> {
 }
 
 impl Publication {
+    /// Returns the text properties that stand for this publication. See [`text_properties`].
+    #[must_use]
+    pub fn text_properties(&self) -> Vec<(String, String)> {
+        merged(&[], self)
+    }
+
+    /// Returns a copy in which each named text property is set, or is removed if its value is
+    /// `None`. A value that the corresponding basic property cannot hold removes that property.
+    #[must_use]
+    pub fn with_text_properties(&self, changes: &BTreeMap<&str, Option<&str>>) -> Self {
+        let (mut properties, mut headers) = (self.properties(), Vec::new());
+        for (&name, &value) in changes {
+            let short = value.map(str::as_bytes).filter(|it| it.len() <= MAX_SHORT);
+            match name {
+                CONTENT_ENCODING => properties.content_encoding = short,
+                MESSAGE_ID => properties.message_id = short,
+                TIMESTAMP => properties.timestamp = value.and_then(|it| it.parse().ok()),
+                TYPE => properties.kind = short,
+                APP_ID => properties.app_id = short,
+                _ if is_derived_property(name) || name.len() > MAX_SHORT => {}
+                _ => headers.push((name, value.map(FieldValue::from))),
+            }
+        }
+        self.with_properties(&properties).with_headers(&headers)
+    }
+
     /// Returns the exchange, routing key and properties that an AMQP consumer of `queue` receives.
     /// A message that was published over AMQP keeps its own. For any other message they are derived
     /// from the header, whose times must be wall-clock times.

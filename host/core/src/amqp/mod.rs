@@ -13,7 +13,7 @@ mod table;
 mod value;
 
 pub use cursor::Malformed;
-pub use mapping::{correlation_text, is_derived_property, text_properties};
+pub use mapping::{correlation_bytes, correlation_text, text_properties};
 pub use properties::Properties;
 pub use publication::{MAX_ENCODED_PROPERTIES, Publication};
 pub use table::{RawValue, TableRef};

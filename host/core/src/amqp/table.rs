@@ -3,6 +3,8 @@
 //!
 //! The type tags are those of RabbitMQ and its clients, which differ from the specification.
 
+use std::collections::BTreeSet;
+
 use super::cursor::{Cursor, Malformed, put_short};
 use super::value::{FieldTable, FieldValue};
 
@@ -68,8 +70,9 @@ impl<'a> TableRef<'a> {
         let mut out = Vec::with_capacity(self.0.len());
         let mut rest = Cursor(self.0);
         let mut start = self.0;
+        let changed: BTreeSet<_> = changes.iter().map(|(name, _)| name.as_bytes()).collect();
         while let (Ok(name), Ok(_)) = (rest.short(), RawValue::read(&mut rest)) {
-            if changes.iter().all(|(it, _)| it.as_bytes() != name) {
+            if !changed.contains(name) {
                 out.extend_from_slice(&start[..start.len() - rest.0.len()]);
             }
             start = rest.0;

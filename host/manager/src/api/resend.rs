@@ -11,6 +11,7 @@ use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 use super::handle::{Messages, stopping};
 use super::import::IMPORTED_FROM;
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
+use crate::contract::amqp::resent;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
 
@@ -52,6 +53,7 @@ pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a Queu
 
 /// Returns the put options of a resent copy. The original's expiry and delay are not inherited.
 fn edited(original: Header, options: PutOptions, unset: &[String]) -> PutOptions {
+    let amqp = original.amqp.map(|it| resent(&it, &options, unset));
     let mut properties = original.properties;
     properties.retain(|(name, _)| {
         ![RESENT_FROM, IMPORTED_FROM].contains(&name.as_str())
@@ -69,6 +71,7 @@ fn edited(original: Header, options: PutOptions, unset: &[String]) -> PutOptions
         persistent: options.persistent.or(Some(original.persistent)),
         content_type: options.content_type.or(original.content_type),
         properties,
+        amqp,
         ..options
     }
 }

@@ -2,7 +2,10 @@
 //!
 //! The opposite direction is [`Publication::of`].
 
-use oncue_core::amqp::{Properties, Publication, RawValue, correlation_text};
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::amqp::names::MAX_AMQP_NAME;
+use oncue_core::amqp::{Properties, Publication, RawValue, correlation_bytes, correlation_text};
 use oncue_core::code::Code;
 use oncue_core::message::MAX_PRIORITY;
 use oncue_core::names::QueueName;
@@ -104,4 +107,46 @@ pub(crate) fn forwarded(original: &Publication) -> Publication {
             ..properties
         }),
     }
+}
+
+/// Gives an imported message its exported publication, and removes the properties that the export
+/// derived from it.
+pub fn restore(options: &mut PutOptions, exported: &Publication) {
+    let publication = forwarded(exported);
+    let derived: BTreeSet<_> = publication.text_properties().into_iter().collect();
+    let is_own = |it: &(String, String)| trace_headers::is_ours(&it.0) || !derived.contains(it);
+    options.properties.retain(is_own);
+    options.amqp = Some(publication);
+}
+
+/// Returns the publication of a resent copy, so that AMQP consumers see the same edits as handlers.
+/// `edits` has the fields to replace, and `unset` the properties to remove.
+pub(crate) fn resent(original: &Publication, edits: &PutOptions, unset: &[String]) -> Publication {
+    fn replaced<'a>(new: Option<&'a [u8]>, old: Option<&'a [u8]>) -> Option<&'a [u8]> {
+        new.or(old).filter(|it| it.len() <= MAX_AMQP_NAME)
+    }
+
+    if !original.has_properties() {
+        return original.clone();
+    }
+    let old = original.properties();
+    let content_type = edits.content_type.as_deref().map(str::as_bytes);
+    let correlation_id = edits.correlation_id.as_deref().map(correlation_bytes);
+    let reply_to = edits.reply_to.as_ref().map(QueueName::to_amqp);
+    let expiration = edits.expiry.filter(|it| *it <= MAX_EXPIRATION);
+    let expiration = expiration.map(|millis| millis.to_string());
+    let delivery_mode = edits.persistent.map(|it| 1 + u8::from(it));
+    let copy = original.with_properties(&Properties {
+        content_type: replaced(content_type, old.content_type),
+        correlation_id: replaced(correlation_id.as_deref(), old.correlation_id),
+        reply_to: replaced(reply_to.as_deref().map(str::as_bytes), old.reply_to),
+        priority: edits.priority.or(old.priority),
+        delivery_mode: delivery_mode.or(old.delivery_mode),
+        expiration: expiration.as_deref().map(str::as_bytes),
+        user_id: None,
+        ..old
+    });
+    let mut changes: BTreeMap<_, _> = unset.iter().map(|name| (name.as_str(), None)).collect();
+    changes.extend(edits.properties.iter().map(|(name, it)| (name.as_str(), Some(it.as_str()))));
+    copy.with_text_properties(&changes)
 }

@@ -1,11 +1,13 @@
 //! Parses exported dead letters for an import.
 
+use oncue_core::amqp::Publication;
 use oncue_core::definition::{Fault, Raw};
 use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
 use oncue_core::message_limits::{MAX_RECORD_LOG, MAX_RECORD_NAME, MAX_RECORD_TEXT};
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use oncue_manager::api::ExportedLetter;
+use oncue_manager::contract::amqp::restore;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::put::faults as put_faults;
 use utoipa::ToSchema;
@@ -37,6 +39,7 @@ const OWN_FIELDS: &[&str] = &[
     "body",
     "body-base64",
     "properties",
+    "amqp",
     "put-time",
     "expires",
     "hop-count",
@@ -189,6 +192,9 @@ fn letter(mut fields: Reader<'_, '_>, room: &mut usize) -> Option<ExportedLetter
         let path = join(fields.path, "properties");
         put::set_properties(&mut options, raw, &path, room, fields.faults);
     }
+    if let Some(publication) = fields.optional("amqp", publication) {
+        restore(&mut options, &publication);
+    }
     for fault in put_faults(&options) {
         fields
             .faults
@@ -215,6 +221,11 @@ fn letter(mut fields: Reader<'_, '_>, room: &mut usize) -> Option<ExportedLetter
         body: body?,
         record: record?,
     })
+}
+
+fn publication(raw: &Raw) -> Result<Publication, String> {
+    Publication::from_text(text(raw)?)
+        .map_err(|error| format!("is damaged: {error}; copy it from the export, or remove it"))
 }
 
 fn message_id(raw: &Raw) -> Result<MessageId, String> {
