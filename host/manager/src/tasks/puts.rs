@@ -5,6 +5,7 @@
 //! alike.
 
 use bytes::Bytes;
+use oncue_core::amqp::Publication;
 use oncue_core::canary::canary;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
@@ -35,12 +36,13 @@ impl Task {
     ///
     /// The handler needs a grant for every queue, even the one it consumes, except for:
     /// - the `output` queue in its process definition;
-    /// - a queue manager's reply queue, if a message in the unit of work names it as its reply-to.
+    /// - a queue manager's reply queue or an AMQP client's server-named queue, if a message in the
+    ///   unit of work names it as its reply-to.
     pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Route, PortError> {
         let answers = || {
             let unit = self.unit.lock();
             let mut headers = unit.taken.iter().map(|t| &t.delivered.message.header);
-            queue.local() == QueueName::replies()
+            (queue.local() == QueueName::replies() || queue.is_server_named())
                 && headers.any(|header| header.reply_to.as_ref() == Some(queue))
         };
         let attributes = &self.spec.attributes;
@@ -52,6 +54,25 @@ impl Task {
         self.shared
             .route(queue)
             .map_err(|error| PortError::UnknownQueue(error.message))
+    }
+
+    /// Returns whether a missing queue is the reply queue of an AMQP caller, and records that in
+    /// the task's record. Such a queue is deleted when the caller stops waiting, so the reply is
+    /// dropped, as on RabbitMQ. Failing the request would only repeat its work.
+    #[cold]
+    pub(super) fn drops_reply_to(&self, queue: &QueueName) -> bool {
+        let is_caller = |header: &Header| {
+            header.reply_to.as_ref() == Some(queue)
+                && header.amqp.as_ref().is_some_and(Publication::has_properties)
+        };
+        let unit = self.unit.lock();
+        let mut taken = unit.taken.iter();
+        let drops = !queue.is_remote() && taken.any(|it| is_caller(&it.delivered.message.header));
+        drop(unit);
+        if drops {
+            self.refused("reply to an AMQP caller whose queue no longer exists");
+        }
+        drops
     }
 
     /// Checks a put, adds it to the open unit of work, and returns its id.

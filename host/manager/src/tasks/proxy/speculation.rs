@@ -53,6 +53,7 @@ impl Speculation {
             process.grants.may_put(queue)
                 || process.output.as_ref() == Some(queue)
                 || queue.local() == QueueName::replies()
+                || queue.is_server_named()
         };
         let mut bytes = FRAME_OVERHEAD + operation.bytes();
         let value = match operation {
