@@ -104,8 +104,8 @@ impl Channels<'_> {
     /// does not allow, or a failed write.
     pub async fn receive(self, rights: SenderRights, request: Bytes) -> Result<Bytes, ApiError> {
         let invalid = |why| ApiError::new(Code::InvalidMessage, format!("the batch {why}"));
-        let mut transfer =
-            Transfer::from_wire(&request).map_err(|error| invalid(format!("cannot be read: {error}")))?;
+        let mut transfer = Transfer::from_wire(&request)
+            .map_err(|error| invalid(format!("cannot be read: {error}")))?;
         drop(request);
         if let Some(manager) = rights.manager.as_ref().filter(|it| **it != transfer.from) {
             let text = format!(

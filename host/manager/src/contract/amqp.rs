@@ -147,6 +147,11 @@ pub(crate) fn resent(original: &Publication, edits: &PutOptions, unset: &[String
         ..old
     });
     let mut changes: BTreeMap<_, _> = unset.iter().map(|name| (name.as_str(), None)).collect();
-    changes.extend(edits.properties.iter().map(|(name, it)| (name.as_str(), Some(it.as_str()))));
+    changes.extend(
+        edits
+            .properties
+            .iter()
+            .map(|(name, it)| (name.as_str(), Some(it.as_str()))),
+    );
     copy.with_text_properties(&changes)
 }

@@ -5,6 +5,7 @@
 //! a power failure, which loses only the record of the attempt and no message. Recovery reads the
 //! file after an unclean shutdown (see [`crate::scheduler::recovery`]).
 
+use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io;
 use std::path::Path;
@@ -38,6 +39,34 @@ const NAME: usize = 16;
 /// The byte offset of the task id within an entry of the in-flight file. It lies after the longest
 /// possible queue name. Files written by older versions have zero here.
 const TASK: usize = SLOT - 8;
+
+/// The maximum length of a queue name that fits into an entry, in bytes.
+const MAX_NAME: usize = TASK - NAME;
+
+/// Returns the name that an entry has in place of an encoded queue name that does not fit. It
+/// contains the name's FNV-1a hash, and no queue can be defined with it.
+#[cold]
+fn abbreviation(queue: &QueueName) -> String {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = queue.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, step);
+    format!("oncue.long-name.{hash:016x}")
+}
+
+/// Returns the marks with each abbreviated queue name replaced by its full name from `queues`.
+pub(crate) fn with_full_names<'a>(
+    marks: &[Mark],
+    queues: impl Iterator<Item = &'a QueueName>,
+) -> Vec<Mark> {
+    let long = queues.filter(|queue| queue.as_str().len() > MAX_NAME);
+    let long: BTreeMap<_, _> = long.map(|queue| (abbreviation(queue), queue)).collect();
+    let mut marks = marks.to_vec();
+    for mark in &mut marks {
+        if let Some(&queue) = long.get(mark.queue.as_str()) {
+            mark.queue = queue.clone();
+        }
+    }
+    marks
+}
 
 /// An entry in the in-flight file, identifying a message that a handler is working on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,7 +168,12 @@ impl InFlight {
         let used = u8::from(slots.marks_suspects);
         let start = number as usize * SLOT;
         let slot = slots.map.get_mut(start..start + SLOT)?;
-        let name = queue.as_str().as_bytes();
+        let short;
+        let mut name = queue.as_str().as_bytes();
+        if name.len() > MAX_NAME {
+            short = abbreviation(queue);
+            name = short.as_bytes();
+        }
         slot.get_mut(NAME..NAME + name.len())?.copy_from_slice(name);
         slot.get_mut(SEQUENCE..NAME)?
             .copy_from_slice(&id.sequence.0.to_le_bytes());
@@ -209,6 +243,20 @@ fn read(slot: &[u8]) -> Option<Mark> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_of_a_queue_with_a_very_long_name_is_found_again() {
+        let queues = ["a", "b"].map(|end| QueueName::from_amqp(&("@".repeat(254) + end)));
+        let queues = queues.map(|name| name.expect("255 bytes are allowed"));
+        let id = MessageId {
+            origin: 7,
+            sequence: Sequence(1),
+        };
+        let table = InFlight::in_memory().expect("memory");
+        assert!(table.mark(&queues[1], id, 0, TaskId(8)).is_some());
+        let marks = with_full_names(&table.marked(), queues.iter());
+        assert_eq!((&marks[0].queue, marks[0].id), (&queues[1], id));
+    }
 
     #[test]
     fn what_was_in_flight_is_read_back_and_what_was_cleared_is_not() {

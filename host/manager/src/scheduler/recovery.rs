@@ -22,7 +22,7 @@ use super::upgrade::notice_upgrade;
 use crate::contract::error::ApiError;
 use crate::queues::QueueState;
 use crate::queues::databases::intent;
-use crate::queues::in_flight::Mark;
+use crate::queues::in_flight::{Mark, with_full_names};
 use crate::queues::state_expiry::GUARD_ROW;
 use crate::queues::versions::AMQP_ROW;
 
@@ -38,6 +38,7 @@ impl Manager {
     ) -> Result<(), ApiError> {
         self.shared.consumers.recover(recovered.first_sequence);
         self.declared.read_rows(recovered)?;
+        let in_flight = &with_full_names(in_flight, recovered.counts.iter().map(|it| &it.0));
         self.recover(recovered)?;
         recover_databases(&mut self.cx, recovered)?;
         self.machines.recover(recovered)?;

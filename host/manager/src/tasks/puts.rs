@@ -63,7 +63,10 @@ impl Task {
     pub(super) fn drops_reply_to(&self, queue: &QueueName) -> bool {
         let is_caller = |header: &Header| {
             header.reply_to.as_ref() == Some(queue)
-                && header.amqp.as_ref().is_some_and(Publication::has_properties)
+                && header
+                    .amqp
+                    .as_ref()
+                    .is_some_and(Publication::has_properties)
         };
         let unit = self.unit.lock();
         let mut taken = unit.taken.iter();

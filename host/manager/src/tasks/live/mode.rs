@@ -115,15 +115,15 @@ impl Mode for LiveSession {
 
     fn put(&self, request: PutRequest) -> Result<MessageId, PortError> {
         let queue = request.queue.clone();
-        let result = self
-            .probe(SessionCall::Put(&queue))
-            .and_then(|()| match self.may_put(&queue) {
-                Ok(route) => self.add_put(&route, request, || self.next_put_id()),
-                Err(PortError::UnknownQueue(_)) if self.drops_reply_to(&queue) => {
-                    Ok(self.next_put_id())
-                }
-                Err(error) => Err(error),
-            });
+        let result =
+            self.probe(SessionCall::Put(&queue))
+                .and_then(|()| match self.may_put(&queue) {
+                    Ok(route) => self.add_put(&route, request, || self.next_put_id()),
+                    Err(PortError::UnknownQueue(_)) if self.drops_reply_to(&queue) => {
+                        Ok(self.next_put_id())
+                    }
+                    Err(error) => Err(error),
+                });
         let answer = answer_of(&result, |id| Answer::Id(*id));
         self.recorder.lock().add(Call::Put { queue }, answer);
         result
