@@ -62,6 +62,27 @@ api_types! {
         /// Warnings about settings that are valid but probably unintended, such as a schedule on a
         /// queue without a process.
         pub warnings: Vec<String>,
+        /// How a client declared the queue, or null if an operator or a manifest defined it.
+        pub declaration: Option<DeclarationView>,
+    }
+
+    /// The flags and arguments with which an AMQP client declared a queue.
+    pub struct DeclarationView as Declaration {
+        /// Whether the queue survives a restart.
+        pub durable: bool,
+        /// Whether the queue belongs to one connection, and is deleted when that closes.
+        pub exclusive: bool,
+        /// Whether the queue is deleted when its last consumer leaves.
+        pub auto_delete: bool,
+        /// The arguments that are in effect, such as `x-message-ttl`, with their values as text.
+        pub arguments: BTreeMap<String, String>,
+        /// The name of the token against whose quota the queue counts.
+        pub declared_by: String,
+        /// The number of messages that went to the dead-letter exchange since the host started.
+        pub dead_lettered: u64,
+        /// The number of messages that were deleted unacknowledged since the host started, because
+        /// they expired, were rejected or exceeded a limit, and no queue took them as dead letters.
+        pub dropped: u64,
     }
 
     /// The number of messages in each state on one queue.

@@ -281,7 +281,9 @@ impl Arguments {
         self.overflow.is_some_and(|it| it != Overflow::DropHead)
     }
 
-    pub(super) fn shown(&self) -> [(&'static str, Option<String>); 11] {
+    /// Returns each argument under its AMQP name, with its value if it has one.
+    #[must_use]
+    pub fn shown(&self) -> [(&'static str, Option<String>); 11] {
         let number = |value: Option<u64>| value.map(|it| it.to_string());
         let single_active = self.single_active_consumer.then(|| true.to_string());
         let routing_key = self.dead_letter_routing_key.clone();

@@ -236,8 +236,7 @@ impl Declaration {
     }
 
     /// Returns each flag and argument under its AMQP name, with its value if it has one.
-    #[must_use]
-    pub fn shown(&self) -> Vec<(&'static str, Option<String>)> {
+    fn shown(&self) -> Vec<(&'static str, Option<String>)> {
         let mut shown = vec![
             ("durable", Some(self.durable.to_string())),
             ("exclusive", Some(self.exclusive.to_string())),

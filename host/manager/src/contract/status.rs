@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use oncue_api_types::{
-    AlarmView, AlarmsView, BuildView, ConditionView, DeadLetterGroup, DeadLettersView, Explanation,
-    LedgerView, ProcessView, QueueView, RefusalsView, ResourcesView, StatusView,
+    AlarmView, AlarmsView, BuildView, ConditionView, DeadLetterGroup, DeadLettersView,
+    DeclarationView, Explanation, LedgerView, ProcessView, QueueView, RefusalsView, ResourcesView,
+    StatusView,
 };
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;

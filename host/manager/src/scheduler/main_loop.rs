@@ -226,8 +226,9 @@ impl Manager {
         }
         if entry.counts.depth() <= 0 {
             queue_state.lift_limit();
-        } else if queue_state.declared.is_some() {
-            self.declared.check_length(queue_state);
+        }
+        if queue_state.declared.is_some() {
+            self.declared.changed(queue_state, now);
         }
         let (watch, counts) = (&entry.watch, &entry.counts);
         if watch.needs_check(&queue_state.name, &entry.attributes, counts)

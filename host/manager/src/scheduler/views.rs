@@ -148,6 +148,7 @@ impl Manager {
         QueueView {
             name: entry.name.clone(),
             depth: u64::try_from(entry.counts.depth()).unwrap_or(0),
+            declaration: (queue_state.as_ref()).and_then(|it| Some(it.declared.as_ref()?.view())),
             puts: queue_state.map_or(0, |queue_state| queue_state.puts()),
             counted,
             running: entry.gate.running(),

@@ -21,6 +21,7 @@ mod consumers;
 mod counting;
 mod database_definitions;
 mod databases;
+mod declared;
 mod defined_again;
 mod expired_dead_letters;
 mod explain;

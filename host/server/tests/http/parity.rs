@@ -68,6 +68,7 @@ fn requests(operation: Operation) -> [&'static str; 2] {
             "POST /queues/a/enable get=true",
         ],
         DeleteQueue => ["DELETE /v1/queues/a", ""],
+        DeclareQueue | DeclarePrivateQueue | PurgeQueue => ["", ""],
         ClearQueue => ["POST /v1/queues/a/clear", "POST /queues/a/clear confirm=a"],
         ExplainQueue => ["GET /v1/queues/a/explain", "GET /queues/a"],
         TriggerQueue => [

@@ -30,6 +30,7 @@ use super::{ManagerState, QueueState};
 use crate::contract::command::Answer;
 use crate::contract::declared::{Connection, Discarded};
 use crate::contract::error::ApiError;
+use crate::contract::status::DeclarationView;
 
 /// The longest time to live for which the scheduler must be woken, in milliseconds. It finds a
 /// later expiry in time, because it never sleeps for more than a second.
@@ -87,6 +88,21 @@ impl DeclaredQueue {
         let is_over = (self.limit.as_ref()).is_some_and(|limit| limit.changed(arguments, delta));
         let arrived = || delta.ready.iter().any(|count| *count > 0);
         is_over || (self.has_short_ttl.load(Ordering::Relaxed) && arrived())
+    }
+
+    pub(crate) fn view(&self) -> DeclarationView {
+        let (declaration, discards) = (&self.declaration, &self.discards);
+        let arguments = declaration.arguments.shown().into_iter();
+        let arguments = arguments.filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        DeclarationView {
+            durable: declaration.durable,
+            exclusive: declaration.exclusive,
+            auto_delete: declaration.auto_delete,
+            arguments: arguments.collect(),
+            declared_by: self.token.clone(),
+            dead_lettered: discards.dead_lettered.load(Ordering::Relaxed),
+            dropped: discards.dropped.load(Ordering::Relaxed),
+        }
     }
 
     pub(crate) fn note_use(&self, now: Timestamp) {

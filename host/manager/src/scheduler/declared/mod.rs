@@ -37,6 +37,9 @@ const ROW_PREFIX: &str = "declared/";
 /// How soon the scheduler checks again on work that it could not finish, in milliseconds.
 pub(super) const RECHECK: Millis = 10;
 
+/// The shortest time between two checks of an expiring queue that is in use, in milliseconds.
+const IN_USE_RECHECK: Millis = 1_000;
+
 /// The stored form of a declaration.
 #[derive(Serialize, Deserialize)]
 struct DeclaredRow {
@@ -177,10 +180,19 @@ impl DeclaredTable {
         self.deletions.finish(&queue.name);
     }
 
-    /// Has the length of a declared queue checked in this turn, after its counts changed.
-    pub(super) fn check_length(&mut self, queue: &Arc<QueueState>) {
-        if (queue.declaration()).is_some_and(|it| it.arguments.is_limited()) {
+    /// Schedules the checks of a declared queue whose messages or consumers have changed.
+    pub(super) fn changed(&mut self, queue: &Arc<QueueState>, now: Timestamp) {
+        let Some(Declaration { arguments, .. }) = queue.declaration() else {
+            return;
+        };
+        if arguments.is_limited() && !arguments.rejects_publishes() {
             self.too_long.insert(queue.name.clone(), Arc::clone(queue));
+        }
+        // The last consumer may have left.
+        if let Some(end) = arguments.expires.map(|expires| now.after(expires))
+            && self.checks.get(&queue.name).is_some_and(|time| *time > end)
+        {
+            self.set_check(&queue.name, Some(end));
         }
     }
 
@@ -200,7 +212,10 @@ impl DeclaredTable {
             let queue = cx.shared.queue_state(&name);
             let next = queue.and_then(|queue| {
                 let expires = queue.declaration()?.arguments.expires?;
-                let end = last_use(cx, &queue, now)?.after(expires);
+                let end = match last_use(cx, &queue, now)? {
+                    used if used >= now => now.after(expires.max(IN_USE_RECHECK)),
+                    used => used.after(expires),
+                };
                 if end <= now {
                     cx.shared.begin_deletion(&queue, None);
                 }

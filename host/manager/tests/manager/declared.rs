@@ -1,0 +1,241 @@
+//! Queues that clients declare: their lifetime, their limits and their dead letters.
+
+use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::{self, Integer, Text};
+use oncue_core::declared::Declaration;
+use oncue_manager::contract::declared::{Connection, DeleteIf, NewQueue, Quota};
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::{ApiError, ManagerConfig};
+
+use crate::rig::Rig;
+use crate::values::{name, request};
+
+type Arguments<'a> = &'a [(&'a str, ArgumentValue<'a>)];
+
+const TO_DEFAULT: (&str, ArgumentValue<'_>) = ("x-dead-letter-exchange", Text(""));
+
+fn dead_letters_to(queue: &str) -> (&str, ArgumentValue<'_>) {
+    ("x-dead-letter-routing-key", Text(queue))
+}
+
+fn durable(arguments: Arguments<'_>) -> Declaration {
+    Declaration::new(true, false, false, arguments.iter().copied()).unwrap()
+}
+
+fn exclusive() -> Declaration {
+    Declaration::new(true, true, false, []).unwrap()
+}
+
+fn new_queue(queue: &str, declaration: Declaration, connection: &Connection) -> NewQueue {
+    NewQueue {
+        name: name(queue),
+        declaration,
+        token: "app".to_owned(),
+        connection: connection.clone(),
+        quota: Quota {
+            total: 100,
+            share: std::convert::identity,
+        },
+    }
+}
+
+fn create(rig: &mut Rig, queue: NewQueue) -> Result<bool, ApiError> {
+    let handle = rig.handle.clone();
+    rig.ask(async move { handle.declared().create(queue).await })
+}
+
+fn declare(rig: &mut Rig, queue: &str, arguments: Arguments<'_>) {
+    let queue = new_queue(queue, durable(arguments), &Connection::default());
+    assert!(create(rig, queue).unwrap());
+}
+
+fn delete(rig: &mut Rig, queue: &str, only_if: DeleteIf) -> Result<u64, Code> {
+    let (handle, queue, by) = (rig.handle.clone(), name(queue), Connection::default());
+    let deleted = rig.ask(async move { handle.declared().delete(&queue, only_if, &by).await });
+    deleted.map_err(|error| error.code)
+}
+
+fn is_stored(rig: &Rig, queue: &str) -> bool {
+    let flows = rig.handle.queues().flows();
+    flows.iter().any(|flow| flow.queue.as_str() == queue)
+}
+
+/// Returns the numbers of a queue's dead-lettered and dropped messages.
+fn discarded(rig: &mut Rig, queue: &str) -> (u64, u64) {
+    let view = rig.queue(queue).declaration.unwrap();
+    (view.dead_lettered, view.dropped)
+}
+
+fn restarted(rig: Rig) -> Rig {
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    rig
+}
+
+#[test]
+fn only_a_durable_queue_outlives_the_host_and_it_keeps_its_declaration() {
+    let (mut rig, connection) = (Rig::new(), Connection::default());
+    let arguments = [("x-max-length", Integer(2))];
+    declare(&mut rig, "kept", &arguments);
+    for (queue, declaration) in [("own", exclusive()), ("transient", Declaration::default())] {
+        create(&mut rig, new_queue(queue, declaration, &connection)).unwrap();
+        rig.put(queue, "persistent");
+    }
+    rig.put("kept", "a");
+    let mut rig = restarted(rig);
+    assert!(!is_stored(&rig, "own") && !is_stored(&rig, "transient"));
+    let redeclare = |arguments| {
+        let declared = rig.handle.declared();
+        let found = declared.redeclare(&name("kept"), &durable(arguments), &connection);
+        found.map(|it| it.unwrap().messages).map_err(|it| it.code)
+    };
+    assert_eq!(redeclare(&arguments), Ok(1));
+    assert_eq!(redeclare(&[]), Err(Code::InequivalentDeclaration));
+    rig.put("kept", "b");
+    rig.put("kept", "c");
+    assert_eq!(rig.bodies("kept"), ["b", "c"]);
+}
+
+#[test]
+fn an_exclusive_queue_is_locked_and_ends_with_its_connection() {
+    let (mut rig, owner, other) = (Rig::new(), Connection::default(), Connection::default());
+    create(&mut rig, new_queue("own", exclusive(), &owner)).unwrap();
+    rig.put("own", "a");
+    let access = |by| rig.handle.declared().check_access(&name("own"), by);
+    assert!(access(&owner).is_ok());
+    assert_eq!(access(&other).unwrap_err().code, Code::QueueLocked);
+    rig.handle.declared().close(&owner);
+    // The name is free at once, although the old queue has not been emptied yet.
+    assert!(create(&mut rig, new_queue("own", exclusive(), &other)).unwrap());
+    assert_eq!(rig.depth("own"), 0);
+    // A declaration that completes after its connection has closed leaves nothing behind.
+    create(&mut rig, new_queue("late", exclusive(), &owner)).unwrap();
+    assert!(!is_stored(&rig, "late"));
+}
+
+#[test]
+fn a_deletion_removes_messages_in_any_state_and_the_declaration() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-expires", Integer(5_000))]);
+    let delayed = PutOptions {
+        delay: Some(60_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", "later", delayed);
+    let if_empty = DeleteIf {
+        empty: true,
+        ..DeleteIf::default()
+    };
+    assert_eq!(delete(&mut rig, "q", if_empty), Err(Code::QueueNotEmpty));
+    let puts = (0..1_200).map(|_| request("q", "x", PutOptions::default()));
+    rig.put_all(puts.collect()).unwrap();
+    assert_eq!(delete(&mut rig, "q", DeleteIf::default()), Ok(1_200));
+    assert_eq!(delete(&mut rig, "q", DeleteIf::default()), Ok(0));
+    rig.define("q", &[]);
+    let mut rig = restarted(rig);
+    rig.advance(10_000);
+    assert!(rig.queue("q").declaration.is_none());
+}
+
+#[test]
+fn a_queue_expires_when_it_has_not_been_used() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-expires", Integer(1_000))]);
+    rig.advance(900);
+    let declared = rig.handle.declared();
+    declared
+        .inspect(&name("q"), &Connection::default())
+        .unwrap();
+    rig.advance(999);
+    rig.put("q", "a put is no use");
+    rig.advance(1);
+    assert!(!is_stored(&rig, "q"));
+}
+
+#[test]
+fn a_token_declares_no_more_than_its_share() {
+    let mut rig = Rig::new();
+    let attempt = |rig: &mut Rig, queue: &str, token: &str| {
+        let mut queue = new_queue(queue, durable(&[]), &Connection::default());
+        queue.token = token.to_owned();
+        queue.quota = Quota {
+            total: 3,
+            share: |free| free / 2,
+        };
+        create(rig, queue).map_err(|error| error.code)
+    };
+    assert_eq!(attempt(&mut rig, "a", "one"), Ok(true));
+    assert_eq!(attempt(&mut rig, "b", "one"), Err(Code::TooManyDefinitions));
+    assert_eq!(attempt(&mut rig, "a", "one"), Ok(false));
+    assert_eq!(attempt(&mut rig, "c", "two"), Ok(true));
+    delete(&mut rig, "a", DeleteIf::default()).unwrap();
+    assert_eq!(attempt(&mut rig, "b", "one"), Ok(true));
+}
+
+#[test]
+fn the_oldest_messages_beyond_the_limit_become_dead_letters_in_order() {
+    let mut rig = Rig::new();
+    rig.define("dead", &[]);
+    let limit = ("x-max-length-bytes", Integer(5));
+    declare(&mut rig, "q", &[limit, TO_DEFAULT, dead_letters_to("dead")]);
+    let puts = ["a", "b", "cccc", "dd", "eee"].map(|it| request("q", it, PutOptions::default()));
+    rig.put_all(puts.to_vec()).unwrap();
+    assert_eq!(rig.bodies("q"), ["dd", "eee"]);
+    assert_eq!(rig.bodies("dead"), ["a", "b", "cccc"]);
+    assert_eq!(discarded(&mut rig, "q"), (3, 0));
+    let letter = rig.browse("dead").remove(0).message.header.amqp.unwrap();
+    assert_eq!(letter.header("x-first-death-reason"), Some("maxlen".into()));
+}
+
+#[test]
+fn a_rejecting_queue_counts_the_earlier_puts_of_a_batch() {
+    let mut rig = Rig::new();
+    let overflow = ("x-overflow", Text("reject-publish"));
+    declare(
+        &mut rig,
+        "q",
+        &[("x-max-length-bytes", Integer(4)), overflow],
+    );
+    let put = |rig: &mut Rig, bodies: &[&str]| {
+        let puts = bodies
+            .iter()
+            .map(|it| request("q", it, PutOptions::default()));
+        rig.put_all(puts.collect()).map(drop).map_err(|it| it.code)
+    };
+    assert_eq!(put(&mut rig, &["aaa", "bb"]), Err(Code::QueueFull));
+    assert_eq!(put(&mut rig, &["aaa", "b"]), Ok(()));
+    assert_eq!(put(&mut rig, &["c"]), Err(Code::QueueFull));
+    assert_eq!(rig.bodies("q"), ["aaa", "b"]);
+}
+
+#[test]
+fn an_expired_message_moves_on_until_it_would_cycle() {
+    let mut rig = Rig::new();
+    let ttl = ("x-message-ttl", Integer(100));
+    declare(&mut rig, "a", &[ttl, TO_DEFAULT, dead_letters_to("b")]);
+    declare(&mut rig, "b", &[ttl, TO_DEFAULT, dead_letters_to("a")]);
+    let longer = PutOptions {
+        expiry: Some(60_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("a", "x", longer);
+    rig.advance(100);
+    assert_eq!((rig.depth("a"), rig.depth("b")), (0, 1));
+    rig.advance(100);
+    assert_eq!((rig.depth("a"), rig.depth("b")), (0, 0));
+    assert_eq!(discarded(&mut rig, "a"), (1, 0));
+    assert_eq!(discarded(&mut rig, "b"), (0, 1));
+}
+
+#[test]
+fn a_plugin_serves_a_declared_queue_and_its_absence_raises_no_alarm() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[]);
+    rig.put("q", "a");
+    rig.advance(120_000);
+    rig.advance(120_000);
+    assert!(rig.queue("q").alarms.is_empty());
+    rig.plugin("p", &[], &[("q", &[])]);
+    assert_eq!(rig.run_all(), ["a"]);
+    assert!(rig.queue("q").declaration.is_some());
+}
