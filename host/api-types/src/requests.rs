@@ -58,6 +58,16 @@ pub struct NackRequest {
     pub delay: Option<String>,
 }
 
+/// A request to make a leased message a dead letter.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Reject)]
+pub struct RejectRequest {
+    /// The reason for the rejection. Its first 4 KiB are kept in the dead-letter record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
 /// A request to extend a lease.
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]

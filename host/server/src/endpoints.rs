@@ -55,7 +55,7 @@ impl Endpoint {
     /// Returns the request's method and path for the audit log. A message lease token in the path
     /// is left out.
     pub(crate) fn describe(self, method: &Method, path: &str) -> String {
-        if self.operation.effect() == Effect::Settle {
+        if self.operation.effect() == Effect::Settle && self.segments[0].is_some() {
             let verb = path.rsplit('/').next().unwrap_or_default();
             return format!("{method} /v1/leases/{{token}}/{verb}");
         }

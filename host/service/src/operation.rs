@@ -176,6 +176,12 @@ operations! {
     AckLease => SETTLE,
     /// Puts a leased message back on its queue, and counts a failed attempt.
     NackLease => SETTLE,
+    /// Puts a leased message back in its place, without counting a failed attempt.
+    ReturnLease => SETTLE,
+    /// Makes a leased message a dead letter.
+    RejectLease => SETTLE,
+    /// Settles several leases and puts messages atomically. Each put needs the right `put`.
+    SettleLeases => traffic(Somewhere(Get), Effect::Settle),
     /// Extends a lease.
     ExtendLease => SETTLE,
     /// Lists the consumers of the queues that the caller may observe.

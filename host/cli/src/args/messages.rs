@@ -258,6 +258,12 @@ pub(crate) enum LeaseCommand {
     Ack(TokenArgs),
     /// Return leased messages to the queue; this counts as a failed attempt
     Nack(NackArgs),
+    /// Return leased messages to their places without counting a failed attempt
+    Return(TokenArgs),
+    /// Make leased messages dead letters at once
+    Reject(RejectArgs),
+    /// Acknowledge, return and reject leased messages and put others, all or nothing
+    Settle(SettleArgs),
     /// Extend the leases on messages
     Extend(ExtendArgs),
 }
@@ -282,6 +288,46 @@ pub(crate) struct NackArgs {
     /// Delay before the next attempt, such as 10s
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) delay: Option<u64>,
+}
+
+/// Arguments of `lease reject`.
+#[derive(Args, Debug)]
+pub(crate) struct RejectArgs {
+    /// The leases whose messages are rejected.
+    #[command(flatten)]
+    pub(crate) tokens: TokenArgs,
+    /// Reason for the rejection, which is recorded
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: Option<String>,
+}
+
+/// Arguments of `lease settle`.
+#[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("leases").required(true).multiple(true))]
+pub(crate) struct SettleArgs {
+    /// Leases whose messages are removed
+    #[arg(long, value_name = "TOKEN", num_args = 1.., group = "leases")]
+    pub(crate) ack: Vec<String>,
+    /// Leases whose messages go back to their places without a failed attempt
+    #[arg(long = "return", value_name = "TOKEN", num_args = 1.., group = "leases")]
+    pub(crate) returned: Vec<String>,
+    /// Leases whose messages become dead letters
+    #[arg(long, value_name = "TOKEN", num_args = 1.., group = "leases")]
+    pub(crate) reject: Vec<String>,
+    /// Reason for the rejections, which is recorded
+    #[arg(long, value_name = "TEXT", requires = "reject")]
+    pub(crate) reason: Option<String>,
+    /// Also put a message with this text; may be repeated
+    #[arg(long, value_name = "QUEUE=TEXT", value_parser = queue_and_text)]
+    pub(crate) put: Vec<(QueueName, String)>,
+}
+
+fn queue_and_text(argument: &str) -> Result<(QueueName, String), String> {
+    let (queue, text) = argument
+        .split_once('=')
+        .ok_or("write the queue's name, then \"=\", then the text")?;
+    let queue = queue_name(queue).map_err(|error| error.to_string())?;
+    Ok((queue, text.to_owned()))
 }
 
 /// Arguments of `lease extend`.

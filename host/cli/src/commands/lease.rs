@@ -1,20 +1,26 @@
-//! The `lease` commands, which acknowledge, return or extend messages leased by `get --keep`.
+//! The `lease` commands, which settle or extend the leases of messages taken by `get --keep`.
 
 use oncue_api_types::client::Extended;
-use oncue_api_types::{ExtendRequest, NackRequest};
+use oncue_api_types::{ExtendRequest, NackRequest, RejectRequest};
 use oncue_core::quantity::format_millis;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::time::format_timestamp;
+use serde_json::json;
 
 use super::{Context, done};
-use crate::args::messages::{ExtendArgs, LeaseCommand, NackArgs, TokenArgs};
+use crate::args::messages::{
+    ExtendArgs, LeaseCommand, NackArgs, RejectArgs, SettleArgs, TokenArgs,
+};
 use crate::client::{Request, decode};
 
-/// Runs a `lease` subcommand, sending one request per lease token in the order given.
+/// Runs a `lease` subcommand. All but `settle` send one request per lease, in the order given.
 pub(super) fn run(context: &Context, command: &LeaseCommand) -> Result<(), Failure> {
     match command {
         LeaseCommand::Ack(args) => ack(context, args),
         LeaseCommand::Nack(args) => nack(context, args),
+        LeaseCommand::Return(args) => give_back(context, args),
+        LeaseCommand::Reject(args) => reject(context, args),
+        LeaseCommand::Settle(args) => settle(context, args),
         LeaseCommand::Extend(args) => extend(context, args),
     }
 }
@@ -38,6 +44,46 @@ fn nack(context: &Context, args: &NackArgs) -> Result<(), Failure> {
         context.perform(request, &sentence)?;
     }
     Ok(())
+}
+
+fn give_back(context: &Context, args: &TokenArgs) -> Result<(), Failure> {
+    for token in &args.token {
+        let sentence = format!("lease {token}: the message is back in its place");
+        context.perform(Request::post(&["leases", token, "return"]), &sentence)?;
+    }
+    Ok(())
+}
+
+fn reject(context: &Context, args: &RejectArgs) -> Result<(), Failure> {
+    let fields = RejectRequest {
+        reason: args.reason.clone(),
+    };
+    for token in &args.tokens.token {
+        let request = Request::post(&["leases", token, "reject"]).json(&fields);
+        context.perform(request, &format!("lease {token}: the message is rejected"))?;
+    }
+    Ok(())
+}
+
+fn settle(context: &Context, args: &SettleArgs) -> Result<(), Failure> {
+    let puts = args.put.iter();
+    let puts = puts.map(|(queue, text)| json!({ "queue": queue.as_str(), "body": text }));
+    let mut fields = json!({
+        "ack": args.ack, "return": args.returned, "reject": args.reject,
+        "puts": Vec::from_iter(puts),
+    });
+    if let Some(reason) = &args.reason {
+        fields["reason"] = json!(reason);
+    }
+    let sentence = format!(
+        "{} acknowledged, {} returned, {} rejected, {} put",
+        args.ack.len(),
+        args.returned.len(),
+        args.reject.len(),
+        args.put.len()
+    );
+    let request = Request::post(&["leases", "settle"]).json(&fields);
+    context.perform(request, &sentence)
 }
 
 fn extend(context: &Context, args: &ExtendArgs) -> Result<(), Failure> {

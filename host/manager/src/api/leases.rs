@@ -33,7 +33,7 @@ use crate::queues::{ManagerState, Phase, QueueState, Settler};
 pub const MAX_GET: u32 = 1000;
 
 /// The maximum stored length of a nack's reason in bytes, the same as for a handler's error.
-const MAX_REASON: usize = 4 << 10;
+pub(super) const MAX_REASON: usize = 4 << 10;
 
 /// The minimum lease duration, in milliseconds.
 pub const MIN_LEASE: Millis = 100;

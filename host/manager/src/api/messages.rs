@@ -177,7 +177,9 @@ impl Handle {
             return;
         };
         let ended = self.shared.trace_time();
-        for (place, (queue, size, sending)) in puts.into_iter().enumerate() {
+        // A unit of work that settles leases starts with their dead letters.
+        let first = (answer.as_ref()).map_or(0, |all| all.len().saturating_sub(puts.len()));
+        for (place, (queue, size, sending)) in (first..).zip(puts) {
             let Some(sending) = sending else { continue };
             let (message, error) = match answer {
                 Ok(answers) => (answers.get(place).map(|put| put.id), None),

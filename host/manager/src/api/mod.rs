@@ -20,6 +20,7 @@ mod hosts;
 mod import;
 mod lease_commit;
 mod lease_locks;
+mod lease_settlement;
 mod leases;
 mod lineage;
 mod loading;
@@ -52,6 +53,7 @@ pub use handle::{
 };
 pub use homes::SWITCH_WAIT;
 pub use import::{ExportedLetter, Imported};
+pub use lease_settlement::{LeaseSettlement, MAX_SETTLED};
 pub use leases::{DEFAULT_LEASE, GetRequest, MAX_GET, MAX_LEASE, MIN_LEASE};
 pub use lineage::{Lineage, Relative};
 pub use loading::MAX_LOAD_WAIT;

@@ -111,6 +111,11 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
         ("POST", "/v1/leases/{token}/nack") => {
             json!({ "reason": "the database is down", "delay": "5s" })
         }
+        ("POST", "/v1/leases/{token}/reject") => json!({ "reason": "no amount" }),
+        ("POST", "/v1/leases/settle") => json!({
+            "ack": ["00c0ffee00c0ffee00c0ffee00c0ffee"],
+            "puts": [{ "queue": "orders", "body": "{\"order\":4711}" }],
+        }),
         ("POST", "/v1/leases/{token}/extend") => json!({ "lease": "1m" }),
         _ => return None,
     })

@@ -209,7 +209,7 @@ fn lease(raw: &Raw) -> Result<Millis, String> {
 }
 
 /// Returns the caller's trace context, or `None` if its header is missing, invalid or repeated.
-fn caller(headers: &HeaderMap) -> Option<TraceContext> {
+pub(super) fn caller(headers: &HeaderMap) -> Option<TraceContext> {
     let mut given = headers.get_all(PARENT).iter();
     let one = given.next().filter(|_| given.next().is_none())?;
     TraceContext::parse(one.to_str().ok()?)

@@ -34,6 +34,7 @@ mod queues;
 mod repairs;
 pub(crate) mod schedules;
 mod search;
+mod settlements;
 mod state;
 mod targets;
 mod tasks;
@@ -66,6 +67,7 @@ fn all() -> Routes {
     .merge(transfers::routes())
     .merge(databases::routes())
     .merge(leases::routes())
+    .merge(settlements::routes())
     .merge(processes::routes())
     .merge(plugins::routes())
     .merge(state::routes())

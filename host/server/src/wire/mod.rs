@@ -16,6 +16,7 @@ mod property_headers;
 pub(crate) mod put;
 pub(crate) mod recording;
 pub(crate) mod resend;
+pub(crate) mod settlement;
 pub(crate) mod text;
 pub(crate) mod unit;
 

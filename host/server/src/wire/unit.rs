@@ -47,31 +47,29 @@ message_schema! {
 pub(crate) fn read(raw: &Raw) -> Result<Vec<PutRequest>, Vec<Fault>> {
     let mut faults = Faults::default();
     let found = known_fields(raw, &["puts"], "", &mut faults);
+    let requests = found.first().map(|(_, puts)| read_puts(puts, &mut faults));
+    if requests.is_none() && matches!(raw, Raw::Table(_)) {
+        faults.add("puts", "is missing; give a list of puts");
+    }
+    faults.finish(requests.unwrap_or_default())
+}
+
+/// Parses the value of a request's field `puts`.
+pub(super) fn read_puts(raw: &Raw, faults: &mut Faults) -> Vec<PutRequest> {
     let (mut requests, mut room) = (Vec::new(), PROPERTY_ROOM);
-    match found.first().map(|(_, value)| value) {
-        Some(Raw::List(puts)) if (1..=MAX_PUTS).contains(&puts.len()) => {
+    match raw {
+        Raw::List(puts) if (1..=MAX_PUTS).contains(&puts.len()) => {
             for (index, put) in puts.iter().enumerate() {
-                requests.extend(read_put(
-                    put,
-                    &format!("puts.{index}"),
-                    &mut room,
-                    &mut faults,
-                ));
+                requests.extend(read_put(put, &format!("puts.{index}"), &mut room, faults));
             }
         }
-        Some(Raw::List(puts)) => {
-            faults.add(
-                "puts",
-                format!("has {} entries; use 1 to {MAX_PUTS}", puts.len()),
-            );
-        }
-        Some(other) => faults.add("puts", format!("is {}; use a list", shown(other))),
-        None if matches!(raw, Raw::Table(_)) => {
-            faults.add("puts", "is missing; give a list of puts");
-        }
-        None => {}
+        Raw::List(puts) => faults.add(
+            "puts",
+            format!("has {} entries; use 1 to {MAX_PUTS}", puts.len()),
+        ),
+        other => faults.add("puts", format!("is {}; use a list", shown(other))),
     }
-    faults.finish(requests)
+    requests
 }
 
 /// Derives an idempotency key for each put that has none, from the request's key and the put's

@@ -41,6 +41,7 @@ mod schedules;
 mod schema;
 mod search;
 mod sessions;
+mod settlements;
 mod shares;
 mod sight;
 mod state;

@@ -1,15 +1,18 @@
 //! Gets messages under leases, and settles them.
 
 use oncue_access::WaitingCaller;
+use oncue_access::identity::Right;
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::trace::TraceContext;
-use oncue_core::unit_of_work::LeaseToken;
+use oncue_core::unit_of_work::{LeaseToken, PutAnswer};
 use oncue_manager::Handle;
-use oncue_manager::api::GetRequest;
+use oncue_manager::api::{GetRequest, LeaseSettlement};
+use oncue_manager::contract::consumer::Outcome;
 use oncue_manager::contract::status::Leased;
 
 use super::facet::facet;
-use crate::error::Result;
+use crate::error::{Result, internal};
 use crate::operation::Operation::*;
 use crate::session::Subject::*;
 
@@ -98,6 +101,69 @@ impl Leases<'_> {
         let handle = self.handle().called_from(caller);
         let work = handle.leases().nack(token, reason, delay);
         self.perform(NackLease, OnHost, work).await
+    }
+
+    /// Puts a leased message back in its place, without counting a failed attempt.
+    pub async fn give_back(self, token: LeaseToken, caller: Option<TraceContext>) -> Result<()> {
+        let request = LeaseSettlement {
+            leases: vec![(token, Outcome::Return)],
+            ..LeaseSettlement::default()
+        };
+        let work = self.commit(request, caller);
+        self.perform(ReturnLease, OnHost, work).await.map(drop)
+    }
+
+    /// Makes a leased message a dead letter.
+    pub async fn reject(
+        self,
+        token: LeaseToken,
+        reason: Option<String>,
+        caller: Option<TraceContext>,
+    ) -> Result<()> {
+        let request = LeaseSettlement {
+            leases: vec![(token, Outcome::Reject)],
+            reason,
+            puts: Vec::new(),
+        };
+        let work = self.commit(request, caller);
+        self.perform(RejectLease, OnHost, work).await.map(drop)
+    }
+
+    /// Settles leases and puts messages atomically. `origins` has the queue of each lease that may
+    /// be on another queue manager. The result is that of [`Messages::put_unit`](super::Messages).
+    pub async fn settle(
+        self,
+        request: LeaseSettlement,
+        origins: Vec<(LeaseToken, QueueName)>,
+        caller: Option<TraceContext>,
+    ) -> Result<(Vec<PutAnswer>, Vec<String>)> {
+        let work = async {
+            let handle = self.handle();
+            for (token, queue) in &origins {
+                // A unit of work cannot span two queue managers, so this request is not forwarded.
+                if let Err(elsewhere) = handle.homes().check_held_here(queue)
+                    && !handle.leases().holds(queue, *token).await
+                {
+                    self.require(Right::Get, queue)?;
+                    return Err(elsewhere);
+                }
+            }
+            let transmitted = self.messages().await_homes(&request.puts).await?;
+            self.messages().authorize_puts(&request.puts)?;
+            Ok((self.commit(request, caller).await?, transmitted))
+        };
+        self.perform(SettleLeases, OnHost, work).await
+    }
+
+    /// Runs a settlement in a task of its own, which goes on if the caller disconnects.
+    async fn commit(
+        self,
+        request: LeaseSettlement,
+        caller: Option<TraceContext>,
+    ) -> Result<Vec<PutAnswer>> {
+        let (handle, putter) = (self.handle().called_from(caller), self.putter());
+        let task = tokio::spawn(async move { handle.leases().settle(request, putter).await });
+        task.await.map_err(|_| internal())?
     }
 
     /// Extends a lease, counting from now, and returns its new expiry time.

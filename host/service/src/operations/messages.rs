@@ -85,18 +85,25 @@ impl Messages<'_> {
         repeatable: Option<Repeatable>,
     ) -> Result<Vec<PutAnswer>> {
         // Not wrapped in `perform`, which would enlarge the future of every put.
-        for put in &puts {
-            self.authorize(PutMessage, OnQueue(&put.queue))?;
-            if let Some(key) = &put.options.idempotency_key {
-                self.check_key_reuse_here(put, key)?;
-            }
-        }
+        self.authorize_puts(&puts)?;
         let (handle, putter) = (self.0.handle(), self.putter());
         let answers = match repeatable {
             Some(request) => Box::pin(handle.put_repeatable(puts, putter, request)).await,
             None => handle.put(puts, putter).await,
         };
         answers.map_err(|error| self.redact(error))
+    }
+
+    /// Checks that the caller may make each of these puts.
+    #[inline]
+    pub(super) fn authorize_puts(self, puts: &[PutRequest]) -> Result<()> {
+        for put in puts {
+            self.authorize(PutMessage, OnQueue(&put.queue))?;
+            if let Some(key) = &put.options.idempotency_key {
+                self.check_key_reuse_here(put, key)?;
+            }
+        }
+        Ok(())
     }
 
     /// Puts several messages atomically, and returns the result of each put.
@@ -109,6 +116,13 @@ impl Messages<'_> {
         repeatable: Option<Repeatable>,
     ) -> Result<(Vec<PutAnswer>, Vec<String>)> {
         self.authorize(PutUnit, OnHost)?;
+        let transmitted = self.await_homes(&puts).await?;
+        Ok((self.put_here(puts, repeatable).await?, transmitted))
+    }
+
+    /// Waits until none of the puts' queues is switching to another queue manager. Returns those
+    /// that another manager stores, as `QUEUE@MANAGER`.
+    pub(super) async fn await_homes(self, puts: &[PutRequest]) -> Result<Vec<String>> {
         let (handle, mut transmitted) = (self.0.handle(), Vec::new());
         if handle.homes().in_use() {
             let queues = Vec::from_iter(BTreeSet::from_iter(
@@ -121,7 +135,7 @@ impl Messages<'_> {
             let at_home = |queue| Some(format!("{queue}@{}", handle.homes().elsewhere(queue)?));
             transmitted.extend(queues.iter().filter_map(at_home));
         }
-        Ok((self.put_here(puts, repeatable).await?, transmitted))
+        Ok(transmitted)
     }
 
     /// Checks that the target queue of a put exists, without putting a message.

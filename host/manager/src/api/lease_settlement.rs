@@ -1,0 +1,229 @@
+//! Settles several leases, and puts messages, in one unit of work.
+
+use oncue_core::backout::Trouble;
+use oncue_core::code::Code;
+use oncue_core::declared::DeathReason;
+use oncue_core::message::Message;
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::{Disposition, LeaseToken, Put, PutAnswer, Settle, Unit};
+use oncue_store::StoreError;
+
+use super::handle::Leases;
+use super::leases::{MAX_GET, MAX_REASON};
+use super::messages::ClaimedMessages;
+use crate::contract::consumer::Outcome;
+use crate::contract::error::ApiError;
+use crate::contract::port::PutRequest;
+use crate::observe::metrics::By;
+use crate::observe::traces::consumer::ConsumerAction;
+use crate::queues::Settler;
+use crate::queues::consumer_trace::ConsumerStep;
+use crate::queues::lease_end::consumer_failed;
+use crate::queues::pending::settlement;
+
+/// The maximum number of leases in one settlement, which is as many as one get can return.
+pub const MAX_SETTLED: usize = MAX_GET as usize;
+
+/// The maximum total size of the copies that one settlement sends to dead-letter exchanges.
+const MAX_DEAD_LETTER_BYTES: u64 = 64 << 20;
+
+/// A request to settle leases and to put messages, all or nothing.
+#[derive(Debug, Default)]
+pub struct LeaseSettlement {
+    /// From 1 to [`MAX_SETTLED`] different leases, each with what becomes of its message.
+    pub leases: Vec<(LeaseToken, Outcome)>,
+    /// The reason that is recorded with each rejected message.
+    pub reason: Option<String>,
+    pub puts: Vec<PutRequest>,
+}
+
+/// A message whose lease is being settled. Its body has been dropped.
+struct Settled {
+    queue: QueueName,
+    message: Message,
+    outcome: Outcome,
+    disposition: Disposition,
+}
+
+impl Leases<'_> {
+    /// Settles leases and puts messages atomically, and returns the result of each put. The caller
+    /// should not drop the future, because that unlocks the leases while the commit is running.
+    ///
+    /// # Errors
+    /// `unknown-lease` if any lease has ended, `invalid-parameter` for a lease that is given twice,
+    /// or the errors of a put. Nothing is changed then.
+    pub async fn settle(
+        self,
+        mut request: LeaseSettlement,
+        putter: Option<String>,
+    ) -> Result<Vec<PutAnswer>, ApiError> {
+        let began = self.shared.trace_time();
+        let mut locks = Vec::new();
+        for token in lock_order(&request.leases)? {
+            locks.push(self.handle.lease_locks.lock(token).await);
+        }
+        // Declared after the locks, so that the messages are released before they are unlocked.
+        let mut held = ClaimedMessages::new(self.handle);
+        let mut unit = settlement(held.owner, Vec::new());
+        let puts = std::mem::take(&mut request.puts);
+        let settled = self.decide(&request, &mut held, &mut unit);
+        let settled = settled.map_err(|error| self.refusal(error))?;
+        let answers = self.commit_with_puts(unit, puts, putter).await?;
+        held.settled();
+        for one in &settled {
+            self.record(one, began);
+        }
+        Ok(answers)
+    }
+
+    /// Claims the leased messages, and adds their settlements to `unit`.
+    fn decide(
+        self,
+        request: &LeaseSettlement,
+        held: &mut ClaimedMessages<'_>,
+        unit: &mut Unit,
+    ) -> Result<Vec<Settled>, ApiError> {
+        let mut settled = Vec::with_capacity(request.leases.len());
+        // Every lease is checked before any rejection is counted as a failure.
+        for &(token, outcome) in &request.leases {
+            let (queue, mut message) = match self.shared.store.take_leased(held.owner, token) {
+                Err(StoreError::UnknownLease) if request.leases.len() > 1 => {
+                    return Err(unknown_lease(token));
+                }
+                taken => taken?,
+            };
+            held.places
+                .push((queue.clone(), message.header.id.sequence));
+            message.body = bytes::Bytes::new().into();
+            let disposition = match outcome {
+                Outcome::Return => Disposition::Requeue(message.attempts),
+                Outcome::Ack | Outcome::Reject => Disposition::Remove,
+            };
+            settled.push(Settled {
+                queue,
+                message,
+                outcome,
+                disposition,
+            });
+        }
+        for one in &mut settled {
+            if one.outcome == Outcome::Reject {
+                one.disposition = self.reject(one, request.reason.as_deref(), unit)?;
+            }
+            unit.settles.push(Settle {
+                queue: one.queue.clone(),
+                sequence: one.message.header.id.sequence,
+                disposition: one.disposition.clone(),
+            });
+        }
+        Ok(settled)
+    }
+
+    fn reject(
+        self,
+        one: &Settled,
+        reason: Option<&str>,
+        unit: &mut Unit,
+    ) -> Result<Disposition, ApiError> {
+        let queue = self.handle.queue_state(&one.queue)?;
+        if queue.declaration().is_none() {
+            let why = reason.unwrap_or("rejected by the consumer");
+            let trouble = Trouble::Rejected(why[..why.floor_char_boundary(MAX_REASON)].to_owned());
+            let moved = consumer_failed(self.shared, &one.queue, &one.message, &trouble, None);
+            return Ok(moved.unwrap_or(Disposition::Requeue(one.message.attempts)));
+        }
+        if unit.puts.iter().map(|put| put.header.size).sum::<u64>() > MAX_DEAD_LETTER_BYTES {
+            let text = format!(
+                "the request dead-letters more than {MAX_DEAD_LETTER_BYTES} bytes; split it"
+            );
+            return Err(ApiError::new(Code::UnitTooLarge, text));
+        }
+        let found = self.shared.store.find(&one.queue, one.message.header.id)?;
+        let message = found.ok_or(StoreError::Gone)?.message;
+        self.shared
+            .discard(&queue, &message, DeathReason::Rejected, unit)?;
+        Ok(Disposition::Remove)
+    }
+
+    async fn commit_with_puts(
+        self,
+        unit: Unit,
+        puts: Vec<PutRequest>,
+        putter: Option<String>,
+    ) -> Result<Vec<PutAnswer>, ApiError> {
+        if puts.is_empty() {
+            let committed = self.shared.store.commit(unit).await;
+            return committed
+                .map(|_| Vec::new())
+                .map_err(|error| self.refusal(error));
+        }
+        let (dead_letters, mut settlement) = (unit.puts.len(), Some(unit));
+        let join = move |_: &mut Put, unit: &mut Unit| {
+            if let Some(settlement) = settlement.take() {
+                (unit.owner, unit.settles) = (settlement.owner, settlement.settles);
+                unit.puts.extend(settlement.puts);
+            }
+        };
+        let mut answers = self.handle.put_amended(puts, putter, join).await?;
+        Ok(answers.split_off(dead_letters.min(answers.len())))
+    }
+
+    /// Updates the metrics, history and trace of a message whose settlement is durable.
+    fn record(self, one: &Settled, began: u64) {
+        let (shared, id) = (self.shared, one.message.header.id);
+        if let Some(queue) = shared.queue_state(&one.queue) {
+            queue.settled([id.sequence]);
+            match one.outcome {
+                Outcome::Ack => queue.note_success(),
+                Outcome::Return => shared.consumers.note_returned(&queue, id, shared.now()),
+                Outcome::Reject => {}
+            }
+        }
+        // A declared queue has counted the messages that it discarded.
+        if one.outcome == Outcome::Ack || one.disposition != Disposition::Remove {
+            shared.metrics.settled(By::Application, &one.disposition);
+            shared.remember(
+                &one.queue,
+                &one.message,
+                &one.disposition,
+                Settler::Consumer,
+            );
+        }
+        let step = ConsumerStep {
+            queue: &one.queue,
+            message: &one.message,
+            step: match one.outcome {
+                Outcome::Ack => ConsumerAction::Ack,
+                Outcome::Return => ConsumerAction::Release,
+                Outcome::Reject => ConsumerAction::Nack,
+            },
+            disposition: Some(&one.disposition),
+            began,
+            caller: self.handle.caller,
+        };
+        step.emit(shared);
+    }
+}
+
+/// Returns the leases in ascending order. Requests that lock in one order cannot deadlock.
+fn lock_order(leases: &[(LeaseToken, Outcome)]) -> Result<Vec<LeaseToken>, ApiError> {
+    let mut tokens: Vec<_> = leases.iter().map(|(token, _)| *token).collect();
+    tokens.sort_unstable();
+    tokens.dedup();
+    let text = match leases.len() {
+        count if !(1..=MAX_SETTLED).contains(&count) => {
+            format!("the request has {count} leases; give 1 to {MAX_SETTLED}")
+        }
+        count if tokens.len() < count => "a lease is given twice; give each once".to_owned(),
+        _ => return Ok(tokens),
+    };
+    Err(ApiError::new(Code::InvalidParameter, text))
+}
+
+fn unknown_lease(LeaseToken(token): LeaseToken) -> ApiError {
+    let text = format!(
+        "lease {token:032x} was already completed, has expired, or never existed, so nothing was \
+         changed"
+    );
+    ApiError::new(Code::UnknownLease, text)
+}

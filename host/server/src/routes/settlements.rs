@@ -1,0 +1,125 @@
+//! Routes that return or reject a leased message, and that settle many leases at once.
+
+use axum::Json;
+use axum::http::{HeaderMap, StatusCode};
+use oncue_api_types::{PutAnswerJson, RejectRequest, UnitAnswerJson};
+use oncue_core::code::Code;
+use oncue_service::{Operation, Session};
+use utoipa_axum::routes;
+
+use super::leases::caller;
+use crate::error::Problem;
+use crate::extract::{Fields, NoQuery, Query, TokenPath, refuse_headers};
+use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
+use crate::reply::RouteResult;
+use crate::routing::Routes;
+use crate::wire::fields::text;
+use crate::wire::settlement::{self, SettlementSchema};
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .api(Operation::ReturnLease, routes!(return_lease))
+        .api(Operation::RejectLease, routes!(reject_lease))
+        .api(Operation::SettleLeases, routes!(settle_leases))
+}
+
+/// Returns a leased message to its place in the queue, without counting a failed attempt.
+#[utoipa::path(
+    post, path = "/v1/leases/{token}/return", tag = "leases",
+    params(
+        ("token" = String, Path, description = "The lease"),
+        ("traceparent" = Option<String>, Header,
+            description = "The caller's trace context, which is linked from the message's trace")
+    ),
+    responses(
+        (status = 204, description = "The message can be delivered again"),
+        Common, Absent, Conflict
+    )
+)]
+async fn return_lease(
+    session: Session,
+    TokenPath(token): TokenPath,
+    _: NoQuery,
+    headers: HeaderMap,
+) -> RouteResult<StatusCode> {
+    session.leases().give_back(token, caller(&headers)).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Makes a leased message a dead letter at once.
+///
+/// On a queue that an AMQP client declared, the message goes to the queue's dead-letter exchange,
+/// or is discarded if there is none. The field may also be given as a query parameter.
+#[utoipa::path(
+    post, path = "/v1/leases/{token}/reject", tag = "leases",
+    params(
+        ("token" = String, Path, description = "The lease"),
+        ("traceparent" = Option<String>, Header,
+            description = "The caller's trace context, which is linked from the message's trace")
+    ),
+    request_body(content = Option<RejectRequest>, description = "May be empty"),
+    responses(
+        (status = 204, description = "The message was rejected"),
+        Common, Absent, Conflict, WithBody
+    )
+)]
+async fn reject_lease(
+    session: Session,
+    TokenPath(token): TokenPath,
+    query: Query,
+    headers: HeaderMap,
+    fields: Fields,
+) -> RouteResult<StatusCode> {
+    let reason = fields.read(
+        query,
+        &["reason"],
+        |reason: &mut Option<String>, _, value| {
+            *reason = Some(text(value)?.to_owned());
+            Ok(())
+        },
+    );
+    let reason = reason.await?;
+    session
+        .leases()
+        .reject(token, reason, caller(&headers))
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Acknowledges, returns and rejects leased messages, and puts messages, all or nothing.
+///
+/// If any lease has ended, nothing is changed. Repeating a request that succeeded therefore fails
+/// with `unknown-lease`, and puts nothing twice.
+#[utoipa::path(
+    post, path = "/v1/leases/settle", tag = "leases",
+    params(("traceparent" = Option<String>, Header,
+        description = "The caller's trace context, which is linked from the messages' traces")),
+    request_body = SettlementSchema,
+    responses(
+        (status = 200, description = "Everything is durable", body = UnitAnswerJson),
+        Common, Absent, Conflict, Full, WithBody
+    )
+)]
+async fn settle_leases(
+    session: Session,
+    query: Query,
+    headers: HeaderMap,
+    fields: Fields,
+) -> RouteResult<Json<UnitAnswerJson>> {
+    query.nothing()?;
+    refuse_headers(&headers, |_| true, "give it as a field of each put")?;
+    let read = fields.parse(|raw| {
+        settlement::read(&raw).map_err(|faults| Problem::with_faults(Code::InvalidJson, faults))
+    });
+    let (request, origins) = read.await?;
+    let leases = session.leases();
+    let (answers, transmitted) = leases.settle(request, origins, caller(&headers)).await?;
+    let puts = answers.into_iter().map(|put| PutAnswerJson {
+        id: put.id.to_string(),
+        repeated: put.repeated,
+    });
+    Ok(Json(UnitAnswerJson {
+        puts: puts.collect(),
+        transmitted,
+    }))
+}
