@@ -196,6 +196,23 @@ impl Share {
             .map_err(|full| self.pool.refusal(full))
     }
 
+    /// Returns the number of units that are reserved.
+    pub fn amount(&self) -> usize {
+        self.amount
+    }
+
+    /// Changes the reservation to `amount` units without waiting. Returns `false`, and changes
+    /// nothing, if there is no room.
+    pub fn resize(&mut self, amount: usize) -> bool {
+        if let Some(more) = amount.checked_sub(self.amount) {
+            return more == 0 || self.try_grow(more, more).is_ok();
+        }
+        let mut surplus = self.pool.share(self.holder);
+        surplus.amount = self.amount - amount;
+        self.amount = amount;
+        true
+    }
+
     async fn wait_to_grow(
         &mut self,
         more: usize,

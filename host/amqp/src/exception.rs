@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::codec::{MethodId, ShortStr, truncated};
+use crate::codec::{DecodeError, MethodId, ShortStr, truncated};
 
 /// The reply codes of AMQP 0-9-1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,5 +92,16 @@ impl Exception {
     /// Returns the reply text, shortened to the 255 bytes that the protocol allows.
     pub fn reply_text(&self) -> ShortStr {
         truncated(&self.to_string()).into()
+    }
+}
+
+impl From<DecodeError> for Exception {
+    fn from(error: DecodeError) -> Self {
+        match error {
+            DecodeError::UnknownMethod(id) => {
+                Self::new(ReplyCode::NotImplemented, error).during(id)
+            }
+            _ => Self::new(ReplyCode::FrameError, error),
+        }
     }
 }

@@ -2,12 +2,28 @@
 //!
 //! Like the HTTP server, this crate decodes a request, calls the service and encodes the result. It
 //! contains no queueing rules.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | [`codec`] | frames and methods |
+//! | [`protocol`] | the rules of a connection, without I/O |
+//! | `server`, `socket` | the listener and its limits; a buffered stream |
+//! | `connection` | drives a connection: login, heartbeats, back pressure, closing |
+//! | `relay` | passes a connection from a follower to the store's owner |
+//! | [`link`] | the interface between a connection and its channels |
+//! | [`channel`] | what each method of an open channel does |
 
 #![forbid(unsafe_code)]
 
 pub mod channel;
 pub mod codec;
+mod connection;
 mod exception;
 pub mod link;
+pub mod protocol;
+mod relay;
+mod server;
+mod socket;
 
 pub use exception::{Exception, ReplyCode};
+pub use server::{Options, Route, Router, SPARE_SOCKETS, Server};

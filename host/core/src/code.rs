@@ -240,6 +240,10 @@ codes! {
     /// The other queue manager does not respond, or refuses this one.
     ChannelFailed = "channel-failed", Refused;
 
+    // Client connections.
+    /// No open client connection has that id.
+    UnknownConnection = "unknown-connection", Absent;
+
     // Backups.
     /// The host has no backup with that id.
     UnknownBackup = "unknown-backup", Absent;

@@ -14,18 +14,16 @@ const OTHER_FILES: u64 = 768;
 /// from the descriptors for client connections.
 const HANDLER_FILES: u64 = 384;
 
+/// The default of `amqp-max-connections`.
+const AMQP_CONNECTIONS: u64 = 10_000;
+
 /// Returns the server's connection limits, lowering `max-connections` if the open file limit is too
 /// small for it.
 pub(super) fn options(config: &Config) -> ServerOptions {
     let defaults = ServerOptions::default();
     let (usual, closing) = (defaults.max_connections as u64, defaults.max_closing as u64);
     let mut bound = config.number("max-connections").unwrap_or(usual);
-    // A follower opens one connection to the owner for each client connection.
-    let files_each = if config.optional("store").is_some() {
-        2
-    } else {
-        1
-    };
+    let files_each = files_each(config);
     let needed = bound.saturating_mul(files_each).saturating_add(OTHER_FILES);
     let files = raise_open_files(needed.saturating_add(closing + HANDLER_FILES));
     let allowed = (files_for_connections(files) / files_each).max(1);
@@ -38,7 +36,7 @@ pub(super) fn options(config: &Config) -> ServerOptions {
     }
     if let Some(each) = config
         .number("connections-per-address")
-        .filter(|each| *each > bound)
+        .filter(|each| *each > bound && config.optional("amqp-listen").is_none())
     {
         tracing::warn!(
             "connections-per-address is {each}, but the total connection limit is {bound}; raise \
@@ -50,6 +48,36 @@ pub(super) fn options(config: &Config) -> ServerOptions {
         max_closing: count(closing.min(files.saturating_sub(needed))),
         ..ServerOptions::for_connections(count(bound))
     }
+}
+
+/// Returns the limit on AMQP connections. They get only the file descriptors that HTTP leaves, but
+/// always enough for a few clients.
+pub(super) fn amqp_limit(config: &Config) -> usize {
+    let (http, files_each) = (ServerOptions::default(), files_each(config));
+    let http_connections = config.number("max-connections");
+    let http_connections = http_connections.unwrap_or(http.max_connections as u64);
+    let spare = http.max_closing as u64 + oncue_amqp::SPARE_SOCKETS as u64 * files_each;
+    let others = http_connections
+        .saturating_mul(files_each)
+        .saturating_add(OTHER_FILES + HANDLER_FILES + spare);
+    let wanted = config.number("amqp-max-connections");
+    let wanted = wanted.unwrap_or(AMQP_CONNECTIONS);
+    let needed = wanted.saturating_mul(files_each).saturating_add(others);
+    let files = raise_open_files(needed);
+    let allowed = (files.saturating_sub(others).max(files / 16) / files_each).max(1);
+    if allowed < wanted {
+        tracing::warn!(
+            "amqp-max-connections needs {needed} open files and the system allows {files}, so AMQP \
+             connections are limited to {allowed}; raise \"ulimit -n\" or LimitNOFILE="
+        );
+    }
+    usize::try_from(wanted.min(allowed)).unwrap_or(usize::MAX)
+}
+
+/// Returns the number of file descriptors that a client's connection can need. A follower opens one
+/// connection to the owner for each client connection.
+fn files_each(config: &Config) -> u64 {
+    config.optional("store").map_or(1, |_| 2)
 }
 
 /// Returns how many of the `files` available file descriptors may be used for connections. The

@@ -8,11 +8,13 @@
 //! | [`serve`], [`worker`] | the entry points of `oncue serve` and `oncue worker` |
 //! | `shared` | a host of a shared store, and its failover loop |
 //! | [`host`], [`listener`], [`capacity`], [`network`] | a host's parts, built from the settings |
+//! | `amqp` | the AMQP listener, if it is turned on |
 //! | [`config`] | settings and their origins; the token and certificates that they name |
 //! | [`home`], [`host_lock`] | the data directory |
 //! | [`doctor`] | checks of the machine and the directories |
 //! | [`log`], `otlp`, `notify`, [`signals`] | the log, traces, systemd and signals |
 
+mod amqp;
 pub mod build;
 pub mod capacity;
 pub mod config;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use oncue_core::code::Code;
-use oncue_server::{Security, ServerOptions, Stopped};
+use oncue_server::{Security, Server, ServerOptions, Stopped};
 use oncue_terminal::exit::{Exit, Failure};
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -23,18 +23,28 @@ const MAX_STOP_TIME: Duration = Duration::from_secs(10);
 
 /// The total memory for all request bodies being processed at once, as a multiple of the
 /// `body-limit` setting.
-const BODIES_AT_ONCE: u64 = 16;
+pub(crate) const BODIES_AT_ONCE: u64 = 16;
 
 /// Binds the listen address. Fails if other machines could reach it without adequate security
 /// settings.
 pub fn listen(address: &str, security: &Security) -> Result<TcpListener, Failure> {
+    bind(address, "listen", security)
+}
+
+/// Binds the address that the named setting gives, as [`listen`] does.
+pub(crate) fn bind(
+    address: &str,
+    setting: &str,
+    security: &Security,
+) -> Result<TcpListener, Failure> {
     let listener = TcpListener::bind(address).map_err(|error| {
         let text = format!("cannot listen on address \"{address}\": {error}");
         match error.kind() {
             io::ErrorKind::AddrInUse => {
-                let cure =
+                let cure = format!(
                     "stop the process that is using the address, or choose another address with \
-                     --listen";
+                     --{setting}"
+                );
                 Failure::coded(Code::AddressInUse, format!("{text}; {cure}"))
             }
             io::ErrorKind::InvalidInput => Failure::coded(Code::InvalidConfiguration, text),
@@ -63,12 +73,24 @@ pub fn spawn_server(
     listener: TcpListener,
     security: Security,
 ) -> (oneshot::Sender<()>, JoinHandle<io::Result<Stopped>>) {
+    spawn(local_server(config, host, security), listener)
+}
+
+/// Creates the HTTP server of a host with a local store.
+pub(crate) fn local_server(config: &Config, host: &Host, security: Security) -> Server {
     let mut options = server_options(config, security);
     options.doctor = Some(host.doctor(config));
+    Server::new(host.handle(), options)
+}
+
+/// Runs a server until the returned sender is dropped.
+pub(crate) fn spawn(
+    server: Server,
+    listener: TcpListener,
+) -> (oneshot::Sender<()>, JoinHandle<io::Result<Stopped>>) {
     let (stop, stopping) = oneshot::channel();
     let shutdown = async { stopping.await.unwrap_or_default() };
-    let server = oncue_server::serve(listener, host.handle(), options, shutdown);
-    (stop, tokio::spawn(server))
+    (stop, tokio::spawn(server.serve(listener, shutdown)))
 }
 
 /// Builds the HTTP server's options and limits from the settings.
@@ -98,14 +120,28 @@ pub(super) fn scheme(config: &Config) -> &'static str {
 }
 
 /// Prints the `ready on` line, which scripts wait for and read the port from.
-pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) {
+pub(super) fn announce(
+    config: &Config,
+    address: SocketAddr,
+    amqp: Option<SocketAddr>,
+    home: &Home,
+) {
     let shown = |path: &Path| path.display().to_string();
     let (data, plugins) = (shown(&home.data), shown(&home.plugins));
     tracing::info!(%address, data, plugins, "ready");
     let url = format!("{}://{address}", scheme(config));
     let mut line = format!("oncue: ready on {url} (data {data}, plugins {plugins})");
+    let amqp_scheme = config.optional("tls-cert").map_or("amqp", |_| "amqps");
+    let amqp_url = amqp.map(|address| format!("{amqp_scheme}://{address}"));
+    if let Some(amqp_url) = &amqp_url {
+        line = format!("{line} and on {amqp_url}");
+    }
     if log::is_json(config) {
-        line = log::json_line("INFO", &json!({ "message": line, "url": url }));
+        let mut fields = json!({ "message": line, "url": url });
+        if let Some(amqp_url) = amqp_url {
+            fields["amqp_url"] = amqp_url.into();
+        }
+        line = log::json_line("INFO", &fields);
     }
     let mut out = io::stdout().lock();
     let written = writeln!(out, "{line}").and_then(|()| out.flush());

@@ -18,10 +18,10 @@ use oncue_terminal::exit::Failure;
 use crate::config::{Config, Flags};
 use crate::home::{self, Home};
 use crate::host::{Host, end_host, start_host};
-use crate::listener::{address_of, announce, listen, server_result, spawn_server};
+use crate::listener::{address_of, announce, listen, local_server, server_result, spawn};
 use crate::otlp::Otlp;
 use crate::signals::{Signals, forced_exit, start_runtime};
-use crate::{exit, for_workers, log, notify, security, shared};
+use crate::{amqp, exit, for_workers, log, notify, security, shared};
 
 /// Runs a host until it receives SIGTERM or SIGINT.
 ///
@@ -55,6 +55,7 @@ fn run_host(
     let home = Home::make(config)?;
     let security = security::of(config, &home.data)?;
     let listener = listen(config.text("listen"), &security)?;
+    let listeners = (listener, amqp::Bound::new(config, &security)?);
     let (runtime, signals) = start_runtime()?;
     // The host is started outside the async runtime, because that blocks on disk I/O.
     let otlp = Otlp::make(config)?;
@@ -81,7 +82,7 @@ fn run_host(
             known.reload();
             log.follow(settings(), known.audit.as_ref());
         };
-        let done = serve(config, &home, host, listener, security, signals, &reload).await;
+        let done = serve(config, &home, host, listeners, security, signals, &reload).await;
         // Export the spans of the last tasks too, unless the exit was forced.
         if let (Some(sending), Ok(())) = (sending, &done) {
             sending.finish().await;
@@ -98,15 +99,19 @@ async fn serve(
     config: &Config,
     home: &Home,
     host: Host,
-    listener: TcpListener,
+    (listener, amqp): (TcpListener, Option<amqp::Bound>),
     security: Security,
     mut signals: Signals,
     reload: &impl Fn(),
 ) -> Result<(), Failure> {
     let address = address_of(&listener)?;
     let deadline = config.duration("shutdown-deadline");
-    let (stop, mut server) = spawn_server(config, &host, listener, security);
-    announce(config, address, home);
+    let server = local_server(config, &host, security);
+    let amqp_address = amqp.as_ref().map(amqp::Bound::address);
+    let amqp = amqp.map(|bound| bound.serve_local(server.service()));
+    let amqp = amqp.transpose()?;
+    let (stop, mut server) = spawn(server, listener);
+    announce(config, address, amqp_address, home);
     notify::ready(address);
     let handle = host.handle();
     let alive = tokio::spawn(notify::alive(move || Some(handle.clone())));
@@ -123,7 +128,8 @@ async fn serve(
     let stop_all = async {
         // The shutdown deadline limits the drain, so the watchdog is no longer needed.
         alive.abort();
-        for_workers::await_results(&handle, deadline).await;
+        amqp::stop(amqp).await;
+        for_workers::await_results(&handle, deadline.saturating_sub(begun.elapsed())).await;
         drop(stop);
         let ended = match ended {
             Some(ended) => ended,

@@ -10,6 +10,7 @@ pub mod client;
 mod dial;
 pub mod listener;
 mod tls;
+pub mod tunnel;
 
 pub use dial::{DialError, Trust};
 pub use tls::{Tls, TlsError};

@@ -52,9 +52,9 @@ pub mod web;
 mod wire;
 mod workers;
 
-pub use front::{Front, Term};
+pub use front::{Front, NoOwner, Owner, Term, TunnelHandler};
 pub use guard::Api;
-pub use listener::{AddressRefused, Stopped, check_address, serve};
+pub use listener::{AddressRefused, Server, Stopped, check_address, serve};
 pub use options::ServerOptions;
 pub use routes::{api, openapi};
 pub use routing::Pages;

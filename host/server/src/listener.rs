@@ -83,15 +83,43 @@ pub async fn serve(
     options: ServerOptions,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<Stopped> {
-    let app = App::new(backend.into(), options.clone());
-    let api = crate::routes::api_of(app.clone());
-    let kept = app.upkeep();
-    let shutdown = async move {
-        shutdown.await;
-        app.service.stop();
-    };
-    let service = move |connection, peer| api.on(connection, peer);
-    run(listener, &options, service, kept, shutdown).await
+    Server::new(backend, options)
+        .serve(listener, shutdown)
+        .await
+}
+
+/// An HTTP server that has not started yet, so that other front ends can share its service.
+pub struct Server(App);
+
+impl Server {
+    /// Creates the server and its service.
+    pub fn new(backend: impl Into<Backend>, options: ServerOptions) -> Self {
+        Self(App::new(backend.into(), options))
+    }
+
+    /// Returns the service that the routes call.
+    pub fn service(&self) -> oncue_service::Service {
+        self.0.service.clone()
+    }
+
+    /// Runs the server, as [`serve`] describes.
+    ///
+    /// # Errors
+    /// Fails if [`check_address`] rejects the listener's address, or the listener cannot be used.
+    pub async fn serve(
+        self,
+        listener: std::net::TcpListener,
+        shutdown: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<Stopped> {
+        let (app, service) = (&self.0, self.service());
+        let api = crate::routes::api_of(app.clone());
+        let shutdown = async move {
+            shutdown.await;
+            service.stop();
+        };
+        let routes = move |connection, peer| api.on(connection, peer);
+        run(listener, &app.options, routes, app.upkeep(), shutdown).await
+    }
 }
 
 /// Runs the accept loop, and serves each connection with a tower service that `service` creates.

@@ -11,6 +11,7 @@
 
 mod blocking;
 mod call;
+mod connections;
 mod doctor;
 mod entrance;
 mod error;
@@ -28,6 +29,7 @@ mod session;
 
 pub use blocking::run_blocking;
 pub use call::{Call, Reply};
+pub use connections::{ClientInfo, ConnectionCounters, Disconnect, Login, Registration};
 pub use doctor::{CheckState, Doctor, Finding, diagnose};
 pub use entrance::WorkerAssets;
 pub use homes::{Home, HomeLink};

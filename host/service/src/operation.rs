@@ -343,6 +343,10 @@ operations! {
     ProbeTarget => change(Everywhere(Operate), "target-probe"),
     /// Closes a target's circuit breaker.
     CloseTarget => change(Everywhere(Operate), "target-close"),
+    /// Lists the connections of AMQP clients.
+    ListConnections => read(Everywhere(Observe)),
+    /// Closes the connection of an AMQP client.
+    CloseConnection => change(Everywhere(Operate), "connection-close"),
     /// Lists the machines that run tasks.
     ListWorkers => read(Everywhere(Observe)),
     /// Takes a machine out of service, so that it starts no new tasks.

@@ -16,6 +16,7 @@ use oncue_manager::contract::worker::MAX_WORKERS;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
 
+use crate::connections::Registry;
 use crate::doctor::Doctor;
 use crate::entrance::WorkerAssets;
 use crate::homes::HomeLink;
@@ -77,6 +78,7 @@ pub(crate) struct Shared {
     pub(crate) failed_changes: IdentityThrottle,
     pub(crate) joins: Arc<IdentityThrottle>,
     pub(crate) key_reuse: KeyReuse,
+    pub(crate) connections: Registry,
     /// Ensures that the manager starts serving workers once, when the first worker request arrives.
     pub(crate) serving_workers: Once,
     draining: watch::Sender<bool>,
@@ -87,6 +89,7 @@ impl Service {
     /// Creates the service of a queue manager.
     pub fn new(backend: Backend, config: Config) -> Self {
         Self(Arc::new(Shared {
+            connections: Registry::new(backend.0.now()),
             handle: backend.0,
             limits: Limits::new(config.bounds),
             config,

@@ -135,6 +135,8 @@ impl Output {
         if self.accepts_blocked {
             self.append(state, true, |tail| codec::write_method(tail, 0, method));
         }
+        // The connection also reports the change to operators.
+        self.filled.notify_one();
     }
 }
 

@@ -75,6 +75,15 @@ pub(crate) struct ServeArgs {
     /// Address to listen on; port 0 picks a free port [default: 127.0.0.1:7373]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
+    /// Address for AMQP 0-9-1 clients, such as 127.0.0.1:5672 [default: none]
+    #[arg(long, value_name = "HOST:PORT")]
+    amqp_listen: Option<String>,
+    /// Name of the only AMQP virtual host [default: /]
+    #[arg(long, value_name = "NAME")]
+    amqp_virtual_host: Option<String>,
+    /// Maximum number of AMQP connections [default: 10000]
+    #[arg(long, value_name = "NUMBER")]
+    amqp_max_connections: Option<String>,
     /// Name of the queue manager, as seen by handlers [default: oncue]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
@@ -141,7 +150,7 @@ pub(crate) struct ServeArgs {
     /// Maximum age of task records [default: 7d]
     #[arg(long, value_name = "TIME")]
     task_records_age: Option<String>,
-    /// Maximum size of an HTTP request body [default: 16 MiB]
+    /// Maximum size of an HTTP request body or an AMQP message [default: 16 MiB]
     #[arg(long, value_name = "SIZE")]
     body_limit: Option<String>,
     /// Directory of secrets that can be granted to plugins, one file per secret [default: none]

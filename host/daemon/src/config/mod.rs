@@ -470,6 +470,7 @@ mod tests {
                 | SettingKind::OptionalText
                 | SettingKind::Labels
                 | SettingKind::Address
+                | SettingKind::OptionalAddress
                 | SettingKind::Word(_)
                 | SettingKind::Share => {
                     config.text(resolved.setting.name);

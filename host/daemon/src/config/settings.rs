@@ -20,6 +20,8 @@ pub(super) enum SettingKind {
     Labels,
     /// A network address in the form `HOST:PORT`.
     Address,
+    /// A network address, or the empty string for "not set".
+    OptionalAddress,
     /// One of the listed keywords.
     Word(&'static [&'static str]),
     /// A size or count such as `2 GiB`, or `auto`.
@@ -105,6 +107,24 @@ pub const SETTINGS: &[Setting] = &[
         "127.0.0.1:7373",
         SettingKind::Address,
         "The address to listen on. Port 0 picks a free port.",
+    ),
+    setting(
+        "amqp-listen",
+        "",
+        SettingKind::OptionalAddress,
+        "The address for AMQP 0-9-1 clients, such as 127.0.0.1:5672. Without it, AMQP is off.",
+    ),
+    setting(
+        "amqp-virtual-host",
+        "/",
+        SettingKind::Text,
+        "The name of the only AMQP virtual host.",
+    ),
+    setting(
+        "amqp-max-connections",
+        AUTO,
+        SettingKind::SizeOrAuto,
+        "The maximum number of AMQP connections. auto is 10000.",
     ),
     setting(
         "name",
@@ -236,7 +256,7 @@ pub const SETTINGS: &[Setting] = &[
         "body-limit",
         "16 MiB",
         SettingKind::Size,
-        "The maximum size of an HTTP request body.",
+        "The maximum size of an HTTP request body or an AMQP message.",
     ),
     setting(
         "secrets-dir",
@@ -374,7 +394,8 @@ pub(super) fn read(kind: SettingKind, text: &str) -> Result<Value, String> {
         SettingKind::Text if text.is_empty() => Err("use a non-empty value".to_owned()),
         SettingKind::Text | SettingKind::OptionalText => Ok(Value::Text(text.to_owned())),
         SettingKind::Labels => read_labels(text).map(|_| Value::Text(text.to_owned())),
-        SettingKind::Address => {
+        SettingKind::OptionalAddress if text.is_empty() => Ok(Value::Text(String::new())),
+        SettingKind::Address | SettingKind::OptionalAddress => {
             let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             match port.map(|(_, port)| port.parse::<u16>()) {
                 Some(Ok(_)) => Ok(Value::Text(text.to_owned())),

@@ -38,12 +38,15 @@ use super::listener::{address_of, announce, listen, server_options, server_resul
 use super::log::Log;
 use super::otlp::Otlp;
 use super::signals::{Signals, forced_exit, start_runtime};
-use super::{notify, peers, security, store_settings};
+use super::{amqp, notify, peers, security, store_settings};
 use crate::config::Config;
 use crate::doctor;
 
 /// How long shutdown waits for this host to be removed from the host list in the database.
 const LEAVING_TIME: Duration = Duration::from_secs(2);
+
+/// The HTTP listener, and the AMQP listener if it is turned on.
+type Listeners = (TcpListener, Option<amqp::Bound>);
 
 /// The state that a host of a shared store keeps while it switches between the follower and owner
 /// roles.
@@ -73,7 +76,7 @@ pub(super) fn run(
     let otlp = Otlp::make(config)?;
     let done = runtime.block_on(async {
         let traces = otlp.as_ref().map(Otlp::config);
-        let (host, follower, listener) = tokio::select! {
+        let (host, follower, listeners) = tokio::select! {
             started = SharedHost::start(config, &home, &database, traces) => started?,
             signal = signals.next(|| log.follow(read_settings(), None)) => {
                 tracing::info!(signal, "stopped before startup completed");
@@ -86,7 +89,7 @@ pub(super) fn run(
             log.follow(read_settings(), host.security.audit.as_ref());
         };
         tokio::select! {
-            served = host.serve(follower, listener) => served?,
+            served = host.serve(follower, listeners) => served?,
             failure = host.handle_signals(signals, &reload) => return Err(failure),
         }
         if let Some(sending) = sending {
@@ -105,7 +108,7 @@ impl<'a> SharedHost<'a> {
         home: &'a Home,
         database: &Postgres,
         traces: Option<TraceConfig>,
-    ) -> Result<(Self, Follower, TcpListener), Failure> {
+    ) -> Result<(Self, Follower, Listeners), Failure> {
         let roots = peers::read_roots(config.optional("ca-file"))?;
         let secret = joining::prepare(database).await?;
         if !config.is_on("accept-loss") {
@@ -115,6 +118,7 @@ impl<'a> SharedHost<'a> {
         let tokens = SharedTokens::fetch(database, &home.data).await?;
         let security = security::of(config, &home.data)?;
         let listener = listen(config.text("listen"), &security)?;
+        let amqp = amqp::Bound::new(config, &security)?;
         let member = Member::new(
             Arc::new(database.clone()),
             store_settings::identity(config, address_of(&listener)?)?,
@@ -157,11 +161,15 @@ impl<'a> SharedHost<'a> {
             traces,
             is_stopping: watch::Sender::new(false),
         };
-        Ok((host, follower, listener))
+        Ok((host, follower, (listener, amqp)))
     }
 
-    async fn serve(&self, follower: Follower, listener: TcpListener) -> Result<(), Failure> {
+    async fn serve(&self, follower: Follower, listeners: Listeners) -> Result<(), Failure> {
+        let (listener, amqp) = listeners;
         let address = address_of(&listener)?;
+        let amqp_address = amqp.as_ref().map(amqp::Bound::address);
+        let amqp = amqp.map(|bound| bound.serve_shared(Arc::clone(&self.front)));
+        let amqp = amqp.transpose()?;
         let presence = self.member.attend().context("start the heartbeat thread")?;
         let (leave, leaving) = oneshot::channel::<()>();
         // Dropping `presence` blocks on the database, and a forced exit must not wait for that.
@@ -173,7 +181,7 @@ impl<'a> SharedHost<'a> {
         let server = tokio::spawn(Arc::clone(&self.front).serve(listener, async {
             let _ = stopping.await;
         }));
-        announce(self.config, address, self.home);
+        announce(self.config, address, amqp_address, self.home);
         notify::ready(address);
         let front = Arc::clone(&self.front);
         tokio::spawn(notify::alive(move || {
@@ -181,6 +189,7 @@ impl<'a> SharedHost<'a> {
         }));
         let roles = async {
             let ended = self.run_roles(follower).await;
+            amqp::stop(amqp).await;
             drop((stop, leave));
             let _ = tokio::time::timeout(LEAVING_TIME, left).await;
             ended

@@ -111,5 +111,6 @@ async fn speak_http(
         .max_headers(MAX_HEADERS)
         .handshake(TokioIo::new(stream));
     let (sender, connection) = begun.await?;
-    Ok((sender, Driver(tokio::spawn(connection).abort_handle())))
+    let driver = tokio::spawn(connection.with_upgrades());
+    Ok((sender, Driver(driver.abort_handle())))
 }

@@ -58,6 +58,7 @@ struct Silence {
 
 /// The activity on one connection, which decides whether it is idle and may be evicted.
 pub struct Activity {
+    id: usize,
     all: Arc<Connections>,
     /// The number of requests being processed on the connection.
     requests: AtomicUsize,
@@ -76,7 +77,6 @@ pub struct Activity {
 
 /// A guard that counts a connection against the listener's limit until it is dropped.
 pub(crate) struct ConnectionSlot {
-    id: usize,
     pub(crate) activity: Arc<Activity>,
 }
 
@@ -113,7 +113,9 @@ impl Connections {
             let _ = tokio::time::timeout(RETRY, closed).await;
         }
         self.is_crowded.store(false, Ordering::Relaxed);
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let activity = Arc::new(Activity {
+            id,
             all: Arc::clone(self),
             requests: AtomicUsize::new(0),
             stream: OnceLock::new(),
@@ -126,9 +128,8 @@ impl Connections {
             asked_to_close: Arc::default(),
             of_address: Mutex::default(),
         });
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.open.lock().insert(id, Arc::clone(&activity));
-        ConnectionSlot { id, activity }
+        ConnectionSlot { activity }
     }
 
     /// Asks the connection that has been idle longest to close. Connections that are still sending
@@ -188,6 +189,13 @@ impl Activity {
     /// Stops counting the connection toward the limit of its address.
     pub fn exempt_from_address_limit(&self) {
         self.count_for_address(None);
+    }
+
+    /// Stops counting the connection toward any of the listener's limits.
+    pub fn exempt_from_limits(&self) {
+        self.exempt_from_address_limit();
+        self.all.open.lock().remove(&self.id);
+        self.all.closed.notify_waiters();
     }
 
     /// Sets or releases the permit that counts this connection against its address's limit.
@@ -272,9 +280,6 @@ impl Drop for RequestGuard<'_> {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.activity.count_for_address(None);
-        let all = &self.activity.all;
-        all.open.lock().remove(&self.id);
-        all.closed.notify_waiters();
+        self.activity.exempt_from_limits();
     }
 }

@@ -74,7 +74,7 @@ impl Front {
         checked
     }
 
-    fn check_greeting(&self, owner: &Process, greeting: Greeting) -> Result<(), String> {
+    pub(super) fn check_greeting(&self, owner: &Process, greeting: Greeting) -> Result<(), String> {
         if !greeting.serves {
             return Err(not_serving(owner));
         }
@@ -203,13 +203,13 @@ impl Front {
         self.until(|route| route.is_stopping).await;
     }
 
-    async fn replaced(&self, owner: &Process) {
+    pub(super) async fn replaced(&self, owner: &Process) {
         self.until(|route| route.owner.as_deref() != Some(owner))
             .await;
     }
 
     /// Resolves when a response from the owner can no longer be expected.
-    async fn lost(&self, owner: &Process, since: Instant, grace: Duration) {
+    pub(super) async fn lost(&self, owner: &Process, since: Instant, grace: Duration) {
         tokio::select! {
             () = self.replaced(owner) => tokio::time::sleep(grace).await,
             () = self.deadline_passed(since) => {}

@@ -10,6 +10,7 @@
 //! | `plugin_files` | delays requests until new plugin files have reached the database |
 //! | `term` | runs the routes while this host owns the store |
 //! | `forward`, `link`, `proof` | forward authenticated requests to another host |
+//! | `tunnel` | relays the connections of AMQP clients to the owner |
 //! | `reach` | tests the connections to other hosts before they are needed |
 //! | `rivals` | checks before claiming the store that no other host still serves |
 //! | `body` | streams response bodies |
@@ -30,6 +31,7 @@ mod request;
 mod rivals;
 mod service;
 mod term;
+mod tunnel;
 
 use std::io;
 use std::sync::Arc;
@@ -52,6 +54,7 @@ use self::proof::Secret;
 
 use self::service::FrontService;
 pub use self::term::Term;
+pub use self::tunnel::{NoOwner, Owner, TunnelHandler};
 use crate::app::{App, RequestIds};
 use crate::extract::{ExchangeBodies, LargeBatches};
 use crate::listener::{self, Stopped};
@@ -102,6 +105,7 @@ pub struct Front {
     ids: RequestIds,
     warnings: Throttle,
     plugin_files: std::sync::OnceLock<Arc<plugin_files::PluginFiles>>,
+    tunnels: std::sync::OnceLock<TunnelHandler>,
 }
 
 impl Front {
@@ -139,6 +143,7 @@ impl Front {
             ids: RequestIds::new(),
             warnings: Throttle::default(),
             plugin_files: std::sync::OnceLock::new(),
+            tunnels: std::sync::OnceLock::new(),
             options,
         }))
     }
@@ -280,6 +285,10 @@ impl Front {
                     4
                 };
                 self.links.pool.close_unused();
+                if let Some(term) = self.term().filter(|_| !self.member.is_confirmed()) {
+                    // Another host may have taken over, and clients reach it only by reconnecting.
+                    term.app.service.disconnect_all();
+                }
                 tokio::time::sleep(self.member.beat() / polls_per_beat).await;
             };
             tokio::select! {

@@ -20,6 +20,9 @@ pub(super) const HELLO: &str = "oncue-hello";
 /// The header that marks a forwarded request and names its original client.
 pub(super) const FORWARDED: &str = "oncue-forwarded";
 
+/// The header that asks for a tunnel and names the client whose connection it will carry.
+pub(super) const TUNNEL: &str = "oncue-tunnel";
+
 #[derive(Clone)]
 pub(super) struct Secret(Hmac<Sha256>);
 
@@ -109,6 +112,16 @@ impl Secret {
             .map_or_else(|| "-".to_owned(), |age| age.to_string());
         let words = format!("{client} {} {} {age}", puts.id, puts.window);
         self.sign(&format!("request {to} {method} {}", uri.path()), &words)
+    }
+
+    /// Returns the signed header that asks the given process for a tunnel.
+    pub(super) fn tunnel(&self, to: u64, client: SocketAddr) -> HeaderValue {
+        self.sign(&format!("tunnel {to}"), &client.to_string())
+    }
+
+    pub(super) fn read_tunnel(&self, me: u64, header: &HeaderValue) -> Option<SocketAddr> {
+        let words = self.verify(&format!("tunnel {me}"), header)?;
+        words.split(' ').next()?.parse().ok()
     }
 
     pub(super) fn read_forwarded(

@@ -62,6 +62,9 @@ impl FrontService {
         if let Some(greeting) = self.greet(&mut parts) {
             return (StatusCode::NO_CONTENT, [(HELLO, greeting)]).into_response();
         }
+        if let Some(response) = front.accept_tunnel(&mut parts, &self.connection) {
+            return response;
+        }
         let forwarded = self.forwarded(&mut parts);
         let endpoint =
             front

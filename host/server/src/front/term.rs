@@ -118,8 +118,11 @@ impl Front {
     pub async fn end_term(&self, term: Arc<Term>) {
         self.route.send_modify(|route| route.term = None);
         let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let service = &term.app.service;
+        service.disconnect_all();
         // The drain ends a bulk request that takes longer, which then reports its progress.
-        let _ = timeout(DRAIN_TIMEOUT / 2, term.bulk_requests.closed()).await;
+        let ended = async { tokio::join!(term.bulk_requests.closed(), service.all_disconnected()) };
+        let _ = timeout(DRAIN_TIMEOUT / 2, ended).await;
         // Unlike stopping the service, draining lets a get finish that has found a message.
         term.app.service.drain();
         let answered = async { tokio::join!(term.requests.closed(), term.bulk_requests.closed()) };

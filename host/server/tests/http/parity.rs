@@ -30,6 +30,7 @@ fn requests(operation: Operation) -> [&'static str; 2] {
         SettleLeases => [r#"POST /v1/leases/settle {"ack":["LEASE"]}"#, ""],
         ExtendLease => ["POST /v1/leases/LEASE/extend", ""],
         ListConsumers | CancelConsumer => ["", ""],
+        ListConnections | CloseConnection => ["", ""],
         BrowseMessages => ["GET /v1/queues/a/messages", "GET /queues/a/messages"],
         ShowMessage => ["GET /v1/queues/a/messages/ID", "GET /queues/a/messages/ID"],
         RemoveMessage => [

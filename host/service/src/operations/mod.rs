@@ -5,6 +5,7 @@
 
 mod backups;
 mod channels;
+mod connections;
 mod consumers;
 mod databases;
 mod dead_letters;
@@ -25,6 +26,7 @@ mod workers;
 
 pub use backups::Backups;
 pub use channels::Channels;
+pub use connections::Connections;
 pub use consumers::{Consumers, Receiver};
 pub use databases::Databases;
 pub use dead_letters::{DeadLetterReader, DeadLetters};

@@ -1,0 +1,152 @@
+//! Ends an open connection.
+//!
+//! The channels end first, and their last frames are still written. A client therefore gets the
+//! confirms for what was stored. After `connection.close-ok`, its messages have been returned and its
+//! exclusive queues are gone.
+
+use std::io;
+use std::time::Duration;
+
+use oncue_service::Disconnect;
+use tokio::time::timeout;
+
+use super::open::Connection;
+use crate::codec::Method;
+use crate::link::{End, Output};
+use crate::protocol::{close_frame, connection_frame};
+use crate::socket::Socket;
+use crate::{Exception, ReplyCode};
+
+/// How long the channels may take to finish before the server sends `connection.close`.
+const FINISH_TIME: Duration = Duration::from_secs(1);
+
+/// Why a connection ends.
+pub(super) enum Ending {
+    /// The client sent `connection.close`.
+    Requested,
+    /// The server closes the connection.
+    Forced(Exception, End),
+    /// The client missed two heartbeats.
+    Silent,
+    Lost(io::Error),
+}
+
+impl From<Exception> for Ending {
+    fn from(exception: Exception) -> Self {
+        Self::Forced(exception, End::Closed)
+    }
+}
+
+impl From<Disconnect> for Ending {
+    fn from(reason: Disconnect) -> Self {
+        let (detail, end) = match reason {
+            Disconnect::Operator => ("an operator closed the connection", End::Closed),
+            Disconnect::Credentials => (
+                "the token was altered, was revoked or has expired, or the host now requires one",
+                End::Closed,
+            ),
+            Disconnect::HostStopping => (
+                "the host is stopping or no longer owns the store; connect again",
+                End::HostStopping,
+            ),
+        };
+        Self::Forced(Exception::new(ReplyCode::ConnectionForced, detail), end)
+    }
+}
+
+impl Connection<'_> {
+    pub(super) async fn close(self, ending: Ending) {
+        let end = self.log_ending(&ending);
+        let (server, address, output) = (self.server, self.address, self.output);
+        let (channels, client, mut socket) = (self.channels, self.client, self.socket);
+        let (registration, memory) = (self.registration, self.memory);
+        let mut released = tokio::spawn(async move {
+            let error = channels.release(end).await;
+            drop((registration, memory));
+            error
+        });
+        let mut outcome = None;
+        let last_frame = match ending {
+            Ending::Requested => tokio::select! {
+                ended = &mut released => {
+                    outcome = Some(ended);
+                    Some(connection_frame(&Method::ConnectionCloseOk))
+                }
+                () = keep_writing(&mut socket, &output, true) => None,
+                _ = self.disconnected => None,
+                () = server.stopping() => None,
+            },
+            Ending::Forced(exception, _) => tokio::select! {
+                ended = timeout(FINISH_TIME, &mut released) => {
+                    outcome = ended.ok();
+                    Some(close_frame(&exception))
+                }
+                () = keep_writing(&mut socket, &output, false) => None,
+            },
+            Ending::Silent | Ending::Lost(_) => None,
+        };
+        output.close(last_frame.as_deref().unwrap_or_default());
+        output.take(&mut socket.unwritten);
+        client.is_gone.send_replace(true);
+        match last_frame {
+            Some(_) => socket.close().await,
+            None => drop(socket),
+        }
+        let outcome = match outcome {
+            Some(outcome) => outcome,
+            None => released.await,
+        };
+        // The client can no longer be told, and it may have lost a message without confirms.
+        if let Ok(Some(error)) = outcome {
+            server.report(address, "had an error while closing", &error);
+        }
+    }
+
+    /// Logs why the connection ends, and returns what that means for its channels.
+    fn log_ending(&self, ending: &Ending) -> End {
+        let address = self.address;
+        match ending {
+            Ending::Requested => {
+                tracing::debug!(%address, "AMQP connection closed by the client");
+                End::Closed
+            }
+            Ending::Forced(_, End::HostStopping) => End::HostStopping,
+            Ending::Forced(exception, end) => {
+                self.server.report(address, "closed", exception);
+                *end
+            }
+            Ending::Silent => {
+                let reason = "the client missed two heartbeats";
+                self.server.report(address, "closed", &reason);
+                End::Lost
+            }
+            Ending::Lost(error) => {
+                tracing::debug!(%address, %error, "AMQP connection lost");
+                End::Lost
+            }
+        }
+    }
+}
+
+/// Writes the channels' frames until the connection is lost. If `discards_input` is set, it also
+/// reads, so that it notices a client that disconnects.
+async fn keep_writing(socket: &mut Socket, output: &Output, discards_input: bool) {
+    loop {
+        if discards_input {
+            socket.input.clear();
+        }
+        if socket.is_flushed() {
+            output.written();
+            output.take(&mut socket.unwritten);
+        }
+        let is_flushed = socket.is_flushed();
+        tokio::select! {
+            moved = socket.transfer(discards_input) => {
+                if moved.is_err() {
+                    return;
+                }
+            }
+            () = output.filled(), if is_flushed => {}
+        }
+    }
+}

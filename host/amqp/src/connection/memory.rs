@@ -1,0 +1,92 @@
+//! Bounds the memory of the methods and messages that a connection has read.
+
+use std::sync::Arc;
+
+use oncue_access::quota::Share;
+
+use crate::link::{Backlog, Held};
+
+/// The connection stops reading while its channels have this many bytes to work on.
+const BACKLOG_LIMIT: usize = 4 << 20;
+
+/// The bytes that a connection may use without the host's pool. A client can therefore acknowledge
+/// and publish small messages however much memory other clients hold.
+pub(super) const ALLOWANCE: usize = 32 << 10;
+
+/// The unit in which memory is taken from the pool, so that few messages need its lock.
+const STEP: usize = 64 << 10;
+
+/// The memory that a method or message occupies besides its encoded fields and content.
+const OVERHEAD: usize = 512;
+
+/// Why a frame must wait.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shortage {
+    /// The connection's own channels are behind.
+    Backlog,
+    /// The host's pool, or the token's share of it, is used up.
+    Pool,
+}
+
+pub(super) struct Memory {
+    backlog: Arc<Backlog>,
+    share: Share,
+}
+
+impl Memory {
+    pub(super) fn new(share: Share) -> Self {
+        Self {
+            backlog: Arc::default(),
+            share,
+        }
+    }
+
+    /// Reserves `cost` bytes for a frame. `assembling` is the size of the unfinished messages.
+    pub(super) fn reserve(&mut self, cost: usize, assembling: usize) -> Result<(), Shortage> {
+        let backlog = self.backlog.bytes();
+        if backlog >= BACKLOG_LIMIT {
+            return Err(Shortage::Backlog);
+        }
+        let needed = from_pool(backlog + assembling + cost + OVERHEAD);
+        if needed <= self.share.amount() || self.share.resize(needed) {
+            return Ok(());
+        }
+        Err(Shortage::Pool)
+    }
+
+    /// Counts a method or message of `size` bytes until its channel has finished with it.
+    pub(super) fn hold(&self, size: usize) -> Held {
+        self.backlog.hold(size + OVERHEAD)
+    }
+
+    /// Returns the memory that is no longer used to the pool.
+    pub(super) fn release_unused(&mut self, assembling: usize) {
+        let needed = from_pool(self.backlog.bytes() + assembling);
+        if needed < self.share.amount() {
+            self.share.resize(needed);
+        }
+    }
+
+    /// Returns the backlog below which the connection should look at its memory again, if any.
+    pub(super) fn threshold(&self, shortage: Option<Shortage>) -> Option<usize> {
+        let backlog = self.backlog.bytes();
+        match shortage {
+            Some(Shortage::Backlog) => Some(BACKLOG_LIMIT / 4 * 3),
+            None if self.share.amount() == 0 => None,
+            Some(Shortage::Pool) | None => (backlog > 0).then_some(1),
+        }
+    }
+
+    /// Resolves when the backlog is below a threshold. It never resolves without one.
+    pub(super) async fn below(&self, threshold: Option<usize>) {
+        match threshold {
+            Some(limit) => self.backlog.below(limit).await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Returns how much of `used` must come from the pool.
+fn from_pool(used: usize) -> usize {
+    used.saturating_sub(ALLOWANCE).next_multiple_of(STEP)
+}

@@ -1,0 +1,19 @@
+//! Drives one client's connection on the host that serves it.
+//!
+//! | File | Purpose |
+//! |---|---|
+//! | `opening` | runs the handshake, logs the client in and applies the connection limit |
+//! | `open` | reads frames, writes frames, and stops reading when a limit is reached |
+//! | `channels` | starts and ends the channels' tasks |
+//! | `memory` | bounds the memory of what has been read |
+//! | `liveness` | decides when a silent client is dead |
+//! | `closing` | ends a connection in the right order |
+
+mod channels;
+mod closing;
+mod liveness;
+mod memory;
+mod open;
+mod opening;
+
+pub(crate) use self::opening::{HANDSHAKE_TIME, refuse, serve};

@@ -1,0 +1,307 @@
+//! The loop of an open connection.
+//!
+//! Back pressure is the absence of reading. While a limit is reached, frames stay in the socket and
+//! TCP slows the client down.
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use oncue_service::{ClientInfo, Disconnect, Login, Registration};
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+
+use super::channels::Channels;
+use super::closing::Ending;
+use super::liveness::{CONTENT_TIME, Liveness, Verdict};
+use super::memory::{ALLOWANCE, Memory, Shortage};
+use crate::codec::methods::ConnectionUpdateSecret;
+use crate::codec::{self, Frame, FrameKind, LongStr, Method};
+use crate::link::{Blocked, Client, End, Event, Output, Publish};
+use crate::protocol::{Machine, Negotiated, Step};
+use crate::server::Server;
+use crate::socket::{Moved, Socket};
+use crate::{Exception, ReplyCode};
+
+/// How often a connection that waits for the rate limit or the host's memory tries again.
+const RETRY: Duration = Duration::from_millis(10);
+
+/// How long a connection waits for the host's memory before the client is told that it is blocked.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+
+/// After a read of this size, the channels run before the connection reads again.
+const LARGE_READ: usize = 32 << 10;
+
+/// Why the connection is not reading.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pause {
+    Memory(Shortage),
+    RateLimit,
+    /// The client does not read the replies to its methods.
+    UnreadReplies,
+}
+
+pub(super) struct Connection<'a> {
+    pub(super) server: &'a Server,
+    pub(super) address: SocketAddr,
+    pub(super) socket: Socket,
+    pub(super) output: Arc<Output>,
+    pub(super) client: Arc<Client>,
+    pub(super) channels: Channels,
+    pub(super) registration: Registration,
+    pub(super) memory: Memory,
+    /// Resolves when the host must close the connection.
+    pub(super) disconnected: Pin<Box<dyn Future<Output = Disconnect> + Send>>,
+    machine: Machine,
+    /// The frames that the machine has produced and that are not in `output` yet.
+    replies: BytesMut,
+    frame_max: u32,
+    liveness: Liveness,
+    /// When the connection began to wait for the host's memory, and the notice to the client.
+    starved: Option<(Instant, Option<Blocked>)>,
+}
+
+impl<'a> Connection<'a> {
+    pub(super) fn new(
+        server: &'a Server,
+        socket: Socket,
+        login: Login,
+        negotiated: Negotiated,
+        address: SocketAddr,
+    ) -> Self {
+        let (properties, frame_max) = (negotiated.client, negotiated.frame_max);
+        let registration = login.register(ClientInfo {
+            name: properties.name,
+            library: properties.library,
+            heartbeat: negotiated.heartbeat,
+        });
+        let client = Arc::new(Client {
+            id: registration.id(),
+            session: login.session,
+            user: login.user,
+            virtual_host: server.virtual_host().to_owned(),
+            accepts_cancel: properties.accepts_cancel,
+            is_gone: watch::Sender::new(false),
+        });
+        tracing::debug!(%address, id = client.id, user = client.user, "AMQP connection opened");
+        Self {
+            server,
+            address,
+            socket,
+            output: Output::new(frame_max as usize, properties.accepts_blocked),
+            channels: Channels::new(&client),
+            memory: Memory::new(server.pools().memory.share(client.session.holder())),
+            client,
+            disconnected: Box::pin(registration.disconnected()),
+            registration,
+            machine: Machine::new(negotiated.channel_max, server.max_message_size()),
+            replies: BytesMut::new(),
+            frame_max,
+            liveness: Liveness::new(negotiated.heartbeat),
+            starved: None,
+        }
+    }
+
+    /// Serves the connection until it ends.
+    pub(super) async fn run(mut self) {
+        let Err(ending) = self.serve().await;
+        self.starved = None;
+        self.close(ending).await;
+    }
+
+    async fn serve(&mut self) -> Result<std::convert::Infallible, Ending> {
+        let period = self.liveness.period();
+        let mut ticks = interval_at(Instant::now() + period, period);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut stopping = std::pin::pin!(self.server.stopping());
+        loop {
+            let pause = self.process_input()?;
+            let shortage = match pause {
+                Some(Pause::Memory(shortage)) => Some(shortage),
+                _ => None,
+            };
+            // The threshold is chosen first, so that memory which is freed in between is noticed.
+            let threshold = self.memory.threshold(shortage);
+            self.memory.release_unused(self.machine.assembling());
+            self.note_starvation(shortage == Some(Shortage::Pool));
+            self.take_output();
+            let is_flushed = self.socket.is_flushed();
+            let must_poll = pause == Some(Pause::RateLimit) || self.starved.is_some();
+            tokio::select! {
+                moved = self.socket.transfer(pause.is_none()) => {
+                    let moved = moved.map_err(Ending::Lost)?;
+                    self.count(moved, pause);
+                    if moved.read >= LARGE_READ {
+                        tokio::task::yield_now().await;
+                    }
+                }
+                () = self.output.filled(), if is_flushed => {}
+                (number, result) = self.channels.ended() => self.channel_ended(number, result)?,
+                () = self.memory.below(threshold) => {}
+                () = retry_delay(), if must_poll => {}
+                _ = ticks.tick() => self.tick(pause)?,
+                reason = &mut self.disconnected => return Err(reason.into()),
+                () = &mut stopping => return Err(Disconnect::HostStopping.into()),
+            }
+        }
+    }
+
+    /// Processes the complete frames in the read buffer, unless a limit stops it.
+    fn process_input(&mut self) -> Result<Option<Pause>, Ending> {
+        if self.output.is_backed_up() {
+            return Ok(Some(Pause::UnreadReplies));
+        }
+        loop {
+            let parsed = Frame::parse(&self.socket.input, self.frame_max);
+            let Some(frame) = parsed.map_err(Exception::from)? else {
+                return Ok(None);
+            };
+            let cost = self.machine.cost(&frame);
+            if cost > 0
+                && let Err(shortage) = self.memory.reserve(cost, self.machine.assembling())
+            {
+                return Ok(Some(Pause::Memory(shortage)));
+            }
+            if frame.kind == FrameKind::Method && !self.registration.is_within_rate() {
+                return Ok(Some(Pause::RateLimit));
+            }
+            let (number, size) = (frame.channel, frame.size());
+            let step = self.machine.receive(frame, &mut self.replies);
+            self.socket.input.advance(size);
+            self.perform(step?, number, size)?;
+            self.send_replies();
+        }
+    }
+
+    fn perform(&mut self, step: Step, number: u16, frame_size: usize) -> Result<(), Ending> {
+        match step {
+            Step::Continue => {}
+            Step::Publish(message) => {
+                self.liveness.finished_message();
+                let size = message.properties.len() + message.body.len();
+                let publish = Publish {
+                    held: self.memory.hold(size),
+                    method: message.method,
+                    properties: message.properties,
+                    body: message.body,
+                };
+                self.channels.send(number, Event::Publish(publish), None);
+            }
+            Step::Method(method) => {
+                let held = Some(self.memory.hold(frame_size));
+                self.channels.send(number, Event::Method(method), held);
+            }
+            Step::Open => {
+                let holder = self.client.session.holder();
+                let permit = self.server.pools().channels.take_one(holder);
+                let permit = permit.map_err(|error| {
+                    let refusal = Exception::new(ReplyCode::NotAllowed, error.message);
+                    refusal.during(Method::ChannelOpen.id())
+                })?;
+                self.channels.open(number, &self.output, permit);
+            }
+            Step::End => self.channels.send(number, Event::End(End::Closed), None),
+            Step::UpdateSecret(token) => self.update_secret(&token)?,
+            Step::Close => return Err(Ending::Requested),
+        }
+        Ok(())
+    }
+
+    fn update_secret(&mut self, token: &LongStr) -> Result<(), Exception> {
+        let token = String::from_utf8_lossy(&token.0);
+        self.registration.check_token(&token).map_err(|error| {
+            let detail = format!("New secret was refused: {}", error.message);
+            Exception::new(ReplyCode::NotAllowed, detail).during(ConnectionUpdateSecret::ID)
+        })?;
+        codec::write_method(&mut self.replies, 0, &Method::ConnectionUpdateSecretOk);
+        Ok(())
+    }
+
+    fn channel_ended(&mut self, number: u16, result: Result<(), Exception>) -> Result<(), Ending> {
+        if let Err(error) = &result {
+            let (address, error) = (self.address, error.to_string());
+            tracing::debug!(%address, channel = number, error, "AMQP channel closed");
+        }
+        self.machine
+            .channel_ended(number, result, &mut self.replies)?;
+        self.send_replies();
+        Ok(())
+    }
+
+    fn send_replies(&mut self) {
+        if !self.replies.is_empty() {
+            self.output.send_frames(&self.replies);
+            self.replies.clear();
+        }
+    }
+
+    /// Moves the channels' frames to the socket, and updates the figures that operators see.
+    fn take_output(&mut self) {
+        if self.socket.is_flushed() {
+            self.output.take(&mut self.socket.unwritten);
+        }
+        let counters = self.registration.counters();
+        let channels = self.channels.count() as u32;
+        counters.channels.store(channels, Relaxed);
+        counters.is_blocked.store(self.output.is_blocked(), Relaxed);
+    }
+
+    fn count(&mut self, moved: Moved, pause: Option<Pause>) {
+        let counters = self.registration.counters();
+        let (read, written) = (moved.read as u64, moved.written as u64);
+        counters.received_bytes.fetch_add(read, Relaxed);
+        counters.sent_bytes.fetch_add(written, Relaxed);
+        // Heartbeats are not read while replies are backed up, so reading them counts instead.
+        if read > 0 || (written > 0 && pause == Some(Pause::UnreadReplies)) {
+            self.liveness.heard();
+        }
+        if self.socket.is_flushed() {
+            self.output.written();
+        }
+    }
+
+    fn note_starvation(&mut self, is_starved: bool) {
+        if !is_starved {
+            self.starved = None;
+            return;
+        }
+        let (since, notice) = self.starved.get_or_insert_with(|| (Instant::now(), None));
+        if notice.is_none() && since.elapsed() >= BLOCKED_AFTER {
+            *notice = Some(self.output.outbox(0).block("low on memory"));
+        }
+    }
+
+    fn tick(&mut self, pause: Option<Pause>) -> Result<(), Ending> {
+        // The client's heartbeats cannot be read while the host makes it wait.
+        if matches!(pause, Some(Pause::Memory(_) | Pause::RateLimit)) {
+            self.liveness.heard();
+        }
+        let is_behind = pause == Some(Pause::Memory(Shortage::Backlog));
+        if is_behind || self.machine.assembling() <= ALLOWANCE {
+            self.liveness.finished_message();
+        }
+        match self.liveness.tick() {
+            Verdict::Alive => {}
+            Verdict::Silent => return Err(Ending::Silent),
+            Verdict::Unfinished => {
+                let seconds = CONTENT_TIME.as_secs();
+                let detail = format!("a message's body did not arrive within {seconds} s");
+                return Err(Exception::new(ReplyCode::ResourceError, detail).into());
+            }
+        }
+        self.socket.shrink();
+        if self.liveness.has_heartbeats() && self.socket.is_flushed() {
+            codec::write_heartbeat(&mut self.replies);
+            self.send_replies();
+        }
+        Ok(())
+    }
+}
+
+/// Waits for [`RETRY`]. Unlike `sleep`, it reads no clock unless it is polled.
+async fn retry_delay() {
+    sleep(RETRY).await;
+}

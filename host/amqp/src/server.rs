@@ -1,0 +1,259 @@
+//! Accepts AMQP connections, and owns the limits that they share.
+
+use std::fmt::Display;
+use std::io;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Buf as _;
+use oncue_access::quota::Pool;
+use oncue_access::throttle::Throttle;
+use oncue_net::Tls;
+use oncue_net::listener::{Connection, Limits, Listener, Protocol};
+use oncue_net::tunnel::{ByteStream, Tunnel};
+use oncue_service::Service;
+use tokio::net::TcpSocket;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::codec::PROTOCOL_HEADER;
+use crate::connection::{self, HANDSHAKE_TIME};
+use crate::protocol::close_frame;
+use crate::socket::Socket;
+use crate::{Exception, ReplyCode, relay};
+
+/// The host allows this many channels for each connection that it allows.
+const CHANNELS_PER_CONNECTION: usize = 8;
+
+/// The host allows at least this many channels, so that one connection can use all of its own.
+const MIN_CHANNELS: usize = 4_096;
+
+/// The number of sockets beyond [`Options::max_connections`] that the server may open, for clients
+/// that are logging in or being refused.
+pub const SPARE_SOCKETS: usize = 128;
+
+/// The settings of the AMQP listener.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The name of the only virtual host.
+    pub virtual_host: String,
+    /// The maximum number of open connections.
+    pub max_connections: usize,
+    /// The connection limit per client address. `None` means a quarter of all connections, and no
+    /// limit for loopback.
+    pub max_connections_per_address: Option<usize>,
+    /// The maximum size of a message's body, in bytes.
+    pub max_message_size: usize,
+    /// The total memory for messages that have been read and are not stored yet, in bytes.
+    pub memory: usize,
+    /// How long connections may take to close when the server stops.
+    pub stop_time: Duration,
+    /// The TLS certificate, or `None` for plain AMQP.
+    pub tls: Option<Tls>,
+}
+
+/// Where a new connection is served.
+pub enum Route {
+    /// This host runs the queue manager.
+    Local(Service),
+    /// Another host owns the store.
+    Relay(Tunnel),
+    /// No host can serve the connection, for this reason.
+    Refuse(String),
+}
+
+/// Finds the route for a client with the given address.
+pub type Router =
+    Arc<dyn Fn(SocketAddr) -> Pin<Box<dyn Future<Output = Route> + Send>> + Send + Sync>;
+
+/// The AMQP server of one host. It outlives the host's terms as a shared store's owner. Cheap to
+/// clone.
+#[derive(Clone)]
+pub struct Server(Arc<Inner>);
+
+struct Inner {
+    options: Options,
+    pools: Pools,
+    /// Each connection holds a receiver, so the channel closes when the last one has ended.
+    is_stopping: watch::Sender<bool>,
+    warnings: Throttle,
+}
+
+/// The resources of which each token may use a share.
+pub(crate) struct Pools {
+    pub(crate) connections: Arc<Pool>,
+    pub(crate) channels: Arc<Pool>,
+    pub(crate) memory: Arc<Pool>,
+}
+
+impl Server {
+    /// Creates a server that does not listen yet.
+    pub fn new(options: Options) -> Self {
+        let (connections, setting) = (options.max_connections, Some("amqp-max-connections"));
+        let channels = MIN_CHANNELS.max(connections.saturating_mul(CHANNELS_PER_CONNECTION));
+        Self(Arc::new(Inner {
+            pools: Pools {
+                connections: Pool::new(connections, "AMQP connections", setting),
+                channels: Pool::new(channels, "AMQP channels", setting),
+                memory: Pool::new(options.memory, "bytes for AMQP", Some("body-limit")),
+            },
+            options,
+            is_stopping: watch::Sender::new(false),
+            warnings: Throttle::default(),
+        }))
+    }
+
+    /// Starts to accept connections, and returns a future that serves them until `shutdown`
+    /// resolves. That future then closes every connection with code 320.
+    ///
+    /// # Errors
+    /// Fails if the listener cannot be configured.
+    pub fn listen<S: Future<Output = ()> + Send>(
+        self,
+        listener: TcpListener,
+        router: Router,
+        shutdown: S,
+    ) -> io::Result<impl Future<Output = ()> + Send + use<S>> {
+        let mut listener = self.configure(listener)?;
+        Ok(async move {
+            let mut shutdown = pin!(shutdown);
+            loop {
+                let (stream, address) = tokio::select! {
+                    accepted = listener.accept() => accepted,
+                    () = &mut shutdown => break,
+                };
+                let (server, router) = (self.clone(), Arc::clone(&router));
+                tokio::spawn(async move { server.accept(stream, address, &router).await });
+            }
+            drop(listener);
+            self.0.is_stopping.send_replace(true);
+            let closed = timeout(self.0.options.stop_time, self.0.is_stopping.closed());
+            if closed.await.is_err() {
+                tracing::warn!("stopping although some AMQP connections have not closed");
+            }
+        })
+    }
+
+    fn configure(&self, listener: TcpListener) -> io::Result<Listener> {
+        let options = &self.0.options;
+        // Accepted sockets inherit the option, which detects a dead client that has no heartbeats.
+        let socket = TcpStream::from(OwnedFd::from(listener.try_clone()?));
+        TcpSocket::from_std_stream(socket).set_keepalive(true)?;
+        let limits = Limits {
+            // A client over the limit still needs a socket, to learn why it is refused.
+            max_connections: options.max_connections.saturating_add(SPARE_SOCKETS / 4),
+            max_connections_per_address: options.max_connections_per_address,
+            max_closing: SPARE_SOCKETS / 2,
+            // This never ends an open connection, and the handshake has its own timeouts.
+            idle_time: Duration::from_secs(600),
+            crowded_idle_time: Duration::from_secs(1),
+            handshake_time: HANDSHAKE_TIME,
+        };
+        let refusal = |detail| close_frame(&Exception::new(ReplyCode::NotAllowed, detail)).freeze();
+        let protocol = Protocol {
+            alpn: b"amqp",
+            rejected_preface: b"",
+            refusal_when_full: refusal(
+                "the host has no free connection; raise amqp-max-connections",
+            ),
+            refusal_per_address: refusal(
+                "this address has too many connections; raise connections-per-address",
+            ),
+        };
+        Listener::new(listener, limits, protocol, options.tls.clone())
+    }
+
+    async fn accept(&self, stream: Connection, address: SocketAddr, router: &Router) {
+        let _counted = self.0.is_stopping.subscribe();
+        let activity = Arc::clone(stream.activity());
+        let mut socket = Socket::new(Box::new(stream));
+        let routed = async {
+            let is_amqp = timeout(HANDSHAKE_TIME, read_header(&mut socket)).await;
+            match is_amqp.unwrap_or_else(|late| Err(late.into()))? {
+                true => Ok(Some(router(address).await)),
+                false => io::Result::Ok(None),
+            }
+        };
+        let route = tokio::select! {
+            route = routed => route,
+            () = self.stopping() => return,
+        };
+        let Ok(route) = route else { return };
+        // The futures are boxed so that a connection occupies only the memory of its own route.
+        match route {
+            Some(Route::Local(service)) => {
+                let activity = Some(&*activity);
+                Box::pin(connection::serve(self, &service, socket, address, activity)).await;
+            }
+            Some(Route::Relay(tunnel)) => {
+                Box::pin(relay::run(self, socket, tunnel, &activity)).await;
+            }
+            Some(Route::Refuse(reason)) => {
+                let reason = Exception::new(ReplyCode::ConnectionForced, reason);
+                Box::pin(connection::refuse(self, socket, address, reason)).await;
+            }
+            None => {
+                self.report(address, "refused", &"the client does not speak AMQP 0-9-1");
+                // The specification asks the server to answer with the version that it supports.
+                socket.send(&PROTOCOL_HEADER[..]);
+                Box::pin(socket.hang_up()).await;
+            }
+        }
+    }
+
+    /// Serves a connection that a follower relays. The follower has read the protocol header.
+    pub async fn serve_relayed(
+        self,
+        service: Service,
+        stream: Box<dyn ByteStream>,
+        address: SocketAddr,
+    ) {
+        let _counted = self.0.is_stopping.subscribe();
+        connection::serve(&self, &service, Socket::new(stream), address, None).await;
+    }
+
+    pub(crate) fn virtual_host(&self) -> &str {
+        &self.0.options.virtual_host
+    }
+
+    pub(crate) fn max_message_size(&self) -> usize {
+        self.0.options.max_message_size
+    }
+
+    pub(crate) fn pools(&self) -> &Pools {
+        &self.0.pools
+    }
+
+    /// Resolves when the server stops.
+    pub(crate) async fn stopping(&self) {
+        // The sender lives in `self`, so the wait cannot fail.
+        let _ = self.0.is_stopping.subscribe().wait_for(|it| *it).await;
+    }
+
+    /// Logs a problem with a connection. Only some are warnings, so that a client which reconnects
+    /// in a loop cannot flood the log.
+    pub(crate) fn report(&self, address: SocketAddr, what: &str, reason: &dyn Display) {
+        let reason = reason.to_string();
+        if self.0.warnings.is_due() {
+            tracing::warn!(%address, reason, "AMQP connection {what}");
+        } else {
+            tracing::debug!(%address, reason, "AMQP connection {what}");
+        }
+    }
+}
+
+/// Reads the protocol header, and returns whether it is that of AMQP 0-9-1.
+async fn read_header(socket: &mut Socket) -> io::Result<bool> {
+    /// The header that some older clients send for the same protocol.
+    const OLD_HEADER: &[u8; 8] = b"AMQP\x01\x01\x00\x09";
+
+    while socket.input.len() < PROTOCOL_HEADER.len() {
+        socket.transfer(true).await?;
+    }
+    let is_amqp = socket.input.starts_with(PROTOCOL_HEADER) || socket.input.starts_with(OLD_HEADER);
+    socket.input.advance(PROTOCOL_HEADER.len());
+    Ok(is_amqp)
+}

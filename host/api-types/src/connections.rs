@@ -1,0 +1,31 @@
+//! The connections of AMQP clients.
+
+use oncue_core::time::Timestamp;
+
+api_types! {
+    /// An open connection of an AMQP client.
+    pub struct ConnectionView as Connection {
+        /// The connection's id.
+        pub id: u64,
+        /// The name that the client gave its connection, if any.
+        pub name: Option<String>,
+        /// The name and version of the client's library, if it reported them.
+        pub library: Option<String>,
+        /// The name of the token that the client uses, or `local` on a host without tokens.
+        pub identity: String,
+        /// The client's address and port.
+        pub address: String,
+        /// When the connection was opened.
+        pub since: Timestamp as u64,
+        /// The negotiated heartbeat timeout in seconds, or 0 if heartbeats are off.
+        pub heartbeat: u32,
+        /// The number of open channels.
+        pub channels: u32,
+        /// Whether the host has blocked the client's publishing.
+        pub blocked: bool,
+        /// The number of bytes received from the client.
+        pub received_bytes: u64,
+        /// The number of bytes sent to the client.
+        pub sent_bytes: u64,
+    }
+}

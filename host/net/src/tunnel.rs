@@ -1,0 +1,28 @@
+//! A byte stream between two hosts, made by upgrading an HTTP connection.
+
+use std::pin::Pin;
+
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A stream of bytes in both directions.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+/// A stream to the host that owns a shared store, which carries one client's connection.
+pub struct Tunnel {
+    pub stream: Box<dyn ByteStream>,
+    /// Resolves when that host has been replaced or has gone silent. The stream may never report
+    /// that.
+    pub lost: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+/// Waits for an HTTP upgrade to complete, and returns the connection's stream.
+///
+/// # Errors
+/// Fails if the connection closes first, or was not upgraded.
+pub async fn upgraded(upgrade: OnUpgrade) -> hyper::Result<Box<dyn ByteStream>> {
+    Ok(Box::new(TokioIo::new(upgrade.await?)))
+}
