@@ -141,7 +141,10 @@ fn host_view(row: &HostRow, roster: &Roster) -> HostView {
         .candidates()
         .iter()
         .any(|it| it.nonce == report.nonce);
-    let trouble = report.trouble.as_deref().unwrap_or("its copy is behind");
+    let trouble = match roster.is_too_old(report) {
+        true => "its version cannot open a store that uses exchanges or AMQP; upgrade it",
+        false => report.trouble.as_deref().unwrap_or("its copy is behind"),
+    };
     HostView {
         name: report.identity.name.clone(),
         url: Some(report.identity.url.clone()),

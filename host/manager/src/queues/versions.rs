@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use oncue_core::code::Code;
+use oncue_core::definition::Fault;
+use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Commit;
 use parking_lot::Mutex;
@@ -38,11 +40,6 @@ struct Pending {
 }
 
 impl AmqpGate {
-    /// Records that the store has the row.
-    pub(crate) fn set_marked(&self) {
-        self.is_marked.store(true, Ordering::Release);
-    }
-
     /// Returns whether the store may contain data that older versions do not understand.
     pub(crate) fn is_used(&self) -> bool {
         // In this order, because the commit is removed only after the flag has been set.
@@ -60,37 +57,66 @@ impl ManagerState {
     /// Call it before submitting the unit of work that stores any of them.
     ///
     /// # Errors
-    /// `not-supported`, naming a host or worker that must be upgraded first, or a failed write.
+    /// `not-supported`, naming a host or worker that must be upgraded first.
     #[inline]
     pub(crate) fn require_amqp(&self) -> Result<(), ApiError> {
         match self.amqp_gate.is_marked.load(Ordering::Acquire) {
             true => Ok(()),
-            false => self.mark_for_amqp(),
+            false => self.check_amqp().map(|()| self.mark_for_amqp()),
         }
     }
 
+    /// Works like [`Self::require_amqp`], but does not mark the store.
     #[cold]
-    fn mark_for_amqp(&self) -> Result<(), ApiError> {
-        let gate = &self.amqp_gate;
-        let mut pending = gate.pending.lock();
-        if gate.is_marked.load(Ordering::Acquire) {
+    fn check_amqp(&self) -> Result<(), ApiError> {
+        if self.amqp_gate.is_used() {
             return Ok(());
-        }
-        match pending.commit.as_mut().map(Commit::try_answer) {
-            Some(None) => return Ok(()),
-            Some(Some(Ok(_))) => {
-                gate.set_marked();
-                pending.commit = None;
-                return Ok(());
-            }
-            // A failed write is repeated.
-            Some(Some(Err(_))) | None => {}
         }
         if let Some(host) = self.member().and_then(|member| member.host_without_amqp()) {
             return Err(too_old("host", &host.name, &host.version));
         }
-        if let Some((name, version)) = &pending.old_worker {
-            return Err(too_old("worker", name, version));
+        match &self.amqp_gate.pending.lock().old_worker {
+            Some((name, version)) => Err(too_old("worker", name, version)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns why a queue cannot be defined yet, if it has an encoded name.
+    pub(crate) fn encoded_name_fault(&self, queue: &QueueName) -> Option<Fault> {
+        let error = queue.is_encoded().then(|| self.check_amqp().err())??;
+        Some(Fault {
+            path: Vec::new(),
+            message: format!("has an AMQP name, but {}", error.message),
+        })
+    }
+
+    /// Records that the store has [`AMQP_ROW`].
+    pub(crate) fn note_amqp_row(&self) {
+        self.amqp_gate.is_marked.store(true, Ordering::Release);
+        if let Some(member) = self.member() {
+            member.announce_amqp();
+        }
+    }
+
+    /// Submits [`AMQP_ROW`], unless it is stored or is being stored.
+    #[cold]
+    pub(crate) fn mark_for_amqp(&self) {
+        let mut pending = self.amqp_gate.pending.lock();
+        if self.amqp_gate.is_marked.load(Ordering::Acquire) {
+            return;
+        }
+        match pending.commit.as_mut().map(Commit::try_answer) {
+            Some(None) => return,
+            Some(Some(Ok(_))) => {
+                self.note_amqp_row();
+                pending.commit = None;
+                return;
+            }
+            // A failed write is repeated.
+            Some(Some(Err(_))) | None => {}
+        }
+        if let Some(member) = self.member() {
+            member.announce_amqp();
         }
         // The store applies units in order, so the row is durable before the caller's data.
         pending.commit = Some(self.store.commit(Unit {
@@ -101,7 +127,6 @@ impl ManagerState {
             }],
             ..Unit::default()
         }));
-        Ok(())
     }
 }
 

@@ -170,6 +170,7 @@ fn check_plan(
         }
         found.extend(find_cycle(name, next));
         found.extend(home_fault(cx, name, definition));
+        found.extend(cx.shared.encoded_name_fault(name));
         found.extend(channels.usage_fault(name, definition));
         let found = found.into_iter();
         faults.extend(found.map(|fault| under(Defined::Queue, name.as_str(), fault)));

@@ -232,6 +232,7 @@ fn claimed_queues(
         let mut faults = definition.check_for(queue);
         faults.extend(catalog.backout_cycle(queue, &definition));
         faults.extend(channels.usage_fault(queue, &definition));
+        faults.extend(catalog.shared.encoded_name_fault(queue));
         refuse_faults("queue", queue.as_str(), &faults)?;
         let holder = catalog.plugins.values().find(|other| {
             let mut queues = other.definitions.iter().flat_map(|it| &it.queues);

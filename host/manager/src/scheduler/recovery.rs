@@ -103,7 +103,7 @@ impl Manager {
                     self.schedules.recover(&self.cx.catalog, &name, last);
                 }
                 RecordKind::Process if name == GUARD_ROW => {}
-                RecordKind::Process if name == AMQP_ROW => self.shared.amqp_gate.set_marked(),
+                RecordKind::Process if name == AMQP_ROW => self.shared.note_amqp_row(),
                 RecordKind::Process => {
                     let row: ProcessRow = read(*kind, name, bytes)?;
                     let name = valid(ProcessName::new(name))?;

@@ -15,15 +15,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::database::{Connection, Database, Lease, State};
-use super::roster::{Condition, HostReport, Roster, UNFIT};
+use super::roster::{AMQP_IN_USE, AMQP_NOTE, Condition, HostReport, Roster, UNFIT};
 use crate::clock::Clock;
 use crate::random::Random;
 
 /// The default duration of the owner's lease.
 pub const LEASE: Duration = Duration::from_secs(5);
-
-/// The status note of a host that understands exchanges, declared queues and AMQP properties.
-const AMQP_NOTE: &str = "amqp";
 
 const BEATS_PER_LEASE: u32 = 5;
 
@@ -130,7 +127,7 @@ impl Member {
                 nonce,
                 identity: identity.clone(),
                 trouble: Some(starting.clone()),
-                notes: [(AMQP_NOTE.to_owned(), "1".to_owned())].into(),
+                notes: [(AMQP_NOTE.to_owned(), String::new())].into(),
                 ..HostReport::default()
             },
             caught_up: clock.stopwatch(),
@@ -282,6 +279,11 @@ impl Member {
     #[must_use]
     pub fn roster(&self) -> Option<Arc<Roster>> {
         self.host_state.lock().roster.clone()
+    }
+
+    /// Tells the other hosts that the store has data which only hosts with AMQP can open.
+    pub fn announce_amqp(&self) {
+        self.note(AMQP_NOTE, Some(AMQP_IN_USE.to_owned()));
     }
 
     /// Returns a running host whose version is too old for exchanges and AMQP, if there is one.

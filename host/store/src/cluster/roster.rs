@@ -13,6 +13,12 @@ use super::member::Identity;
 /// as the store's owner.
 pub const UNFIT: &str = "unfit: ";
 
+/// The status note of a host that understands exchanges, declared queues and AMQP properties.
+pub(super) const AMQP_NOTE: &str = "amqp";
+
+/// The value of [`AMQP_NOTE`] on a host that has found any of them in the store.
+pub(super) const AMQP_IN_USE: &str = "in-use";
+
 /// The status that a host publishes about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostReport {
@@ -162,13 +168,20 @@ impl Roster {
         self.followers(|trouble| trouble.is_some_and(|it| it.starts_with(UNFIT)))
     }
 
+    /// Returns whether a host's version is too old to open the store.
+    #[must_use]
+    pub fn is_too_old(&self, host: &HostReport) -> bool {
+        let mut notes = self.hosts.iter().filter_map(|it| it.report.notes.get(AMQP_NOTE));
+        !host.notes.contains_key(AMQP_NOTE) && notes.any(|note| note == AMQP_IN_USE)
+    }
+
     fn followers(&self, wanted: impl Fn(Option<&str>) -> bool) -> Vec<&HostReport> {
         let lease = &self.state.lease;
         let alive = self.hosts.iter().filter(|host| self.is_alive(host));
         let mut found: Vec<_> = alive
             .map(|host| &host.report)
             .filter(|it| it.nonce != lease.nonce && it.lag < lease.length)
-            .filter(|it| wanted(it.trouble.as_deref()))
+            .filter(|it| wanted(it.trouble.as_deref()) && !self.is_too_old(it))
             .collect();
         found.sort_by_key(|it| it.lag);
         found

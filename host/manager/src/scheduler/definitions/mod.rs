@@ -59,6 +59,9 @@ impl Manager {
                 }
             }
         }
+        if new.iter().any(|(name, _)| name.is_encoded()) {
+            self.shared.mark_for_amqp();
+        }
         let made = prepare_queues(&mut self.cx.catalog, &self.schedules, new, &mut rows, now);
         let staged = Staged {
             frozen,

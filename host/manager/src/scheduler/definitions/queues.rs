@@ -324,11 +324,9 @@ pub(crate) fn check_queue(
     faults.extend(home_fault(cx, name, definition));
     faults.extend(declared::home_fault(&cx.shared, name, definition));
     faults.extend(channels.usage_fault(name, definition));
+    faults.extend(cx.shared.encoded_name_fault(name));
     if faults.is_empty() {
-        return match name.is_encoded() {
-            true => cx.shared.require_amqp(),
-            false => Ok(()),
-        };
+        return Ok(());
     }
     Err(invalid(format!("queue \"{name}\" is not valid"), faults))
 }
