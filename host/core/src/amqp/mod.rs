@@ -10,6 +10,8 @@ pub mod names;
 mod properties;
 mod publication;
 mod table;
+#[cfg(test)]
+mod tests;
 mod value;
 
 pub use cursor::Malformed;

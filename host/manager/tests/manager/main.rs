@@ -10,6 +10,7 @@
 mod about_to_poll;
 mod alarm_queues;
 mod alarms;
+mod amqp_messages;
 mod backups;
 mod batches;
 mod change;

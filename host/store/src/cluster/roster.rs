@@ -171,7 +171,10 @@ impl Roster {
     /// Returns whether a host's version is too old to open the store.
     #[must_use]
     pub fn is_too_old(&self, host: &HostReport) -> bool {
-        let mut notes = self.hosts.iter().filter_map(|it| it.report.notes.get(AMQP_NOTE));
+        let mut notes = self
+            .hosts
+            .iter()
+            .filter_map(|it| it.report.notes.get(AMQP_NOTE));
         !host.notes.contains_key(AMQP_NOTE) && notes.any(|note| note == AMQP_IN_USE)
     }
 

@@ -1,5 +1,6 @@
 //! Managers on disk, and between them a link on which the test carries each request by hand.
 
+mod amqp;
 mod definitions;
 mod delivery;
 mod groups;

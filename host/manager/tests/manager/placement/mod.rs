@@ -14,6 +14,7 @@ use crate::values::{Pairs, plain};
 mod fitting;
 mod leaving;
 mod load;
+mod versions;
 
 const ON_WORKERS: Pairs<'_> = &[("runs-on", "worker")];
 

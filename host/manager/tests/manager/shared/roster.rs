@@ -1,8 +1,11 @@
 //! What people see of the hosts, and the alarms about them.
 
+use oncue_core::code::Code;
 use oncue_manager::contract::hosts::hosts_view;
 
 use super::{HOUR, Owner, World};
+use crate::amqp_messages::published;
+use crate::values::request;
 
 fn raised(owner: &mut Owner) -> Vec<&'static str> {
     let handle = owner.rig.handle.clone();
@@ -82,4 +85,28 @@ fn a_roster_that_cannot_be_read_is_one_alarm_and_accuses_no_host() {
         a.rig.handle.hosts().summary,
         "a cannot reach the database: connection refused"
     );
+}
+
+#[test]
+fn amqp_waits_for_an_older_host_and_then_keeps_it_from_taking_over() {
+    let world = World::new();
+    let (mut a, mut old) = (world.own("a", 0), world.join("old", 0));
+    old.member.note("amqp", None);
+    world.pass(2, &mut a, || _ = old.follow());
+    a.rig.define("q", &[]);
+    let publish = |a: &mut Owner| a.rig.put_all(vec![request("q", "m", published(None))]);
+    let refusal = publish(&mut a).unwrap_err();
+    assert_eq!(refusal.code, Code::NotSupported);
+    assert!(refusal.message.contains("host \"old\""), "{refusal}");
+    assert!(a.rig.try_define("celery~40host", &[]).is_err());
+    assert_eq!(a.rig.handle.hosts().candidates(), 1);
+
+    // The old host stops reporting.
+    world.pass(10, &mut a, || ());
+    publish(&mut a).unwrap();
+    world.pass(2, &mut a, || _ = old.follow());
+    publish(&mut a).unwrap();
+    let view = a.rig.handle.hosts();
+    assert_eq!(view.candidates(), 0);
+    assert!(view.hosts[1].trouble.as_ref().unwrap().contains("upgrade"));
 }

@@ -1,0 +1,229 @@
+//! A message keeps its exchange, routing key and AMQP properties wherever it goes.
+
+use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
+use oncue_core::code::Code;
+use oncue_core::message::Header;
+use oncue_core::outcome::CallEnd;
+use oncue_manager::ApiError;
+use oncue_manager::api::Edit;
+use oncue_manager::contract::amqp::{options_of, restore};
+use oncue_manager::contract::port::{Got, PortError, PutOptions};
+use oncue_manager::contract::task::Delivered;
+use oncue_manager::tasks::TaskSession;
+use oncue_store::Store;
+
+use crate::rig::Rig;
+use crate::values::name;
+
+/// A 16-bit integer, an array and a string.
+const HEADERS: &[u8] = b"\x01ns\0\x05\x01aA\0\0\0\x01V\x06regionS\0\0\0\x02eu";
+
+/// Returns the options of a publish with typed headers and a binary correlation id.
+pub(crate) fn published(reply_to: Option<&str>) -> PutOptions {
+    options(&Properties {
+        headers: Some(TableRef::new(HEADERS).unwrap()),
+        delivery_mode: Some(2),
+        correlation_id: Some(b"\xff\x01"),
+        reply_to: reply_to.map(str::as_bytes),
+        user_id: Some(b"shop"),
+        ..Properties::default()
+    })
+    .unwrap()
+}
+
+fn options(properties: &Properties<'_>) -> Result<PutOptions, ApiError> {
+    options_of(Publication::new("shop", "order.new", &properties.encode()).unwrap())
+}
+
+fn with_headers(headers: &[(&str, FieldValue)]) -> Result<PutOptions, ApiError> {
+    let table = FieldTable::from_iter(headers.iter().cloned()).encode();
+    options(&Properties {
+        headers: Some(TableRef::new(&table).unwrap()),
+        ..Properties::default()
+    })
+}
+
+pub(crate) fn only_header(rig: &Rig, queue: &str) -> Header {
+    let mut found = rig.browse(queue);
+    assert_eq!(found.len(), 1, "{queue}");
+    found.remove(0).message.header
+}
+
+/// Runs the task of the queue `rpc` for one message.
+fn handle<T>(rig: &mut Rig, act: impl FnOnce(&TaskSession, &Delivered) -> T) -> T {
+    let task = rig.task_of("rpc");
+    let Got::Message(message) = rig.get(&task) else {
+        panic!("the queue has a message");
+    };
+    let result = act(&task, &message);
+    rig.end(&task, CallEnd::Ok);
+    result
+}
+
+fn call(rig: &mut Rig, reply_to: &str) -> Result<(), PortError> {
+    rig.put_with("rpc", "question", published(Some(reply_to)));
+    handle(rig, |task, message| {
+        let reply = task.put_output(message, "answer".into(), PutOptions::default());
+        reply.map(drop)
+    })
+}
+
+#[test]
+fn properties_and_special_headers_become_options() {
+    let found = options(&Properties {
+        priority: Some(200),
+        expiration: Some(b"0"),
+        reply_to: Some(b"a@b"),
+        correlation_id: Some(b""),
+        ..Properties::default()
+    })
+    .unwrap();
+    assert_eq!(
+        (found.priority, found.expiry, found.persistent),
+        (Some(9), Some(0), None)
+    );
+    assert_eq!(
+        (found.reply_to, found.correlation_id),
+        (Some(name("a~40b")), None)
+    );
+    let found = with_headers(&[
+        ("oncue-group", "g".into()),
+        ("oncue-delay", FieldValue::Int(50)),
+        ("oncue-idempotency-key", "k".into()),
+    ])
+    .unwrap();
+    assert_eq!((found.group.as_deref(), found.delay), (Some("g"), Some(50)));
+    assert_eq!(found.idempotency_key.as_deref(), Some("k"));
+
+    let refusal = with_headers(&[("oncue-delay", "soon".into())]).unwrap_err();
+    assert_eq!(refusal.code, Code::InvalidMessage);
+    for text in ["", "-1", "1.5", "315360000001"] {
+        let properties = Properties {
+            expiration: Some(text.as_bytes()),
+            ..Properties::default()
+        };
+        assert_eq!(options(&properties).unwrap_err().code, Code::InvalidMessage);
+    }
+}
+
+#[test]
+fn only_a_store_that_uses_amqp_gets_the_row_that_older_versions_refuse() {
+    let is_marked_after = |act: &dyn Fn(&mut Rig)| {
+        let mut rig = Rig::new();
+        rig.define("q", &[]);
+        act(&mut rig);
+        let records = rig.memory.restarted(true).recovered().records;
+        records.iter().any(|(_, name, _)| name == "oncue/amqp")
+    };
+    assert!(!is_marked_after(&|rig| drop(rig.put("q", "m"))));
+    assert!(is_marked_after(&|rig| drop(rig.put_with(
+        "q",
+        "m",
+        published(None)
+    ))));
+    assert!(is_marked_after(&|rig| rig.define("a~40b", &[])));
+}
+
+#[test]
+fn a_handler_needs_no_grant_to_answer_on_a_server_named_queue() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("rpc", &[], &[("rpc", &[])]);
+    for queue in ["amq.gen-1", "amq.rabbitmq.reply-to.1"] {
+        rig.define(queue, &[]);
+        call(&mut rig, queue).unwrap();
+        let reply = Publication::of(&only_header(&rig, queue), &name(queue));
+        assert_eq!(reply.properties().correlation_id, Some(&b"\xff\x01"[..]));
+    }
+    rig.define("payments", &[]);
+    assert!(matches!(
+        call(&mut rig, "payments"),
+        Err(PortError::NotGranted(_))
+    ));
+
+    rig.put_with("rpc", "question", published(Some("amq.gen-2")));
+    let other = handle(&mut rig, |task, message| {
+        task.forward(message, &name("amq.gen-1"))
+    });
+    assert!(matches!(other, Err(PortError::NotGranted(_))));
+}
+
+#[test]
+fn a_reply_to_a_caller_that_has_gone_is_dropped_and_recorded() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("rpc", &[], &[("rpc", &[])]);
+    call(&mut rig, "amq.gen-gone").unwrap();
+    assert_eq!(rig.depth("rpc"), 0);
+    let refused = rig.records().remove(0).cost.refused;
+    assert!(refused[0].what.contains("no longer exists"), "{refused:?}");
+}
+
+#[test]
+fn a_forwarded_copy_keeps_everything_but_the_user_id() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("rpc", &[("grants.put", "next")], &[("rpc", &[])]);
+    rig.define("next", &[]);
+    rig.put_with("rpc", "m", published(None));
+    handle(&mut rig, |task, message| {
+        task.forward(message, &name("next"))
+    })
+    .unwrap();
+    let (sent, copy) = (
+        published(None).amqp.unwrap(),
+        only_header(&rig, "next").amqp.unwrap(),
+    );
+    let wanted = Properties {
+        user_id: None,
+        ..sent.properties()
+    };
+    assert_eq!(
+        (copy.routing_key(), copy.properties()),
+        ("order.new", wanted)
+    );
+}
+
+#[test]
+fn amqp_consumers_see_the_edits_of_a_resend() {
+    let mut rig = Rig::new();
+    rig.define("q", &[]);
+    rig.put_with("q", "m", published(None));
+    let mut edit = Edit {
+        unset: vec!["region".to_owned()],
+        ..Edit::default()
+    };
+    edit.options.content_type = Some("text/plain".to_owned());
+    edit.options.properties = vec![("fixed".to_owned(), "yes".to_owned())];
+    let original = rig.browse("q").remove(0).message;
+    let copy = rig.handle.messages().copy_of(&name("q"), &original, edit);
+    let copy = copy.unwrap().options.amqp.unwrap();
+    let properties = copy.properties();
+    assert_eq!(properties.content_type, Some(&b"text/plain"[..]));
+    assert_eq!(
+        properties.headers.unwrap().as_bytes(),
+        b"\x01ns\0\x05\x01aA\0\0\0\x01V\x05fixedS\0\0\0\x03yes"
+    );
+}
+
+#[test]
+fn an_import_does_not_store_the_text_of_amqp_headers_again() {
+    let exported = published(None).amqp.unwrap();
+    let mut options = PutOptions {
+        properties: exported.text_properties(),
+        ..PutOptions::default()
+    };
+    restore(&mut options, &exported);
+    // The user id is no longer authenticated, so it stays only as text.
+    assert_eq!(
+        options.properties,
+        [("amqp-user-id".to_owned(), "shop".to_owned())]
+    );
+    assert_eq!(
+        options
+            .amqp
+            .unwrap()
+            .properties()
+            .headers
+            .unwrap()
+            .as_bytes(),
+        HEADERS
+    );
+}

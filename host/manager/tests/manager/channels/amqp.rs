@@ -1,0 +1,61 @@
+//! AMQP properties on their way through a channel, a restart, a redrive and a backup.
+
+use oncue_manager::contract::link::decode;
+use oncue_manager::contract::transfer::Transfer;
+use oncue_store::backup::Reader;
+use oncue_store::embedded::EmbeddedStore;
+
+use super::{DEAD, Site, new_home, options, pair};
+use crate::amqp_messages::{only_header, published};
+
+fn restored(site: &Site) -> Site {
+    let (backups, mut file) = (site.rig.handle.backups(), Vec::new());
+    let id = backups.begin().unwrap().id;
+    loop {
+        let part = backups.read(&id, file.len() as u64).unwrap();
+        if part.is_empty() {
+            break;
+        }
+        file.extend_from_slice(&part);
+    }
+    let (home, mut reader) = (new_home(), Reader::open(file.as_slice()).unwrap());
+    EmbeddedStore::restore(home.path(), &options(), &mut reader, |_| ()).unwrap();
+    Site::open("berlin", home, options())
+}
+
+#[test]
+fn amqp_properties_survive_a_restart_a_channel_a_redrive_and_a_backup() {
+    let (mut paris, mut berlin) = pair();
+    let (sent, queue) = (published(Some("any text")), "celery~40host");
+    paris
+        .rig
+        .put_with(&format!("{queue}@berlin"), "m", sent.clone());
+    paris.restart().send_to(&mut berlin);
+    assert_eq!(only_header(&berlin.rig, DEAD).amqp, sent.amqp);
+    berlin.rig.define(queue, &[]);
+    assert_eq!(berlin.redrive(), 1);
+    assert_eq!(only_header(&restored(&berlin).rig, queue).amqp, sent.amqp);
+}
+
+#[test]
+fn an_older_receiver_cannot_decode_a_batch_whose_properties_it_would_lose() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("plain", &mut berlin);
+    paris.rig.put_with("orders@berlin", "m", published(None));
+    let request = paris.cut();
+    assert!(
+        decode::<Transfer>(&request)
+            .unwrap_err()
+            .0
+            .contains("missing field")
+    );
+    assert_eq!(
+        Transfer::from_wire(&request)
+            .unwrap()
+            .batch
+            .unwrap()
+            .messages
+            .len(),
+        1
+    );
+}
