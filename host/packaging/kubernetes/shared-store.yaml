@@ -7,6 +7,8 @@
 #   kubectl create configmap oncue-plugins --from-file=plugins/  # up to 1 MiB; see "plugins" below
 #   (make the first token, as first-token.yaml says)
 #   kubectl apply -f shared-store.yaml
+#
+# For AMQP clients, set ONCUE_AMQP_LISTEN to 0.0.0.0:5671 and add that port to the Service "oncue".
 apiVersion: v1
 kind: Service
 metadata:

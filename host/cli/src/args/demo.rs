@@ -21,4 +21,7 @@ pub(crate) struct DemoArgs {
     /// Address for the host to listen on
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:0")]
     pub(crate) listen: String,
+    /// Address for the host to accept AMQP clients on
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:0")]
+    pub(crate) amqp_listen: String,
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use oncue_terminal::exit::{Exit, Failure};
 
+use crate::args::demo::DemoArgs;
 use crate::client::Client;
 
 /// The maximum time to wait for the host to become ready.
@@ -39,6 +40,7 @@ const READY: &str = "oncue: ready on ";
 pub(super) struct HostProcess {
     child: Child,
     url: String,
+    amqp_url: String,
     log: PathBuf,
     /// The thread that drains the host's stdout, so that the host never writes to a closed pipe.
     _out: ChildStdoutThread,
@@ -53,7 +55,7 @@ impl HostProcess {
     /// # Errors
     /// Fails if the host cannot be spawned, exits, or is not ready in time. The error includes the
     /// end of the host's log.
-    pub(super) fn start(home: &Path, listen: &str) -> Result<Self, Failure> {
+    pub(super) fn start(home: &Path, args: &DemoArgs) -> Result<Self, Failure> {
         let program = std::env::current_exe().context("find this program")?;
         let log = home.join("host.log");
         let mut command = Command::new(program);
@@ -65,7 +67,9 @@ impl HostProcess {
                 "--plugins-dir",
                 "plugins",
                 "--listen",
-                listen,
+                &args.listen,
+                "--amqp-listen",
+                &args.amqp_listen,
             ])
             // Ignore the user's oncue.toml and ONCUE_* variables.
             .args(["--config", "/dev/null"])
@@ -85,6 +89,7 @@ impl HostProcess {
         let mut host = Self {
             child,
             url: String::new(),
+            amqp_url: String::new(),
             log,
             _out: reading,
         };
@@ -92,8 +97,9 @@ impl HostProcess {
         let address = line
             .strip_prefix(READY)
             .and_then(|rest| rest.split_whitespace().next());
-        match address {
-            Some(address) => {
+        match address.zip(line.split_whitespace().last()) {
+            Some((address, amqp_url)) => {
+                host.amqp_url = amqp_url.to_owned();
                 host.url = address.to_owned();
                 Ok(host)
             }
@@ -104,6 +110,11 @@ impl HostProcess {
     /// Returns the URL that the host listens on.
     pub(super) fn url(&self) -> &str {
         &self.url
+    }
+
+    /// Returns the URL on which the host accepts AMQP clients.
+    pub(super) fn amqp_url(&self) -> &str {
+        &self.amqp_url
     }
 
     /// Returns a client for this host.

@@ -72,7 +72,7 @@ pub(crate) fn run(
     let screen = Screen::standard(Format::Table, globals.quiet);
     let home = tempfile::Builder::new().prefix("oncue-demo-").tempdir();
     let home = home.context("create a directory for the demo")?;
-    let mut demo = Demo::start(screen, home.path(), &args.listen)?;
+    let mut demo = Demo::start(screen, home.path(), args)?;
     demo.define_outputs()?;
     demo.drop_plugins(&samples)?;
     let begun = Instant::now();
@@ -115,9 +115,9 @@ fn since(begun: Instant) -> String {
 }
 
 impl Demo {
-    fn start(screen: Screen, home: &Path, listen: &str) -> Result<Self, Failure> {
+    fn start(screen: Screen, home: &Path, args: &DemoArgs) -> Result<Self, Failure> {
         let begun = Instant::now();
-        let host = HostProcess::start(home, listen)?;
+        let host = HostProcess::start(home, args)?;
         let client = host.client()?;
         let plugins = home.join("plugins");
         let (pause, expected) = (Duration::ZERO, BTreeMap::new());
@@ -139,6 +139,8 @@ impl Demo {
                 home.display()
             ),
         )?;
+        let amqp_url = demo.host.amqp_url();
+        demo.step("amqp", &format!("RabbitMQ clients can connect to {amqp_url} as guest"))?;
         Ok(demo)
     }
 

@@ -126,6 +126,11 @@ impl Demo {
         ] {
             self.screen.text(&format!("  {program} {command}"))?;
         }
+        let order = r#"{"order":"amqp","kind":"invoice","amount":1}"#;
+        self.screen.text(&format!(
+            "  amqp-publish --url {} -p -r orders -b '{order}'    (from amqp-tools)",
+            self.host.amqp_url()
+        ))?;
         self.screen
             .text(&format!("  plugins: {}", self.plugins.display()))?;
         self.screen.line("")
