@@ -8,6 +8,7 @@
 )]
 
 mod alarms;
+mod amqp;
 mod auth;
 mod backup;
 mod bulk;

@@ -1,6 +1,7 @@
 //! The fuzz targets, with one file per family of parsers. Each test's name states a property that
 //! must hold for any input.
 
+mod amqp;
 pub(crate) mod backups;
 mod cases;
 mod components;
