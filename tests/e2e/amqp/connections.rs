@@ -23,7 +23,11 @@ fn raw_frame(kind: u8, channel: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 fn header(class: u8, body_size: u8) -> Vec<u8> {
-    raw_frame(2, 1, &[0, class, 0, 0, 0, 0, 0, 0, 0, 0, 0, body_size, 0, 0])
+    raw_frame(
+        2,
+        1,
+        &[0, class, 0, 0, 0, 0, 0, 0, 0, 0, 0, body_size, 0, 0],
+    )
 }
 
 fn update_secret(secret: &str) -> ConnectionUpdateSecret {
@@ -105,7 +109,9 @@ fn a_host_without_tokens_admits_only_guest_and_closes_with_320_when_it_stops() {
     let closed = client.call(0, ConnectionClose::default());
     assert_eq!(closed, Ok(Method::ConnectionCloseOk));
 
-    let mut silent = hello(&|it| it.tune.heartbeat = 1).send_to(&address).unwrap();
+    let mut silent = hello(&|it| it.tune.heartbeat = 1)
+        .send_to(&address)
+        .unwrap();
     let mut patient = hello(&|_| {}).send_to(&address).unwrap();
     assert_eq!(silent.read_frame(), None);
     assert!(silent.heartbeats > 0);
@@ -120,7 +126,10 @@ fn channels_interleave_messages_and_survive_each_others_errors() {
     let (_host, address) = start(&home, &["--volatile", "--body-limit", "64 KiB"]);
     let mut client = Hello::guest().send_to(&address).unwrap();
     client.declare("q");
-    assert_eq!(client.call(2, Method::ChannelOpen), Ok(Method::ChannelOpenOk));
+    assert_eq!(
+        client.call(2, Method::ChannelOpen),
+        Ok(Method::ChannelOpenOk)
+    );
     let large: Vec<u8> = (0..65_536_u32).map(|it| (it % 251) as u8).collect();
     let content = content_frames(1, &large);
     let (first, rest) = content.split_at(23 + 4_096);
@@ -136,7 +145,10 @@ fn channels_interleave_messages_and_survive_each_others_errors() {
     }
     assert_eq!(client.method(), Ok(Method::ChannelCloseOk));
     client.send(2, Method::ChannelCloseOk);
-    assert_eq!(client.call(2, Method::ChannelOpen), Ok(Method::ChannelOpenOk));
+    assert_eq!(
+        client.call(2, Method::ChannelOpen),
+        Ok(Method::ChannelOpenOk)
+    );
 
     client.write(rest);
     let get = BasicGet {

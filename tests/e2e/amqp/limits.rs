@@ -18,7 +18,12 @@ fn the_amqp_listener_is_off_by_default_and_needs_tokens_for_other_machines() {
     let open = home.try_start(&["--amqp-listen", "0.0.0.0:0"], &[]);
     let complaint = open.err().unwrap();
     assert!(complaint.contains("refuses to listen"), "{complaint}");
-    assert!(!home.start_with(&["--volatile"], &[]).out().contains("amqp:"));
+    assert!(
+        !home
+            .start_with(&["--volatile"], &[])
+            .out()
+            .contains("amqp:")
+    );
 }
 
 #[test]
@@ -27,7 +32,10 @@ fn a_connection_over_the_limit_is_refused_with_the_reason() {
     let (_host, address) = start(&home, &["--volatile", "--amqp-max-connections", "2"]);
     let open = [(); 2].map(|()| Hello::guest().send_to(&address).unwrap());
     let (code, text) = Hello::guest().refusal(&address);
-    assert!(code == 530 && text.contains("amqp-max-connections"), "{text}");
+    assert!(
+        code == 530 && text.contains("amqp-max-connections"),
+        "{text}"
+    );
     drop(open);
     until("a free connection", || {
         Hello::guest().send_to(&address).is_ok()

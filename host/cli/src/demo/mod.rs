@@ -140,7 +140,10 @@ impl Demo {
             ),
         )?;
         let amqp_url = demo.host.amqp_url();
-        demo.step("amqp", &format!("RabbitMQ clients can connect to {amqp_url} as guest"))?;
+        demo.step(
+            "amqp",
+            &format!("RabbitMQ clients can connect to {amqp_url} as guest"),
+        )?;
         Ok(demo)
     }
 
