@@ -2,6 +2,7 @@
 
 mod client;
 mod connections;
+mod crossing;
 mod failover;
 mod frames;
 mod limits;
