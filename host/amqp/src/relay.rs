@@ -4,11 +4,12 @@
 //! so that it can add a `connection.close` when the owner is lost or the follower stops.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use oncue_net::listener::Activity;
 use oncue_net::tunnel::Tunnel;
-use tokio::time::sleep;
+use tokio::time::{interval, sleep};
 
 use crate::codec::{Frame, Method};
 use crate::connection::HANDSHAKE_TIME;
@@ -19,6 +20,9 @@ use crate::{Exception, ReplyCode};
 
 /// The owner's frames can exceed the negotiated size, because a content header cannot be split.
 const OWNER_FRAME_MAX: u32 = 16 << 20;
+
+/// How often the buffers of an idle connection are released.
+const SHRINK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What the frames in one direction have shown so far.
 #[derive(Default)]
@@ -41,7 +45,7 @@ pub(crate) async fn run(server: &Server, mut client: Socket, tunnel: Tunnel, act
     let (mut owner, mut lost) = (Socket::new(tunnel.stream), tunnel.lost);
     let (mut from_client, mut from_owner) = (Seen::default(), Seen::default());
     let (mut stopping, mut late) = (pin!(server.stopping()), pin!(sleep(HANDSHAKE_TIME * 2)));
-    let mut working = None;
+    let (mut working, mut ticks) = (None, interval(SHRINK_INTERVAL));
     let ending = loop {
         client.send(from_owner.take_frames(&mut owner.input, OWNER_FRAME_MAX));
         let mut frame_max = HANDSHAKE_FRAME_MAX;
@@ -62,6 +66,10 @@ pub(crate) async fn run(server: &Server, mut client: Socket, tunnel: Tunnel, act
                 if moved.is_err() {
                     break Ending::OwnerLost;
                 }
+            }
+            _ = ticks.tick() => {
+                client.shrink();
+                owner.shrink();
             }
             () = &mut lost => break Ending::OwnerLost,
             () = &mut late, if !from_owner.open_ok => break Ending::OwnerLost,

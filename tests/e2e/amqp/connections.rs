@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 
 use oncue_amqp::codec::methods::{
-    BasicGet, ChannelClose, ConnectionClose, ConnectionTuneOk, ConnectionUpdateSecret,
+    BasicGet, BasicPublish, ChannelClose, ConnectionClose, ConnectionTuneOk, ConnectionUpdateSecret,
 };
 use oncue_amqp::codec::{LongStr, Method, PROTOCOL_HEADER};
 use oncue_core::amqp::FieldTable;
@@ -158,6 +158,15 @@ fn channels_interleave_messages_and_survive_each_others_errors() {
     assert!(matches!(client.call(1, get), Ok(Method::BasicGetOk(_))));
     assert!(client.body() == large);
     assert_eq!(client.declare("q"), 0);
+
+    // A refused message is reported even if the client closes its connection at once.
+    let lost = BasicPublish {
+        exchange: "missing".into(),
+        ..BasicPublish::default()
+    };
+    let close = frame(0, ConnectionClose::default());
+    client.write(&[frame(1, lost), content_frames(1, b"lost"), close].concat());
+    assert_eq!(client.close_code(), 404);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write as _};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use oncue_amqp::codec::methods::{BasicConsume, BasicPublish};
+use oncue_amqp::codec::methods::BasicPublish;
 use oncue_amqp::codec::{self, Method};
 
 use super::raw::{Hello, PERSISTENT, Raw, content_frames, frame, publish_frame};
@@ -80,13 +80,6 @@ fn a_client_that_never_reads_is_no_longer_read_and_holds_up_no_other() {
     let (host, address) = start(&home, &["--volatile"]);
     let connect = || Hello::guest().send_to(&address).unwrap();
     let (mut deaf, mut other) = (connect(), connect());
-    deaf.declare("q");
-    let consume = BasicConsume {
-        queue: "q".into(),
-        no_wait: true,
-        ..BasicConsume::default()
-    };
-    deaf.send(1, consume);
     let before = host.resident();
 
     // Each of these messages is unroutable, so the host returns it.

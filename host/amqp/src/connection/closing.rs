@@ -7,13 +7,14 @@
 use std::io;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use oncue_service::Disconnect;
 use tokio::time::timeout;
 
 use super::open::Connection;
-use crate::codec::Method;
+use crate::codec::{self, Method};
 use crate::link::{End, Output};
-use crate::protocol::{close_frame, connection_frame};
+use crate::protocol::close_frame;
 use crate::socket::Socket;
 use crate::{Exception, ReplyCode};
 
@@ -69,8 +70,9 @@ impl Connection<'_> {
         let last_frame = match ending {
             Ending::Requested => tokio::select! {
                 ended = &mut released => {
+                    let frames = answer_close(ended.as_ref().ok().and_then(Option::as_ref));
                     outcome = Some(ended);
-                    Some(connection_frame(&Method::ConnectionCloseOk))
+                    Some(frames)
                 }
                 () = keep_writing(&mut socket, &output, true) => None,
                 _ = self.disconnected => None,
@@ -96,7 +98,7 @@ impl Connection<'_> {
             Some(outcome) => outcome,
             None => released.await,
         };
-        // The client can no longer be told, and it may have lost a message without confirms.
+        // A client without confirms may have lost a message.
         if let Ok(Some(error)) = outcome {
             server.report(address, "had an error while closing", &error);
         }
@@ -126,6 +128,14 @@ impl Connection<'_> {
             }
         }
     }
+}
+
+/// Returns the answer to `connection.close`. If a channel failed meanwhile, the answer starts with
+/// that error, so that a client which publishes and closes at once learns of a refused message.
+fn answer_close(error: Option<&Exception>) -> BytesMut {
+    let mut frames = error.map(close_frame).unwrap_or_default();
+    codec::write_method(&mut frames, 0, &Method::ConnectionCloseOk);
+    frames
 }
 
 /// Writes the channels' frames until the connection is lost. If `discards_input` is set, it also
