@@ -136,3 +136,19 @@ pub const DATABASE_CANARIES: &[&str] = &[
     "intents-forgotten",
     "recovery-drops-puts",
 ];
+
+/// Those for subscribed consumers.
+pub const CONSUMER_CANARIES: &[&str] = &[
+    // Deliveries.
+    "prefetch-ignored",
+    "shared-prefetch-ignored",
+    "credit-wakes-no-consumer",
+    "consumers-share-groups",
+    "pause-misses-consumers",
+    // Settlements.
+    "return-not-flagged",
+    "bulk-ack-takes-one-more",
+    "close-keeps-unsent",
+    "refused-ack-keeps-message",
+    "transaction-acks-first",
+];

@@ -9,6 +9,7 @@
 //! | `fleet` | managers and workers on a network |
 //! | `spread`, `scale` | carry a plan out on a fleet and audit it; count what a large one costs |
 //! | `payments` | carry a plan out on a manager whose handlers use a database, and audit it |
+//! | `consumers` | carry a plan out on a manager with subscribed clients, and audit it |
 //! | `machine` | what outlives a process: disk, tables, clock |
 //! | `host` | one process: the product, with scripted handlers and clients |
 //! | `oracle` | predicts, without calling a rule of the product |
@@ -21,6 +22,7 @@
 mod auditor;
 pub mod canaries;
 mod cluster;
+mod consumers;
 mod database;
 mod fiber;
 mod fleet;

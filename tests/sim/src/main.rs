@@ -25,6 +25,9 @@ struct Args {
     /// One manager whose handlers book payments in a database; the seed decides on workers
     #[arg(long, conflicts_with_all = ["hosts", "managers", "workers"])]
     database: bool,
+    /// One manager whose queues are read by subscribed clients
+    #[arg(long, conflicts_with_all = ["hosts", "managers", "workers", "database"])]
+    consumers: bool,
     /// Cause no faults: count what each manager holds, sends and asks with so many queues in all
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     #[arg(requires = "managers")]
@@ -62,6 +65,7 @@ impl Args {
     fn mode(&self) -> Mode {
         match (self.hosts.as_deref(), self.managers, self.workers) {
             _ if self.database => Mode::Database,
+            _ if self.consumers => Mode::Consumers,
             (Some("3"), ..) => Mode::ThreeHosts,
             (Some(_), ..) => Mode::OneHost,
             (None, None, None) => {

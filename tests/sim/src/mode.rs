@@ -2,7 +2,7 @@
 
 use crate::Plan;
 use crate::canaries::{
-    CANARIES, CHANNEL_CANARIES, DATABASE_CANARIES, SHARED_CANARIES, WORKER_CANARIES,
+    CANARIES, CHANNEL_CANARIES, CONSUMER_CANARIES, DATABASE_CANARIES, SHARED_CANARIES, WORKER_CANARIES,
 };
 
 /// Which machines a run has.
@@ -18,6 +18,8 @@ pub enum Mode {
     },
     /// One manager, with or without workers and a shared store, whose handlers use a database.
     Database,
+    /// One manager, with or without a shared store, whose queues are read by subscribed clients.
+    Consumers,
 }
 
 impl Mode {
@@ -30,12 +32,13 @@ impl Mode {
         workers: 0,
     };
     /// Between them they catch every canary.
-    pub const BASIC: [Self; 5] = [
+    pub const BASIC: [Self; 6] = [
         Self::OneHost,
         Self::ThreeHosts,
         Self::WORKERS,
         Self::CHANNELS,
         Self::Database,
+        Self::Consumers,
     ];
 
     #[must_use]
@@ -46,6 +49,7 @@ impl Mode {
             Self::ThreeHosts => plan.shared(),
             Self::Spread { managers, workers } => plan.spread(managers, workers),
             Self::Database => plan.payments(),
+            Self::Consumers => plan.consumers(),
         }
     }
 
@@ -56,6 +60,7 @@ impl Mode {
             Self::OneHost => CANARIES.to_vec(),
             Self::ThreeHosts => SHARED_CANARIES.to_vec(),
             Self::Database => DATABASE_CANARIES.to_vec(),
+            Self::Consumers => CONSUMER_CANARIES.to_vec(),
             Self::Spread { managers: 1, .. } => WORKER_CANARIES.to_vec(),
             Self::Spread { workers: 0, .. } => CHANNEL_CANARIES.to_vec(),
             Self::Spread { .. } => [WORKER_CANARIES, CHANNEL_CANARIES].concat(),

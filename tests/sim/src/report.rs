@@ -12,6 +12,8 @@ pub fn command(plan: &Plan) -> String {
     let mut whole = Plan::new(plan.seed, None);
     if plan.has_database {
         command += " --database";
+    } else if plan.has_consumers {
+        command += " --consumers";
     } else if let Some(layout) = plan.layout {
         whole = whole.spread(layout.managers, layout.workers);
         command += &format!(

@@ -107,7 +107,7 @@ impl World {
             }
             Action::Restart(end) => self.restart(end)?,
             Action::Damage => self.damage()?,
-            Action::Fault(_) | Action::Spread(_) | Action::Payments(_) => {
+            Action::Fault(_) | Action::Spread(_) | Action::Payments(_) | Action::Consumers(_) => {
                 unreachable!("these need several machines")
             }
         }

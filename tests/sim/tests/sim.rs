@@ -101,6 +101,15 @@ const DATABASE_SITUATIONS: [&str; 6] = [
     "settled from the inbox",
 ];
 
+const CONSUMER_SITUATIONS: [&str; 6] = [
+    "failover",
+    "loss counted",
+    "lost twice",
+    "redelivered",
+    "rolled back",
+    "transaction refused",
+];
+
 fn pass(mode: Mode, seed: u64) -> Run {
     let plan = mode.plan(seed, None);
     let run = run(&plan);
@@ -168,6 +177,11 @@ fn payments_pass_the_fixed_seeds_and_reach_the_hard_situations() {
 }
 
 #[test]
+fn consumers_pass_the_fixed_seeds_and_reach_the_hard_situations() {
+    pass_and_reach(Mode::Consumers, 0..40, &CONSUMER_SITUATIONS);
+}
+
+#[test]
 fn the_seeds_that_once_failed_pass() {
     let lines = include_str!("../failed-seeds.txt").lines();
     for line in lines.filter(|line| !line.starts_with('#')) {
@@ -215,6 +229,11 @@ fn every_canary_of_channels_and_moves_is_caught() {
 #[test]
 fn every_canary_of_payments_is_caught() {
     catch_all(Mode::Database);
+}
+
+#[test]
+fn every_canary_of_consumers_is_caught() {
+    catch_all(Mode::Consumers);
 }
 
 #[test]

@@ -569,6 +569,10 @@ impl ChangeSink for ManagerState {
 
     fn stopped(&self, why: Option<StopReason>) {
         self.note_store_stop(why);
+        if why.is_none() {
+            // Deliveries wait while the lease on a shared store is unconfirmed.
+            self.consumers.wake_all();
+        }
         self.inbox.push(Event::StoreStopped(why));
     }
 }

@@ -59,6 +59,7 @@ mod shared_limits;
 mod state;
 mod steps;
 mod stored_data;
+mod subscriptions;
 mod targets;
 mod task_records;
 mod threads;

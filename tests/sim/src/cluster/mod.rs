@@ -160,7 +160,9 @@ impl Cluster {
             Action::Restart(end) => self.harm(whom, Harm::End(end, 0)),
             Action::Damage => self.harm(whom, Harm::DamageFile),
             Action::Fault(ref fault) => self.cause(fault.clone()),
-            Action::Spread(_) | Action::Payments(_) => unreachable!("only a fleet has these"),
+            Action::Spread(_) | Action::Payments(_) | Action::Consumers(_) => {
+ unreachable!("only a fleet has these")
+}
         }
         // A statement takes several.
         for _ in 0..2 * step.moves {

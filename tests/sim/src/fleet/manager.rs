@@ -95,6 +95,12 @@ impl ManagerProcess {
         self.watched.site.spawner.spawn(client(self.handle.clone()));
     }
 
+    /// Returns a function that runs futures in this process.
+    pub(crate) fn spawner(&self) -> oncue_manager::contract::consumer::Spawner {
+        let spawner = self.watched.site.spawner.clone();
+        Arc::new(move |task| spawner.spawn(task))
+    }
+
     /// Asks, and moves only loop and committer until the answer is there.
     pub(crate) fn ask<T>(&mut self, question: impl AsyncFnOnce(&Handle) -> T) -> T {
         let handle = self.handle.clone();

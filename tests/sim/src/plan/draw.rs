@@ -57,6 +57,7 @@ impl Plan {
             sharing: None,
             layout: None,
             has_database: false,
+            has_consumers: false,
             steps,
         }
     }

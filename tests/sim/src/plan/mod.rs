@@ -1,6 +1,7 @@
 //! What a seed stands for. A plan is drawn whole before it runs, and any of its steps may be left
 //! out, which is how a failure is shrunk.
 
+mod consumers;
 mod draw;
 mod faults;
 mod payments;
@@ -13,6 +14,7 @@ use oncue_core::definition::TriggerType;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 
+pub(crate) use self::consumers::{CLIENTS, CONSUMED, DEFINED, Deed, Occurrence, QUORUM, Submission};
 pub(crate) use self::faults::{
     Fault, HOSTS, Harm, Mishap, STORE_LEASE, Sharing, Statement, Trap, Whom,
 };
@@ -75,6 +77,8 @@ pub struct Plan {
     pub(crate) layout: Option<Layout>,
     /// Whether the handlers book payments in a database.
     pub(crate) has_database: bool,
+    /// Whether subscribed clients read the queues, instead of handlers.
+    pub(crate) has_consumers: bool,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -166,6 +170,7 @@ pub(crate) enum Action {
     Fault(Fault),
     Spread(Event),
     Payments(Incident),
+    Consumers(Occurrence),
 }
 
 #[derive(Clone, Debug)]

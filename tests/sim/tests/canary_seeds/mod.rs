@@ -47,6 +47,7 @@ fn label(mode: Mode) -> String {
         Mode::OneHost => "hosts=1".to_owned(),
         Mode::ThreeHosts => "hosts=3".to_owned(),
         Mode::Database => "database".to_owned(),
+        Mode::Consumers => "consumers".to_owned(),
         Mode::Spread { managers, workers } => format!("managers={managers},workers={workers}"),
     }
 }

@@ -169,6 +169,11 @@ impl ConsumerTable {
     /// Stops or resumes deliveries to all subscriptions.
     pub(crate) fn pause_host(&self, is_paused: bool) {
         self.is_host_paused.store(is_paused, Ordering::SeqCst);
+        self.wake_all();
+    }
+
+    /// Wakes every queue's dispatcher. It is safe to call while the store is locked.
+    pub(crate) fn wake_all(&self) {
         for subscribers in self.all() {
             subscribers.queue.arrivals.notify_waiters();
         }

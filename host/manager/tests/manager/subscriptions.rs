@@ -1,0 +1,326 @@
+//! Consumers that subscribe to queues: who gets which message, and what becomes of it.
+
+use std::sync::Arc;
+use std::task::{Context, Waker};
+
+use oncue_core::code::Code;
+use oncue_core::declared::{ArgumentValue, Declaration};
+use oncue_core::exchange::ExchangeName;
+use oncue_manager::ManagerConfig;
+use oncue_manager::api::Receiver;
+use oncue_manager::contract::consumer::Outcome::{Ack, Reject, Return};
+use oncue_manager::contract::consumer::{
+    Client, ConsumerEvent, ConsumerState, Delivery, Ending, Outcome, Subscribe, UnknownTag,
+};
+use oncue_manager::contract::declared::{Connection, DeleteIf, NewQueue, Quota};
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::routing::Publish;
+use oncue_manager::contract::status::VisibleQueues;
+use oncue_store::CommitError;
+
+use crate::rig::Rig;
+use crate::values::{name, plain};
+
+const DEAD: &str = "oncue.dead-letter";
+
+fn defined(attributes: &[(&str, &str)]) -> Rig {
+    let mut rig = Rig::new();
+    rig.define("in", &[&[("trigger", "none")], attributes].concat());
+    rig
+}
+
+fn declared(arguments: &[(&str, ArgumentValue<'_>)]) -> Rig {
+    let mut rig = Rig::new();
+    let queue = NewQueue {
+        name: name("in"),
+        declaration: Declaration::new(true, false, false, arguments.iter().copied()).unwrap(),
+        token: "app".to_owned(),
+        connection: Connection::default(),
+        quota: Quota {
+            total: 1,
+            share: |free| free,
+        },
+    };
+    let handle = rig.handle.clone();
+    assert!(rig.ask(handle.declared().create(queue)).unwrap());
+    rig
+}
+
+fn put(rig: &mut Rig, bodies: &str) {
+    let puts = bodies.split(' ').map(|body| plain("in", body));
+    rig.put_all(puts.collect()).unwrap();
+}
+
+fn open(rig: &mut Rig) -> Receiver {
+    let runtime = rig.ask(async { tokio::runtime::Handle::current() });
+    let spawn = Arc::new(move |task| drop(runtime.spawn(task)));
+    let consumers = rig.handle.consumers();
+    consumers.open(Client::default(), "app".to_owned(), spawn)
+}
+
+fn request(prefetch: u32) -> Subscribe {
+    Subscribe::new(name("in"), prefetch)
+}
+
+fn subscribed(rig: &mut Rig, request: Subscribe) -> Receiver {
+    let mut receiver = open(rig);
+    receiver.subscribe(request).unwrap();
+    receiver
+}
+
+/// Lets the dispatchers and commits run, and collects the receiver's events.
+fn events(rig: &mut Rig, receiver: &mut Receiver) -> Vec<ConsumerEvent> {
+    rig.ask(async {
+        for _ in 0..4 {
+            tokio::task::yield_now().await;
+        }
+    });
+    let (cx, mut events) = (&mut Context::from_waker(Waker::noop()), Vec::new());
+    while receiver.poll_events(cx, 1 << 20, &mut events).is_ready() {}
+    events
+}
+
+fn deliveries(rig: &mut Rig, receiver: &mut Receiver) -> Vec<Delivery> {
+    let delivery = |event| match event {
+        ConsumerEvent::Delivery(delivery) => delivery,
+        other => panic!("{other:?} is no delivery"),
+    };
+    events(rig, receiver).into_iter().map(delivery).collect()
+}
+
+/// Returns the bodies of the new deliveries, with a `*` after each redelivered one.
+fn received(rig: &mut Rig, receiver: &mut Receiver) -> String {
+    let shown = deliveries(rig, receiver).into_iter().map(|it| {
+        let body = rig.handle.messages().body(&it.message.body).unwrap();
+        let mark = if it.redelivered { "*" } else { "" };
+        format!("{}{mark}", String::from_utf8_lossy(&body))
+    });
+    shown.collect::<Vec<_>>().join(" ")
+}
+
+fn settle_all(receiver: &mut Receiver, outcome: Outcome) {
+    receiver.settle(0, true, outcome).unwrap();
+    receiver.flush();
+}
+
+fn states(rig: &Rig) -> Vec<ConsumerState> {
+    let views = rig.handle.consumers().list(None, &VisibleQueues::default());
+    views.into_iter().map(|view| view.state).collect()
+}
+
+#[test]
+fn consumers_take_turns_within_their_prefetch_and_deliveries_write_nothing() {
+    let mut rig = defined(&[]);
+    let mut first = subscribed(&mut rig, request(2));
+    let mut second = subscribed(&mut rig, request(3));
+    put(&mut rig, "a b c d e f g h");
+    let commits = rig.memory_commits();
+    assert_eq!(received(&mut rig, &mut first), "a c");
+    assert_eq!(received(&mut rig, &mut second), "b d e");
+    assert_eq!(rig.memory_commits(), commits);
+    assert_eq!(states(&rig), [ConsumerState::AtPrefetch; 2]);
+
+    assert_eq!(second.settle(4, true, Ack), Err(UnknownTag(4)));
+    second.settle(2, true, Ack).unwrap();
+    assert_eq!(second.settle(1, false, Ack), Err(UnknownTag(1)));
+    second.flush();
+    assert_eq!(received(&mut rig, &mut second), "f g");
+    assert_eq!(rig.memory_commits(), commits + 1);
+    first.raise_prefetch(3);
+    assert_eq!(received(&mut rig, &mut first), "h");
+    assert_eq!(rig.depth("in"), 6);
+}
+
+#[test]
+fn priority_exclusivity_and_a_single_active_consumer_decide_who_gets_messages() {
+    let mut rig = defined(&[]);
+    let mut low = subscribed(&mut rig, request(0));
+    let preferred = Subscribe {
+        priority: 5,
+        ..request(2)
+    };
+    let mut high = subscribed(&mut rig, preferred);
+    put(&mut rig, "a b c");
+    assert_eq!(received(&mut rig, &mut high), "a b");
+    assert_eq!(received(&mut rig, &mut low), "c");
+    let exclusive = Subscribe {
+        exclusive: true,
+        ..request(0)
+    };
+    let refusal = low.subscribe(exclusive.clone()).unwrap_err();
+    assert_eq!(refusal.code, Code::ConsumerConflict);
+    drop((low, high));
+    let mut only = subscribed(&mut rig, exclusive);
+    let refusal = only.subscribe(request(0)).unwrap_err();
+    assert_eq!(refusal.code, Code::ConsumerConflict);
+
+    let mut rig = declared(&[("x-single-active-consumer", ArgumentValue::Boolean(true))]);
+    let mut active = subscribed(&mut rig, request(1));
+    let mut standby = subscribed(&mut rig, request(0));
+    put(&mut rig, "a b");
+    assert_eq!(received(&mut rig, &mut active), "a");
+    assert_eq!(received(&mut rig, &mut standby), "");
+    active.close(Ending::Orderly);
+    assert_eq!(received(&mut rig, &mut standby), "a* b");
+}
+
+#[test]
+fn a_consumer_that_never_reads_keeps_little_from_the_others() {
+    let mut rig = defined(&[]);
+    let stalled = subscribed(&mut rig, request(0));
+    put(&mut rig, &vec!["x".repeat(100_000); 20].join(" "));
+    let mut healthy = subscribed(&mut rig, request(0));
+    assert_eq!(deliveries(&mut rig, &mut healthy).len(), 17);
+    assert_eq!(states(&rig)[0], ConsumerState::NotReading);
+    drop(stalled);
+    let rest = deliveries(&mut rig, &mut healthy);
+    assert_eq!(Vec::from_iter(rest.iter().map(|it| it.redelivered)), [false; 3]);
+    drop(healthy);
+    let totals = rig.handle.consumers().totals();
+    assert_eq!((totals.consumers, totals.unacked, totals.bytes), (0, 0, 0));
+}
+
+#[test]
+fn returns_keep_the_place_count_no_attempt_and_raise_an_alarm() {
+    let mut rig = defined(&[]);
+    put(&mut rig, "a b");
+    let mut receiver = subscribed(&mut rig, request(1));
+    assert_eq!(received(&mut rig, &mut receiver), "a");
+    for _ in 0..25 {
+        assert!(rig.alarm("repeated-returns").is_none());
+        settle_all(&mut receiver, Return);
+        assert_eq!(received(&mut rig, &mut receiver), "a*");
+    }
+    rig.advance(2_000);
+    assert!(rig.alarm("repeated-returns").is_some());
+    settle_all(&mut receiver, Reject);
+    assert_eq!(received(&mut rig, &mut receiver), "b");
+    assert_eq!(rig.attempts(DEAD), (1, 0));
+    rig.advance(301_000);
+    assert!(rig.alarm("repeated-returns").is_none());
+}
+
+#[test]
+fn a_message_that_crashes_its_consumers_is_isolated_and_becomes_a_dead_letter() {
+    let mut rig = defined(&[("backout-threshold", "1")]);
+    put(&mut rig, "a poison c");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a poison c");
+    drop(receiver);
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a*");
+    settle_all(&mut receiver, Ack);
+    assert_eq!(received(&mut rig, &mut receiver), "poison*");
+    drop(receiver);
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "c*");
+    assert_eq!(rig.bodies(DEAD), ["poison"]);
+}
+
+#[test]
+fn a_lost_message_that_is_held_on_purpose_does_not_block_its_queue() {
+    let mut rig = defined(&[]);
+    put(&mut rig, "a b");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a b");
+    drop(receiver);
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a*");
+    rig.advance(2_000);
+    assert_eq!(received(&mut rig, &mut receiver), "b*");
+}
+
+#[test]
+fn a_quorum_queue_counts_returns_up_to_its_delivery_limit() {
+    let mut rig = declared(&[
+        ("x-queue-type", ArgumentValue::Text("quorum")),
+        ("x-delivery-limit", ArgumentValue::Integer(2)),
+    ]);
+    put(&mut rig, "a b");
+    let mut receiver = subscribed(&mut rig, request(1));
+    for count in 0..3 {
+        let delivered = deliveries(&mut rig, &mut receiver);
+        assert_eq!(delivered[0].delivery_count, count);
+        settle_all(&mut receiver, Return);
+    }
+    assert_eq!(received(&mut rig, &mut receiver), "b");
+    assert_eq!((rig.depth("in"), rig.depth(DEAD)), (1, 0));
+}
+
+#[test]
+fn messages_from_before_a_restart_are_flagged_and_not_counted() {
+    let mut rig = defined(&[]);
+    put(&mut rig, "a");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a");
+    std::mem::forget(receiver);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    assert_eq!(rig.attempts("in"), (0, 0));
+    put(&mut rig, "b");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a* b");
+}
+
+#[test]
+fn a_refused_commit_is_reported_and_leaves_no_part_of_a_transaction() {
+    let (mut rig, faulty) = Rig::faulty();
+    rig.define("in", &[("trigger", "none")]);
+    rig.define("out", &[("trigger", "none")]);
+    put(&mut rig, "a");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a");
+    faulty.refuse_commit(CommitError::Full);
+    settle_all(&mut receiver, Ack);
+    let reported = events(&mut rig, &mut receiver);
+    assert!(matches!(
+        reported[..],
+        [ConsumerEvent::Failed(_), ConsumerEvent::Delivery(_)]
+    ));
+    let commit = |rig: &mut Rig, receiver: &mut Receiver| {
+        receiver.settle(0, true, Ack).unwrap();
+        let publish = Publish {
+            exchange: ExchangeName::default(),
+            key: "out".to_owned(),
+            body: "result".into(),
+            options: PutOptions::default(),
+        };
+        let is_committed = rig.ask(receiver.commit(vec![publish], None)).is_ok();
+        (is_committed, rig.depth("in"), rig.depth("out"))
+    };
+    faulty.refuse_commit(CommitError::Full);
+    assert_eq!(commit(&mut rig, &mut receiver), (false, 1, 0));
+    assert_eq!(received(&mut rig, &mut receiver), "a*");
+    let commits = rig.memory_commits();
+    assert_eq!(commit(&mut rig, &mut receiver), (true, 0, 1));
+    assert_eq!(rig.memory_commits(), commits + 1);
+}
+
+#[test]
+fn deleting_a_queue_cancels_its_consumers_and_their_acks_do_nothing() {
+    let mut rig = declared(&[]);
+    put(&mut rig, "a");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a");
+    let (handle, queue, connection) = (rig.handle.clone(), name("in"), Connection::default());
+    let delete = handle.declared().delete(&queue, DeleteIf::default(), &connection);
+    rig.ask(delete).unwrap();
+    let reported = events(&mut rig, &mut receiver);
+    assert!(matches!(reported[..], [ConsumerEvent::Cancelled { .. }]));
+    settle_all(&mut receiver, Ack);
+    assert!(events(&mut rig, &mut receiver).is_empty());
+    assert_eq!(rig.handle.consumers().totals().bytes, 0);
+}
+
+#[test]
+fn a_consumer_keeps_trigger_first_from_starting_a_task_until_it_leaves() {
+    let mut rig = Rig::new();
+    rig.plugin("in", &[], &[("trigger", "first"), ("input-linger", "1s")]);
+    let mut receiver = subscribed(&mut rig, request(1));
+    put(&mut rig, "a b");
+    assert_eq!(received(&mut rig, &mut receiver), "a");
+    rig.advance(5_000);
+    assert_eq!(rig.waiting(), 0);
+    receiver.close(Ending::Orderly);
+    rig.advance(2_000);
+    assert_eq!(rig.run_all(), ["a", "b"]);
+}
