@@ -49,7 +49,9 @@ fn run_with(plan: &Plan, is_traced: bool) -> Run {
     // After a panic its destructors may panic again.
     let mut scene = ManuallyDrop::<Box<dyn Scene>>::new(match (plan.layout, plan.sharing) {
         (Some(layout), _) if plan.has_database => Box::new(Payments::new(plan, layout, is_traced)),
-        (Some(layout), _) if plan.has_consumers => Box::new(Consumers::new(plan, layout, is_traced)),
+        (Some(layout), _) if plan.has_consumers => {
+            Box::new(Consumers::new(plan, layout, is_traced))
+        }
         (Some(layout), _) => Box::new(Spread::new(plan, layout, is_traced)),
         (None, Some(sharing)) => Box::new(Cluster::new(plan, sharing, is_traced)),
         (None, None) => Box::new(World::new(plan, is_traced)),

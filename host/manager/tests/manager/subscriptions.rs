@@ -174,7 +174,10 @@ fn a_consumer_that_never_reads_keeps_little_from_the_others() {
     assert_eq!(states(&rig)[0], ConsumerState::NotReading);
     drop(stalled);
     let rest = deliveries(&mut rig, &mut healthy);
-    assert_eq!(Vec::from_iter(rest.iter().map(|it| it.redelivered)), [false; 3]);
+    assert_eq!(
+        Vec::from_iter(rest.iter().map(|it| it.redelivered)),
+        [false; 3]
+    );
     drop(healthy);
     let totals = rig.handle.consumers().totals();
     assert_eq!((totals.consumers, totals.unacked, totals.bytes), (0, 0, 0));
@@ -302,7 +305,9 @@ fn deleting_a_queue_cancels_its_consumers_and_their_acks_do_nothing() {
     let mut receiver = subscribed(&mut rig, request(0));
     assert_eq!(received(&mut rig, &mut receiver), "a");
     let (handle, queue, connection) = (rig.handle.clone(), name("in"), Connection::default());
-    let delete = handle.declared().delete(&queue, DeleteIf::default(), &connection);
+    let delete = handle
+        .declared()
+        .delete(&queue, DeleteIf::default(), &connection);
     rig.ask(delete).unwrap();
     let reported = events(&mut rig, &mut receiver);
     assert!(matches!(reported[..], [ConsumerEvent::Cancelled { .. }]));
@@ -314,7 +319,8 @@ fn deleting_a_queue_cancels_its_consumers_and_their_acks_do_nothing() {
 #[test]
 fn a_consumer_keeps_trigger_first_from_starting_a_task_until_it_leaves() {
     let mut rig = Rig::new();
-    rig.plugin("in", &[], &[("trigger", "first"), ("input-linger", "1s")]);
+    let attributes = [("trigger", "first"), ("input-linger", "1s")];
+    rig.plugin("in", &[], &[("in", &attributes)]);
     let mut receiver = subscribed(&mut rig, request(1));
     put(&mut rig, "a b");
     assert_eq!(received(&mut rig, &mut receiver), "a");

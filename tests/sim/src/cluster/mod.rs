@@ -161,8 +161,8 @@ impl Cluster {
             Action::Damage => self.harm(whom, Harm::DamageFile),
             Action::Fault(ref fault) => self.cause(fault.clone()),
             Action::Spread(_) | Action::Payments(_) | Action::Consumers(_) => {
- unreachable!("only a fleet has these")
-}
+                unreachable!("only a fleet has these")
+            }
         }
         // A statement takes several.
         for _ in 0..2 * step.moves {

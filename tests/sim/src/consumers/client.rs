@@ -222,8 +222,10 @@ impl Client {
         let pushed = || self.unacked.values().filter_map(|(_, by)| *by);
         let is_below = |limit, count| limit == 0 || count < limit;
         subscription.auto_ack
-            || (is_below(subscription.prefetch, pushed().filter(|by| *by == id).count())
-                && is_below(self.shared_prefetch, pushed().count()))
+            || (is_below(
+                subscription.prefetch,
+                pushed().filter(|by| *by == id).count(),
+            ) && is_below(self.shared_prefetch, pushed().count()))
     }
 
     /// Returns whether the client must be sent any message that is ready on `queue`.

@@ -310,7 +310,10 @@ impl Consumers {
 async fn define(handle: &Handle) -> Result<(), ApiError> {
     let attributes = "trigger=none backout-threshold=100 retry.initial=30ms retry.max=100ms";
     for queue in [DEFINED, OUT] {
-        handle.queues().define(name(queue), patch(attributes)).await?;
+        handle
+            .queues()
+            .define(name(queue), patch(attributes))
+            .await?;
     }
     let quorum = [
         ("x-queue-type", ArgumentValue::Text("quorum")),
@@ -323,7 +326,10 @@ async fn define(handle: &Handle) -> Result<(), ApiError> {
             declaration: Declaration::new(true, false, false, arguments).expect("valid arguments"),
             token: "app".to_owned(),
             connection: Connection::default(),
-            quota: Quota { total: CONSUMED.len(), share: |free| free },
+            quota: Quota {
+                total: CONSUMED.len(),
+                share: |free| free,
+            },
         };
         handle.declared().create(new).await?;
     }

@@ -14,7 +14,9 @@ use oncue_core::definition::TriggerType;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 
-pub(crate) use self::consumers::{CLIENTS, CONSUMED, DEFINED, Deed, Occurrence, QUORUM, Submission};
+pub(crate) use self::consumers::{
+    CLIENTS, CONSUMED, DEFINED, Deed, Occurrence, QUORUM, Submission,
+};
 pub(crate) use self::faults::{
     Fault, HOSTS, Harm, Mishap, STORE_LEASE, Sharing, Statement, Trap, Whom,
 };
