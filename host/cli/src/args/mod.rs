@@ -247,7 +247,7 @@ pub(crate) enum Command {
     Test(oncue_authors::args::handler_tests::TestArgs),
     /// Turn a queue's trigger on or off
     Trigger(operations::TriggerArgs),
-    /// Stop starting new tasks on the host, or for one queue or process
+    /// Stop new tasks and deliveries to consumers, for the host, a queue or a process
     Pause(operations::PauseArgs),
     /// Resume a paused host, queue or process
     Resume(operations::PauseArgs),
