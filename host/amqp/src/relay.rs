@@ -1,7 +1,7 @@
 //! Relays a client's connection from a follower to the host that owns the store.
 //!
-//! The owner runs the whole protocol, including the login. The follower passes only complete frames,
-//! so that it can add a `connection.close` when the owner is lost or the follower stops.
+//! The owner runs the whole protocol, including the login. The follower passes only complete
+//! frames, so that it can add a `connection.close` when the owner is lost or the follower stops.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -30,7 +30,8 @@ struct Seen {
     open_ok: bool,
     /// Whether `connection.close` or `connection.close-ok` has passed.
     close: bool,
-    /// Whether a frame was malformed. The bytes then pass unparsed, and the owner reports the error.
+    /// Whether a frame was malformed. The bytes then pass unparsed, and the owner reports the
+    /// error.
     malformed: bool,
 }
 

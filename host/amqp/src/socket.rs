@@ -146,8 +146,8 @@ impl Socket {
     }
 
     /// Writes what is queued, and discards input until the other side ends the connection, with
-    /// `connection.close-ok` or by disconnecting. Closing a socket that has unread input would reset
-    /// it, and the other side might lose the last frames.
+    /// `connection.close-ok` or by disconnecting. Closing a socket that has unread input would
+    /// reset it, and the other side might lose the last frames.
     pub(crate) async fn close(mut self) {
         let closed = async {
             let mut is_answered = false;

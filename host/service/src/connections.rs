@@ -100,8 +100,8 @@ impl Registry {
 }
 
 impl Service {
-    /// Authenticates a client. The password is a token, and the user name is ignored. A host without
-    /// tokens accepts only `guest` with the password `guest`, from a loopback address.
+    /// Authenticates a client. The password is a token, and the user name is ignored. A host
+    /// without tokens accepts only `guest` with the password `guest`, from a loopback address.
     ///
     /// # Errors
     /// `not-authorized`, or `rate-limited` if the address has failed too often.

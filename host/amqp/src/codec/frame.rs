@@ -42,8 +42,8 @@ impl<'a> Frame<'a> {
     /// Parses the frame at the start of `input`. Returns `None` if it is incomplete.
     ///
     /// # Errors
-    /// Fails if the frame is malformed or larger than `frame_max`. The position of the next frame is
-    /// then unknown.
+    /// Fails if the frame is malformed or larger than `frame_max`. The position of the next frame
+    /// is then unknown.
     #[inline]
     pub fn parse(input: &'a [u8], frame_max: u32) -> Result<Option<Self>, DecodeError> {
         let Some((&[kind, c0, c1, s0, s1, s2, s3], rest)) = input.split_first_chunk() else {

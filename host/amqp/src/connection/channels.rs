@@ -62,7 +62,8 @@ impl Channels {
         }
     }
 
-    /// Waits for a channel's task to end. It is safe to cancel, and never resolves without channels.
+    /// Waits for a channel's task to end. It is safe to cancel, and never resolves without
+    /// channels.
     pub(super) async fn ended(&mut self) -> Ended {
         match self.tasks.join_next().await {
             Some(Ok((number, result))) => {

@@ -1,8 +1,8 @@
 //! Ends an open connection.
 //!
 //! The channels end first, and their last frames are still written. A client therefore gets the
-//! confirms for what was stored. After `connection.close-ok`, its messages have been returned and its
-//! exclusive queues are gone.
+//! confirms for what was stored. After `connection.close-ok`, its messages have been returned and
+//! its exclusive queues are gone.
 
 use std::io;
 use std::time::Duration;

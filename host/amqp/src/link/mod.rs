@@ -29,8 +29,8 @@ pub struct Link {
 pub struct Client {
     /// The connection's id, as operators see it.
     pub id: u64,
-    /// The client's access to the service. Its rights never change, because the connection is closed
-    /// if its token is altered or revoked.
+    /// The client's access to the service. Its rights never change, because the connection is
+    /// closed if its token is altered or revoked.
     pub session: Session,
     /// The name that a message's `user-id` must match: the token's name, or `guest`.
     pub user: String,

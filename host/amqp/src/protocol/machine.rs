@@ -76,8 +76,8 @@ impl Machine {
         self.assembling
     }
 
-    /// Returns the most memory that receiving a frame can allocate. A header reserves the memory for
-    /// its whole body, so that a message which has begun can always be finished.
+    /// Returns the most memory that receiving a frame can allocate. A header reserves the memory
+    /// for its whole body, so that a message which has begun can always be finished.
     pub fn cost(&self, frame: &Frame<'_>) -> usize {
         match frame.kind {
             FrameKind::Method => frame.payload.len(),

@@ -1,7 +1,7 @@
 //! Both ends of the tunnel through which a follower relays an AMQP connection to the owner.
 //!
-//! The tunnel is an upgraded HTTP connection, so it uses the address, the certificate checks and the
-//! handshake of forwarded requests. This module does not look at the bytes that it carries.
+//! The tunnel is an upgraded HTTP connection, so it uses the address, the certificate checks and
+//! the handshake of forwarded requests. This module does not look at the bytes that it carries.
 
 use std::net::SocketAddr;
 use std::pin::Pin;

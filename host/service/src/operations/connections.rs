@@ -16,7 +16,8 @@ impl Connections<'_> {
         Ok(self.service.0.connections.list())
     }
 
-    /// Asks a connection to close. Its unacknowledged messages return to their queues shortly after.
+    /// Asks a connection to close. Its unacknowledged messages return to their queues shortly
+    /// after.
     pub async fn close(self, id: u64) -> Result<()> {
         let work = async { self.service.0.connections.close(id) };
         self.perform(CloseConnection, OnObject(&id.to_string()), work)
