@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use oncue_core::definition::Pattern;
 use oncue_core::definition::nearest;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::names::{ManagerName, QueueName};
 use serde::{Deserialize, Serialize};
 
@@ -86,6 +87,38 @@ impl Right {
 }
 
 impl fmt::Display for Right {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.as_str())
+    }
+}
+
+/// A permission on exchanges. Only the role `admin` has these without a grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExchangeRight {
+    /// Allows publishing to the exchange, and thereby to every queue that is bound to it.
+    Publish,
+    /// Allows binding queues and exchanges to the exchange, and thereby receiving its messages.
+    Subscribe,
+    /// Allows defining and deleting the exchange.
+    Define,
+}
+
+impl ExchangeRight {
+    /// All rights on exchanges.
+    pub const ALL: [Self; 3] = [Self::Publish, Self::Subscribe, Self::Define];
+
+    /// Returns the right's name as it appears in the tokens file and in errors.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Publish => "publish",
+            Self::Subscribe => "subscribe",
+            Self::Define => "define-exchange",
+        }
+    }
+}
+
+impl fmt::Display for ExchangeRight {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.as_str())
     }
@@ -181,6 +214,12 @@ pub struct Grants {
     pub work: Vec<Pattern>,
     /// The queues that the identity may deliver to over a channel.
     pub transfer: Vec<Pattern>,
+    /// The exchanges that the identity may publish to.
+    pub publish: Vec<Pattern>,
+    /// The exchanges whose messages the identity may receive through bindings.
+    pub subscribe: Vec<Pattern>,
+    /// The exchanges that the identity may define and delete.
+    pub define_exchange: Vec<Pattern>,
     /// The secrets whose values the identity may receive as a worker.
     pub secrets: Vec<Pattern>,
     /// The queue manager name that the identity must use when it sends messages over a channel.
@@ -203,11 +242,23 @@ impl Grants {
         }
     }
 
+    /// Returns the patterns of the exchanges on which a right is granted.
+    #[must_use]
+    pub fn on_exchanges(&self, right: ExchangeRight) -> &[Pattern] {
+        match right {
+            ExchangeRight::Publish => &self.publish,
+            ExchangeRight::Subscribe => &self.subscribe,
+            ExchangeRight::Define => &self.define_exchange,
+        }
+    }
+
     /// Returns each non-empty list of name patterns, with its key in the tokens file (such as `put`
     /// or `secrets`).
     pub fn lists(&self) -> impl Iterator<Item = (&'static str, &[Pattern])> {
         let rights = Right::ALL.map(|right| (right.as_str(), self.of(right)));
-        let lists = rights.into_iter().chain([("secrets", &*self.secrets)]);
+        let on_exchanges = ExchangeRight::ALL.map(|it| (it.as_str(), self.on_exchanges(it)));
+        let lists = rights.into_iter().chain(on_exchanges);
+        let lists = lists.chain([("secrets", &*self.secrets)]);
         lists.filter(|(_, patterns)| !patterns.is_empty())
     }
 
@@ -275,6 +326,27 @@ impl Identity {
     #[must_use]
     pub fn sees(&self, queue: &QueueName) -> bool {
         Right::ALL.iter().any(|right| self.may_on(*right, queue))
+    }
+
+    /// Returns whether the identity has a right on the given exchange.
+    #[must_use]
+    pub fn may_on_exchange(&self, right: ExchangeRight, exchange: &ExchangeName) -> bool {
+        let covers = |pattern: &Pattern| pattern.matches_text(exchange.as_str());
+        self.role == Role::Admin || self.grants.on_exchanges(right).iter().any(covers)
+    }
+
+    /// Returns whether the identity has a right on at least one exchange.
+    #[must_use]
+    pub fn may_on_some_exchange(&self, right: ExchangeRight) -> bool {
+        self.role == Role::Admin || !self.grants.on_exchanges(right).is_empty()
+    }
+
+    /// Returns whether the identity may see that the exchange exists, and its attributes. Every
+    /// identity sees the default exchange.
+    #[must_use]
+    pub fn sees_exchange(&self, exchange: &ExchangeName) -> bool {
+        let has = |right| self.may_on_exchange(right, exchange);
+        exchange.is_default() || self.may(Right::Observe) || ExchangeRight::ALL.into_iter().any(has)
     }
 }
 

@@ -149,6 +149,12 @@ struct GrantsEntry {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     transfer: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    publish: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    subscribe: Vec<String>,
+    #[serde(rename = "define-exchange", skip_serializing_if = "Vec::is_empty")]
+    define_exchange: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     secrets: Vec<String>,
     #[serde(rename = "sends-as", skip_serializing_if = "Option::is_none")]
     sends_as: Option<ManagerName>,
@@ -169,6 +175,9 @@ impl GrantsEntry {
             bind: patterns("bind", &self.bind)?,
             work: patterns("work", &self.work)?,
             transfer: patterns("transfer", &self.transfer)?,
+            publish: patterns("publish", &self.publish)?,
+            subscribe: patterns("subscribe", &self.subscribe)?,
+            define_exchange: patterns("define-exchange", &self.define_exchange)?,
             secrets: patterns("secrets", &self.secrets)?,
             sends_as: self.sends_as.clone(),
         })
@@ -190,6 +199,9 @@ impl From<&Grants> for GrantsEntry {
             bind: texts(&grants.bind),
             work: texts(&grants.work),
             transfer: texts(&grants.transfer),
+            publish: texts(&grants.publish),
+            subscribe: texts(&grants.subscribe),
+            define_exchange: texts(&grants.define_exchange),
             secrets: texts(&grants.secrets),
             sends_as: grants.sends_as.clone(),
         }

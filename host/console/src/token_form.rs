@@ -1,6 +1,6 @@
 //! The form that creates or alters an access token, with a preview of the changes.
 
-use oncue_access::identity::{Grants, Identity, Right, Role};
+use oncue_access::identity::{ExchangeRight, Grants, Identity, Right, Role};
 use oncue_access::tokens;
 use oncue_access::tokens::{NewToken, Token};
 use oncue_core::code::Code;
@@ -37,6 +37,21 @@ const GRANTS: [(Right, &str); 8] = [
     (
         Right::Transfer,
         "Queues that the token may deliver to over a channel.",
+    ),
+];
+
+const EXCHANGE_GRANTS: [(ExchangeRight, &str); 3] = [
+    (
+        ExchangeRight::Publish,
+        "Exchanges that the token may publish to.",
+    ),
+    (
+        ExchangeRight::Subscribe,
+        "Exchanges that the token may bind queues to.",
+    ),
+    (
+        ExchangeRight::Define,
+        "Exchanges that the token may define and delete.",
     ),
 ];
 
@@ -77,6 +92,11 @@ fn fields(known: Option<&Token>, form: &Params) -> Vec<Field> {
     fields.extend(GRANTS.map(|(right, hint)| {
         field(right.as_str(), hint, &|it| {
             joined(it.identity.grants.of(right))
+        })
+    }));
+    fields.extend(EXCHANGE_GRANTS.map(|(right, hint)| {
+        field(right.as_str(), hint, &|it| {
+            joined(it.identity.grants.on_exchanges(right))
         })
     }));
     fields
@@ -130,15 +150,19 @@ impl Draft {
                 .map(|life| life.map(|life| created.saturating_add(life).min(i64::MAX as u64))),
         };
         let expires = expires.map_err(|error| faults.push(Fault::new("expires", error.fact())));
-        let [put, get, browse, define, operate, bind, work, transfer] = GRANTS.map(|(right, _)| {
-            let texts = self.editor.text(right.as_str()).split([',', ' ']);
+        let mut patterns = |right: &str| {
+            let texts = self.editor.text(right).split([',', ' ']);
             let texts: Vec<_> = texts
                 .filter(|it| !it.is_empty())
                 .map(str::to_owned)
                 .collect();
-            let read = tokens::patterns(right.as_str(), &texts);
+            let read = tokens::patterns(right, &texts);
             read.map_err(|fault| faults.push(fault)).unwrap_or_default()
-        });
+        };
+        let [put, get, browse, define, operate, bind, work, transfer] =
+            GRANTS.map(|(right, _)| patterns(right.as_str()));
+        let [publish, subscribe, define_exchange] =
+            EXCHANGE_GRANTS.map(|(right, _)| patterns(right.as_str()));
         // Only `oncue token` can grant secrets. Otherwise an admin token would give access to them
         // all.
         let secrets = self.known.as_ref().map(|it| &it.identity.grants.secrets);
@@ -151,6 +175,9 @@ impl Draft {
             bind,
             work,
             transfer,
+            publish,
+            subscribe,
+            define_exchange,
             secrets: secrets.cloned().unwrap_or_default(),
             sends_as: (self.known.as_ref()).and_then(|it| it.identity.grants.sends_as.clone()),
         };

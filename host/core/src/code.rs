@@ -122,6 +122,17 @@ codes! {
     WaitTooLong = "wait-too-long", Invalid;
     /// The dead letter does not name a queue that it can be redriven to.
     NoOrigin = "no-origin", Refused;
+    // Exchanges.
+    /// No exchange of that name is defined.
+    UnknownExchange = "unknown-exchange", Absent;
+    /// The exchange exists with other attributes.
+    ExchangeMismatch = "exchange-mismatch", Conflict;
+    /// The exchange has bindings, and was to be deleted only if it had none.
+    ExchangeInUse = "exchange-in-use", Conflict;
+    /// The exchange accepts messages only from other exchanges.
+    InternalExchange = "internal-exchange", Refused;
+    /// The message would reach too many queues, or its copies would be too large in total.
+    FanOutTooLarge = "fan-out-too-large", Refused;
     // Leases.
     /// No consumer has that id; it may have been cancelled.
     UnknownConsumer = "unknown-consumer", Absent;

@@ -18,6 +18,7 @@ pub mod cursor;
 pub mod declared;
 pub mod definition;
 pub mod escape;
+pub mod exchange;
 pub mod failing;
 pub mod fairness;
 pub mod home;

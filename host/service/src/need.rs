@@ -1,7 +1,8 @@
 //! The rights that an operation requires of its caller.
 
-use oncue_access::identity::{Identity, Right};
+use oncue_access::identity::{ExchangeRight, Identity, Right};
 use oncue_core::code::Code;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 
@@ -23,6 +24,9 @@ pub enum Need {
     OnQueue(Right),
     /// The caller needs any right on the operation's queue.
     SeesQueue,
+    /// The caller needs the right on at least one exchange. The operation then checks the
+    /// exchanges that it touches.
+    SomeExchange(ExchangeRight),
 }
 
 /// The queue on which the caller's right is checked. The queue may be unknown, or its name invalid,
@@ -43,6 +47,8 @@ impl Need {
     pub(crate) fn check(self, identity: &Identity, scope: Scope<'_>) -> Result<()> {
         let (is_met, right) = match (self, scope) {
             (Self::Nothing | Self::Identity, _) => return Ok(()),
+            (Self::SomeExchange(right), _) if identity.may_on_some_exchange(right) => return Ok(()),
+            (Self::SomeExchange(right), _) => return Err(exchange_refusal(identity, right, None)),
             (Self::OnQueue(right), Scope::Queue(queue)) => (identity.may_on(right, queue), right),
             (Self::OnQueue(right), Scope::Unnamed) | (Self::Somewhere(right), _) => {
                 (identity.may_somewhere(right), right)
@@ -75,6 +81,22 @@ impl Need {
         );
         ApiError::new(Code::NotPermitted, detail)
     }
+}
+
+/// Returns the error for a missing right on an exchange, or on every exchange for `None`.
+#[cold]
+pub(crate) fn exchange_refusal(
+    identity: &Identity,
+    right: ExchangeRight,
+    exchange: Option<&ExchangeName>,
+) -> ApiError {
+    let place = exchange.map_or("any exchange".to_owned(), |it| format!("exchange \"{it}\""));
+    let (name, role) = (&identity.name, identity.role);
+    let detail = format!(
+        "token \"{name}\" ({role}) lacks the right \"{right}\" on {place}; ask an administrator \
+         for a token that has it"
+    );
+    ApiError::new(Code::NotPermitted, detail)
 }
 
 /// Returns a name from a request, shortened and escaped for an error message or the audit log.

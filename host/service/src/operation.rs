@@ -1,5 +1,6 @@
 //! Every operation of the host, with the rules that apply to it under any protocol.
 
+use oncue_access::identity::ExchangeRight::{Define as Declare, Subscribe};
 use oncue_access::identity::Right::{
     Admin, Bind, Browse, Define, Get, Observe, Operate, Put, Transfer, Work,
 };
@@ -7,7 +8,9 @@ use oncue_access::identity::Right::{
 use self::Admission::{Ordinary, Probe, Unfinished, Waiting, Worker};
 use self::AnsweredBy::{AnyHost, Owner, UnconfirmedOwner};
 use self::AtHome::{Consult, Forward, Local, Refuse};
-use crate::need::Need::{self, Everywhere, Identity, Nothing, OnQueue, SeesQueue, Somewhere};
+use crate::need::Need::{
+    self, Everywhere, Identity, Nothing, OnQueue, SeesQueue, SomeExchange, Somewhere,
+};
 use crate::need::Scope;
 
 /// What an operation does, which decides whether it may be repeated after a lost response.
@@ -259,6 +262,26 @@ operations! {
     LookAtDefinitions => traffic(Somewhere(Define), Effect::Change),
     /// Applies a set of definitions. The caller's rights are checked for each definition.
     ApplyDefinitions => change(Somewhere(Define), "definitions-apply"),
+    /// Publishes a message to an exchange. Needs the right `publish` on the exchange, or `put` on
+    /// the queue for the default exchange.
+    PublishMessage => traffic(Identity, Effect::Change),
+    /// Lists exchanges.
+    ListExchanges => read(Identity),
+    /// Reads one exchange. Needs any right on the exchange, or `observe`.
+    ShowExchange => read(Identity),
+    /// Lists bindings.
+    ListBindings => read(Identity),
+    /// Shows which queues a message would reach. Needs any right on the exchange, or `observe`.
+    TraceRoute => read(Identity),
+    /// Creates or alters an exchange.
+    DefineExchange => change(SomeExchange(Declare), "exchange-define"),
+    /// Deletes an exchange and its bindings.
+    DeleteExchange => change(SomeExchange(Declare), "exchange-delete"),
+    /// Adds a binding. Also needs the right `put` on its queue, or `publish` on its destination
+    /// exchange.
+    AddBinding => change(SomeExchange(Subscribe), "binding-add"),
+    /// Removes a binding. Needs the same rights as adding it.
+    RemoveBinding => change(SomeExchange(Subscribe), "binding-remove"),
     /// Lists process definitions.
     ListProcesses => read(Everywhere(Observe)),
     /// Reads one process definition.
@@ -487,6 +510,7 @@ mod tests {
     fn what_changes_something_is_audited_but_for_traffic() {
         // Dry runs, traffic between machines, and operations that write entries of their own.
         let exceptions = [
+            PublishMessage,
             LookAtDefinitions,
             CheckToken,
             ReceiveBatch,

@@ -44,7 +44,7 @@ pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
 /// see it.
 pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
     advice.render(|suggestion| match suggestion {
-        Suggestion::Queue(queue) => identity.sees(queue),
+        Suggestion::Queue(queue) | Suggestion::Cause(queue) => identity.sees(queue),
         Suggestion::Manager(_) => identity.may(Right::Observe),
     })
 }

@@ -79,6 +79,15 @@ pub(crate) struct CreateArgs {
     /// Allow binding a process to matching queues; * also allows defining processes
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) bind: Vec<Pattern>,
+    /// Allow publishing to matching exchanges, which reaches all queues that are bound to them
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    pub(crate) publish: Vec<Pattern>,
+    /// Allow binding queues to matching exchanges; a binding also needs --put on its queue
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    pub(crate) subscribe: Vec<Pattern>,
+    /// Allow defining and deleting matching exchanges
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    pub(crate) define_exchange: Vec<Pattern>,
     /// Allow running the tasks of matching queues as a worker
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) work: Vec<Pattern>,

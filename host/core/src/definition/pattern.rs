@@ -66,6 +66,13 @@ impl Pattern {
             || (self.matches_name(queue) && (!queue.is_remote() || pattern.contains(&b'@')))
     }
 
+    /// Returns whether the pattern matches a name that is not a queue's, such as an exchange's.
+    /// Characters that a queue name does not allow are written as escapes in the pattern.
+    #[must_use]
+    pub fn matches_text(&self, name: &str) -> bool {
+        QueueName::from_amqp(name).is_ok_and(|name| self.0 == "*" || self.matches_name(&name))
+    }
+
     fn matches_name(&self, queue: &QueueName) -> bool {
         if !queue.is_encoded() {
             return matches_wildcards(self.0.as_bytes(), queue.as_str().as_bytes());

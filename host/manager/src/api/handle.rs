@@ -318,6 +318,8 @@ resources! {
     queues: Queues,
     /// Declares, deletes and purges queues as AMQP clients do.
     declared: Declared,
+    /// Changes and inspects exchanges and bindings.
+    exchanges: Exchanges,
     /// Defines, controls and inspects process definitions.
     processes: Processes,
     /// Inspects plugins, and promotes or rolls back their versions.

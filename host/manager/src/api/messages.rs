@@ -167,7 +167,7 @@ impl Handle {
     }
 
     /// Emits a send span for each sampled put.
-    fn emit_put_spans(
+    pub(super) fn emit_put_spans(
         &self,
         puts: Vec<(QueueName, u64, Option<Sending>)>,
         began: u64,

@@ -9,10 +9,12 @@ mod backups;
 mod bulk;
 mod channels;
 mod consumers;
+mod copies;
 mod databases;
 mod dead_letter_counts;
 mod dead_letters;
 mod declared;
+mod exchanges;
 mod failures;
 mod handle;
 mod homes;
@@ -29,6 +31,7 @@ mod metrics;
 mod overflow;
 mod plugins;
 mod processes;
+mod publisher;
 mod queues;
 mod receive;
 mod receiver;
@@ -46,10 +49,11 @@ mod workers;
 
 pub use consumers::unknown_consumer;
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};
+pub use exchanges::Impact;
 pub use failures::Failure;
 pub use handle::{
-    Alarms, Backups, Channels, Consumers, Databases, DeadLetters, Declared, Handle, Homes, Leases,
-    Messages, Metrics, Plugins, Processes, Queues, State, Targets, Tasks, Workers,
+    Alarms, Backups, Channels, Consumers, Databases, DeadLetters, Declared, Exchanges, Handle,
+    Homes, Leases, Messages, Metrics, Plugins, Processes, Queues, State, Targets, Tasks, Workers,
 };
 pub use homes::SWITCH_WAIT;
 pub use import::{ExportedLetter, Imported};
@@ -59,6 +63,7 @@ pub use lineage::{Lineage, Relative};
 pub use loading::MAX_LOAD_WAIT;
 pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};
+pub use publisher::Publisher;
 pub use queues::QueueFlow;
 pub use receiver::Receiver;
 pub use repeatable::Repeatable;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use oncue_core::definition::{ProcessPatch, QueuePatch};
+use oncue_core::exchange::Creator;
 use oncue_core::message::MessageId;
 use oncue_core::names::{
     DatabaseName, ManagerName, PluginName, ProcessName, QueueName, TargetName,
@@ -15,6 +16,7 @@ use super::definition_set::{DefinitionChange, DefinitionSet};
 use super::error::ApiError;
 use super::numbers::{LoopView, QueuesView, QueuesWanted};
 use super::plugin::{Handlers, PluginRefusal, PluginUpdate, PluginView};
+use super::routing::RoutingChange;
 use super::status::{
     AlarmsView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView,
     StatusView, VisibleQueues,
@@ -42,6 +44,8 @@ pub enum Command {
     DeleteQueue(QueueName, Answer<Result<(), ApiError>>),
     /// Creates or deletes queues that clients declare.
     Declared(super::declared::DeclaredCommand),
+    /// Changes an exchange or a binding. The reply is whether anything changed.
+    Routing(Box<RoutingChange>, Creator, Answer<Result<bool, ApiError>>),
     /// Creates a process definition, or applies the patch if the definition exists.
     DefineProcess(
         ProcessName,
@@ -144,6 +148,7 @@ impl Command {
                 | Self::AlterQueue(..)
                 | Self::DeleteQueue(..)
                 | Self::Declared(..)
+                | Self::Routing(..)
                 | Self::DefineProcess(..)
                 | Self::AlterProcess(..)
                 | Self::DeleteProcess(..)

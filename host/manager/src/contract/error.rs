@@ -27,11 +27,15 @@ pub struct ApiError {
     pub changed_messages: u32,
 }
 
-/// An existing object whose name is close to one that was not found.
+/// An existing object that an error message names only to callers who may see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Suggestion {
+    /// A queue whose name is close to one that was not found.
     Queue(QueueName),
+    /// A manager whose name is close to one that was not found.
     Manager(ManagerName),
+    /// The queue that has the problem, if the request reached it through an exchange.
+    Cause(QueueName),
 }
 
 /// The problem and the fix of an error message. It may also suggest a similar object name, which is
@@ -51,6 +55,7 @@ impl Advice {
         let name = match self.suggestion.as_ref().filter(|it| is_visible(it)) {
             Some(Suggestion::Queue(name)) => name.as_str(),
             Some(Suggestion::Manager(name)) => name.as_str(),
+            Some(Suggestion::Cause(name)) => return format!("{problem} (\"{name}\"); {fix}"),
             None => return format!("{problem}; {fix}"),
         };
         format!("{problem}; did you mean \"{name}\"? else {fix}")

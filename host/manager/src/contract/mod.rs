@@ -26,6 +26,7 @@ pub mod recording;
 pub mod replay;
 pub mod reply;
 pub mod rollout;
+pub mod routing;
 pub mod state_value;
 pub mod status;
 pub mod target;

@@ -24,6 +24,7 @@ pub mod pending;
 mod plugin_pins;
 mod recent;
 pub(crate) mod route;
+pub(crate) mod routing;
 mod share_refusals;
 mod state;
 pub(crate) mod state_expiry;
@@ -39,6 +40,7 @@ use std::time::Duration;
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::definition::nearest;
+use oncue_core::exchange::ExchangeTable;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
@@ -135,6 +137,8 @@ pub struct ManagerState {
     pub(crate) homes: homes::Homes,
     pub(crate) consumers: consumers::ConsumerTable,
     pub(crate) channels: channel::Channels,
+    /// The exchanges and bindings. Only the scheduler changes them.
+    pub(crate) exchanges: RwLock<ExchangeTable>,
     /// The connections to handlers' databases, and the state of their use.
     pub databases: databases::SharedDatabases,
     /// A number that distinguishes this manager from others in the same process.
@@ -245,6 +249,7 @@ impl ManagerState {
             homes: homes::Homes::default(),
             consumers: consumers::ConsumerTable::default(),
             channels: parts.channels,
+            exchanges: RwLock::default(),
             databases: databases::SharedDatabases::new(parts.databases),
             number: recent::number(),
             queues: RwLock::default(),

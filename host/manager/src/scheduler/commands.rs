@@ -81,6 +81,7 @@ impl Manager {
             }
             Command::DeleteQueue(name, answer) => answering(self.delete_queue(name, now), answer),
             Command::Declared(command) => self.declared_command(command),
+            command @ Command::Routing(..) => self.change_routing(command),
             Command::DefineProcess(name, patch, answer) => {
                 answering(self.define_process(name, &patch, now), answer)
             }

@@ -20,6 +20,7 @@ pub mod declared;
 mod definition_set;
 pub mod definitions;
 pub mod due;
+mod exchanges;
 pub(crate) mod expired_state;
 mod failure_views;
 pub(crate) mod homes;

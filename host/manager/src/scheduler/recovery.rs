@@ -9,11 +9,12 @@ use oncue_core::process_table::ProcessEntry;
 use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::{ControlRecord, TaskId};
-use oncue_core::unit_of_work::RecordKind;
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::Recovered;
 
 use super::databases::hold_recovered;
 use super::definitions::databases::recover_databases;
+use super::exchanges::recover_exchanges;
 use super::inheritance::Inheritance;
 use super::interrupted_tasks::record_interrupted_tasks;
 use super::main_loop::Manager;
@@ -40,6 +41,7 @@ impl Manager {
         self.declared.read_rows(recovered)?;
         let in_flight = &with_full_names(in_flight, recovered.counts.iter().map(|it| &it.0));
         self.recover(recovered)?;
+        let stale_bindings = recover_exchanges(&self.shared, recovered)?;
         recover_databases(&mut self.cx, recovered)?;
         self.machines.recover(recovered)?;
         self.shared.plugin_pins.recover(recovered);
@@ -61,7 +63,7 @@ impl Manager {
         self.follow_wall_clock();
         Inheritance::pass_on(&self.shared);
         self.recover_moves(recovered)?;
-        self.prepare(recovered).await
+        self.prepare(recovered, stale_bindings).await
     }
 
     /// Loads the stored queues and processes. This runs before the store's change sink is attached.
@@ -161,8 +163,12 @@ impl Manager {
         self.sweep.add(queue_state);
     }
 
-    /// Creates the built-in queues and increments the stored count of host starts.
-    async fn prepare(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
+    /// Creates the built-in queues, increments the stored count of host starts, and writes `rows`.
+    async fn prepare(
+        &mut self,
+        recovered: &Recovered,
+        rows: Vec<RecordChange>,
+    ) -> Result<(), ApiError> {
         let own = [QueueName::dead_letter(), QueueName::replies()].into_iter();
         // An older release may have stored other defaults. An operator's changes stay.
         let own = own.map(|name| {
@@ -188,6 +194,7 @@ impl Manager {
             .records
             .push(row(RecordKind::Host, HOST_ROW, &host));
         staged.unit.records.push(checkpoint);
+        staged.unit.records.extend(rows);
         staged.unit.records.extend(self.declared.orphans());
         self.carry_out_now(staged).await
     }

@@ -164,6 +164,7 @@ fn describe_right(operation: &mut Operation, need: Need) {
         Need::Everywhere(right) => format!("Needs the right `{right}`."),
         Need::Somewhere(right) => format!("Needs the right `{right}` on each queue it touches."),
         Need::OnQueue(right) => format!("Needs the right `{right}` on the queue."),
+        Need::SomeExchange(right) => format!("Needs the right `{right}` on the exchange."),
         Need::SeesQueue => "Needs any right on the queue.".to_owned(),
     };
     operation.description = Some(format!("{said}\n\n{needs}").trim_start().to_owned());

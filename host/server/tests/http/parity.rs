@@ -93,6 +93,8 @@ fn requests(operation: Operation) -> [&'static str; 2] {
             "POST /define/preview name=a",
         ],
         ApplyDefinitions => ["POST /v1/definitions", ""],
+        PublishMessage | ListExchanges | ShowExchange | ListBindings | TraceRoute => ["", ""],
+        DefineExchange | DeleteExchange | AddBinding | RemoveBinding => ["", ""],
         ListProcesses => ["GET /v1/processes", "GET /plugins"],
         ShowProcess => ["GET /v1/processes/n", "GET /plugins/n"],
         DefineProcess => ["PUT /v1/processes/p", ""],
@@ -225,6 +227,7 @@ fn is_permitted(operation: Operation, caller: &Identity) -> bool {
         Need::Everywhere(right) => caller.may(right),
         Need::Somewhere(right) if !names_the_queue => caller.may_somewhere(right),
         Need::Somewhere(right) | Need::OnQueue(right) => caller.may_on(right, &queue),
+        Need::SomeExchange(right) => caller.may_on_some_exchange(right),
         Need::SeesQueue => Right::ALL.iter().any(|it| caller.may_on(*it, &queue)),
     }
 }

@@ -224,6 +224,7 @@ impl Manager {
             rows.extend(declared::row_deletion(&self.shared, name));
         }
         let staged = queues.iter().fold(Staged::write(rows), Staged::freezing);
+        let staged = self.with_unbound(staged, &queues);
         staged.after(move |manager, now| {
             for queue in &queues {
                 manager.forget_queue(queue, now);

@@ -1,0 +1,38 @@
+//! The headers of a message, as a headers exchange sees them.
+
+use super::{Argument, Headers};
+use crate::amqp::Publication;
+use crate::message::Header;
+
+/// A message's typed AMQP headers, and its text properties.
+pub struct MessageHeaders<'a> {
+    properties: &'a [(String, String)],
+    publication: Option<&'a Publication>,
+}
+
+impl<'a> MessageHeaders<'a> {
+    /// Returns the headers of a message that is being published.
+    #[must_use]
+    pub fn new(properties: &'a [(String, String)], publication: Option<&'a Publication>) -> Self {
+        Self {
+            properties,
+            publication,
+        }
+    }
+
+    /// Returns the headers of a stored message.
+    #[must_use]
+    pub fn of(header: &'a Header) -> Self {
+        Self::new(&header.properties, header.amqp.as_ref())
+    }
+}
+
+impl Headers for MessageHeaders<'_> {
+    fn satisfies(&self, name: &str, argument: &Argument) -> bool {
+        if let Some(value) = self.publication.and_then(|it| it.header(name)) {
+            return argument.accepts(&Argument::of_field(value));
+        }
+        let mut properties = self.properties.iter();
+        properties.any(|(key, value)| key == name && argument.accepts_text(value))
+    }
+}

@@ -1,0 +1,232 @@
+use proptest::prelude::*;
+
+use super::topic::Trie;
+use super::*;
+use crate::code::Code;
+
+fn name(text: &str) -> ExchangeName {
+    ExchangeName::new(text).expect("a name")
+}
+
+fn to_queue(source: &str, queue: &str, key: &str) -> Binding {
+    let queue = QueueName::new(queue).expect("a name");
+    Binding::new(name(source), Destination::Queue(queue), key)
+}
+
+fn to_exchange(source: &str, destination: &str) -> Binding {
+    Binding::new(name(source), Destination::Exchange(name(destination)), "")
+}
+
+fn change<T>(table: &mut ExchangeTable, make: impl FnOnce(&mut Plan<'_>) -> T) -> T {
+    let mut plan = Plan::new(table);
+    let result = make(&mut plan);
+    let edits = plan.finish();
+    table.apply(edits);
+    result
+}
+
+fn declare(table: &mut ExchangeTable, text: &str, definition: &ExchangeDefinition) {
+    let created = change(table, |it| {
+        it.declare(&name(text), definition, &Creator::Host)
+    });
+    assert_eq!(created, Ok(true));
+}
+
+fn bind(table: &mut ExchangeTable, binding: &Binding) {
+    let created = change(table, |it| it.bind(binding, true, &Creator::Host));
+    assert_eq!(created, Ok(true));
+}
+
+fn route(table: &ExchangeTable, exchange: &str, key: &str, headers: &[(&str, &str)]) -> String {
+    let headers: Vec<_> = headers
+        .iter()
+        .map(|(n, v)| (n.to_string(), v.to_string()))
+        .collect();
+    let reached = table.resolve(
+        &name(exchange),
+        &[key],
+        &MessageHeaders::new(&headers, None),
+        &mut |_| {},
+    );
+    Vec::from_iter(reached.queues.iter().map(QueueName::as_str)).join(" ")
+}
+
+/// The definition of topic matching, written without regard to speed.
+fn matches(pattern: &[&str], key: &[&str]) -> bool {
+    match (pattern, key) {
+        ([], _) => key.is_empty(),
+        (["#", rest @ ..], _) => (0..=key.len()).any(|skip| matches(rest, &key[skip..])),
+        ([wanted, rest @ ..], [word, more @ ..]) => {
+            (*wanted == "*" || wanted == word) && matches(rest, more)
+        }
+        (_, []) => false,
+    }
+}
+
+fn key(words: &'static [&'static str]) -> impl Strategy<Value = String> {
+    prop::collection::vec(prop::sample::select(words), 0..5).prop_map(|words| words.join("."))
+}
+
+proptest! {
+    #[test]
+    fn the_trie_agrees_with_the_definition(
+        patterns in prop::collection::btree_set(key(&["a", "b", "", "*", "#"]), 0..12),
+        key in key(&["a", "b", "", "*"]),
+    ) {
+        fn split(key: &str) -> Vec<&str> {
+            if key.is_empty() { Vec::new() } else { key.split('.').collect() }
+        }
+        let bindings = Vec::from_iter(patterns.iter().map(|it| to_queue("x", "q", it)));
+        let mut trie = Trie::default();
+        bindings.iter().for_each(|it| trie.insert(&it.clone().into()));
+        for removed in 0..bindings.len() {
+            let mut found = Vec::new();
+            trie.matching(&key, &mut |it| found.push(it.clone()));
+            found.sort();
+            let mut wanted = bindings[removed..].to_vec();
+            wanted.retain(|it| matches(&split(&it.key), &split(&key)));
+            prop_assert_eq!(found, wanted);
+            trie.remove(&bindings[removed]);
+        }
+        prop_assert!(trie.is_empty());
+    }
+}
+
+#[test]
+fn a_pattern_full_of_wildcards_does_not_backtrack() {
+    let mut table = ExchangeTable::default();
+    bind(
+        &mut table,
+        &to_queue("amq.topic", "q", &("#.a.".repeat(60) + "b")),
+    );
+    assert_eq!(
+        route(&table, "amq.topic", &("a.".repeat(120) + "c"), &[]),
+        ""
+    );
+    assert_eq!(
+        route(&table, "amq.topic", &("a.".repeat(120) + "b"), &[]),
+        "q"
+    );
+}
+
+#[test]
+fn a_headers_exchange_compares_all_or_any_arguments() {
+    let mut table = ExchangeTable::default();
+    for mode in ["all", "any", "any-with-x"] {
+        let mut binding = to_queue("amq.headers", mode, "");
+        binding.arguments.0.extend([
+            ("x-match".to_owned(), Argument::Text(mode.to_owned())),
+            ("x-tenant".to_owned(), Argument::Text("t".to_owned())),
+            ("size".to_owned(), Argument::number(5.0)),
+            ("urgent".to_owned(), Argument::Void),
+        ]);
+        bind(&mut table, &binding);
+    }
+    let reached = |headers: &[(&str, &str)]| route(&table, "amq.headers", "", headers);
+    assert_eq!(
+        reached(&[("size", "5"), ("urgent", "")]),
+        "all any any-with-x"
+    );
+    assert_eq!(reached(&[("size", "5")]), "any any-with-x");
+    assert_eq!(reached(&[("size", "6"), ("x-tenant", "t")]), "any-with-x");
+    assert_eq!(reached(&[]), "");
+}
+
+#[test]
+fn a_cycle_reaches_each_queue_once_and_the_alternate_gets_the_rest() {
+    let mut table = ExchangeTable::default();
+    let mut definition = ExchangeDefinition::new(ExchangeKind::Direct);
+    definition.alternate = Some(name("amq.fanout"));
+    declare(&mut table, "a", &definition);
+    declare(
+        &mut table,
+        "b",
+        &ExchangeDefinition::new(ExchangeKind::Fanout),
+    );
+    for binding in [
+        to_exchange("a", "b"),
+        to_exchange("b", "a"),
+        to_queue("a", "both", ""),
+        to_queue("b", "both", ""),
+        to_queue("amq.fanout", "rest", ""),
+    ] {
+        bind(&mut table, &binding);
+    }
+    assert_eq!(route(&table, "a", "", &[]), "both");
+    assert_eq!(route(&table, "a", "other", &[]), "rest");
+    assert_eq!(route(&table, "b", "other", &[]), "both rest");
+}
+
+#[test]
+fn auto_delete_follows_a_chain_and_frees_the_quota() {
+    let mut table = ExchangeTable::default();
+    let before = table.usage.clone();
+    let mut definition = ExchangeDefinition::new(ExchangeKind::Topic);
+    definition.auto_delete = true;
+    declare(&mut table, "a", &definition);
+    declare(&mut table, "b", &definition);
+    let (one, two) = (to_queue("b", "q", "1"), to_queue("b", "q", "2"));
+    for binding in [&to_exchange("a", "b"), &one, &two] {
+        bind(&mut table, binding);
+    }
+    assert_eq!(change(&mut table, |it| it.unbind(&one)), Ok(true));
+    assert!(table.get(&name("b")).is_some());
+    change(&mut table, |it| it.unbind_all(&two.destination));
+    assert!(table.get(&name("a")).is_none() && table.get(&name("b")).is_none());
+    assert_eq!(table.usage, before);
+}
+
+#[test]
+fn invalid_changes_are_refused_and_change_nothing() {
+    let mut table = ExchangeTable::default();
+    let topic = ExchangeDefinition::new(ExchangeKind::Topic);
+    declare(&mut table, "a", &topic);
+    bind(&mut table, &to_queue("a", "q", "#"));
+    let (mut plan, host) = (Plan::new(&table), &Creator::Host);
+    let direct = ExchangeDefinition::new(ExchangeKind::Direct);
+    let mut bad_mode = to_queue("amq.match", "q", "");
+    bad_mode
+        .arguments
+        .0
+        .insert("x-match".to_owned(), Argument::Integer(1));
+    for (result, code) in [
+        (
+            plan.declare(&name("a"), &direct, host),
+            Code::ExchangeMismatch,
+        ),
+        (
+            plan.define(&name("a"), &direct, &[], host),
+            Code::ExchangeMismatch,
+        ),
+        (
+            plan.declare(&name("amq.new"), &topic, host),
+            Code::ReservedName,
+        ),
+        (plan.delete(&name("amq.topic"), false), Code::ReservedName),
+        (plan.delete(&name("a"), true), Code::ExchangeInUse),
+        (
+            plan.bind(&to_queue("", "q", ""), true, host),
+            Code::ReservedName,
+        ),
+        (
+            plan.bind(&to_exchange("a", "b"), true, host),
+            Code::UnknownExchange,
+        ),
+        (plan.bind(&bad_mode, true, host), Code::InvalidDefinition),
+    ] {
+        assert_eq!(result.map_err(|error| error.code()), Err(code));
+    }
+    assert_eq!(plan.declare(&name("amq.topic"), &topic, host), Ok(false));
+    assert!(plan.finish().is_empty());
+}
+
+#[test]
+fn one_token_cannot_take_the_whole_table() {
+    let mut table = ExchangeTable::default();
+    let [greedy, other] = ["greedy", "other"].map(|it| Creator::Token(it.to_owned()));
+    table.usage.insert(greedy.clone(), MAX_TABLE_BYTES / 4 * 3);
+    let (mut plan, binding) = (Plan::new(&table), to_queue("amq.direct", "q", ""));
+    let refused = plan.bind(&binding, true, &greedy).map_err(|it| it.code());
+    assert_eq!(refused, Err(Code::TooManyDefinitions));
+    assert_eq!(plan.bind(&binding, true, &other), Ok(true));
+}

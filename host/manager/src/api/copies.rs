@@ -1,0 +1,238 @@
+//! Turns routed messages into the puts of one unit of work, one copy for each queue.
+
+use std::sync::Arc;
+
+use oncue_core::amqp::names::DIRECT_REPLY;
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::{Put, Receipt, Unit};
+use oncue_store::{Commit, CommitError};
+
+use super::handle::{Handle, stopping};
+use super::messages::check_takes;
+use crate::contract::error::{Advice, ApiError, Suggestion};
+use crate::contract::port::PutRequest;
+use crate::contract::put;
+use crate::contract::routing::{Published, Routed};
+use crate::observe::traces::Sending;
+use crate::queues::declared::{Admission, Reservations};
+use crate::queues::{Phase, QueueState};
+
+/// What a publish results in if its unit of work commits.
+#[derive(Default)]
+pub(super) struct Verdict {
+    copies: u32,
+    /// A queue that rejected its copy because of its declared length limit.
+    pub(super) rejected_by: Option<QueueName>,
+}
+
+/// The queue, size and send span of a copy.
+type Traced = (QueueName, u64, Option<Sending>);
+
+/// The state that the copies in one unit of work need until its commit has completed.
+#[derive(Default)]
+pub(super) struct Copies {
+    /// The position of each copy among the unit's puts, and the local queue that stores it.
+    placed: Vec<(usize, Arc<QueueState>)>,
+    /// One entry for each of `placed` if tracing is enabled.
+    traced: Vec<Traced>,
+    began: u64,
+    reservations: Reservations,
+    /// The copies of the message that is being added. The field only saves an allocation.
+    built: Vec<(Put, Arc<QueueState>, Option<Traced>)>,
+}
+
+impl Copies {
+    /// Adds a copy for each of the message's queues to `unit`. A queue that was deleted since the
+    /// message was routed gets none.
+    ///
+    /// # Errors
+    /// The reason why one of the queues refuses the message. No copy is added then.
+    pub(super) fn add(
+        &mut self,
+        handle: &Handle,
+        routed: &Routed,
+        putter: Option<&str>,
+        unit: &mut Unit,
+    ) -> Result<Verdict, ApiError> {
+        let shared = &handle.shared;
+        if shared.phase() == Phase::Cancelling {
+            return Err(stopping());
+        }
+        handle.check_owner()?;
+        self.built.clear();
+        for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
+            let built = self.build(handle, routed, queue, putter);
+            built.map_err(|error| refused_by(routed, queue, error))?;
+        }
+        let mut verdict = Verdict::default();
+        for (mut put, queue, traced) in self.built.drain(..) {
+            match shared.admit(&queue, &mut put, &mut self.reservations) {
+                Admission::Missing => {}
+                Admission::Reject(dead_letters) => {
+                    verdict.rejected_by = Some(queue.name.clone());
+                    unit.puts.extend(dead_letters);
+                }
+                Admission::Accept => {
+                    verdict.copies += 1;
+                    self.placed.push((unit.puts.len(), queue));
+                    self.traced.extend(traced);
+                    unit.puts.push(put);
+                }
+            }
+        }
+        Ok(verdict)
+    }
+
+    fn build(
+        &mut self,
+        handle: &Handle,
+        routed: &Routed,
+        queue: &QueueName,
+        putter: Option<&str>,
+    ) -> Result<(), ApiError> {
+        let shared = &handle.shared;
+        shared.check_no_switch(queue)?;
+        let mut route = match shared.route(queue) {
+            Ok(route) => route,
+            Err(_) if !shared.may_exist(queue) => return Ok(()),
+            Err(error) => return Err(*error),
+        };
+        let mut request = PutRequest {
+            queue: queue.clone(),
+            body: routed.publish.body.clone(),
+            options: routed.publish.options.clone(),
+        };
+        let of_repeat = handle.attributes_of_repeat(&request, &mut route)?;
+        let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);
+        let (size, max) = (request.body.len() as u64, attributes.max_depth);
+        check_takes(&route, attributes, size)?;
+        // The store checks the depth too, but it would refuse all messages of the unit of work.
+        let depth = route.queue.depth();
+        if depth >= max && request.options.idempotency_key.is_none() {
+            let queue = route.queue.name.clone();
+            shared.refused_for_room(&queue);
+            return Err(CommitError::QueueFull { queue, depth, max }.into());
+        }
+        let traced = shared.tracer.as_ref().map(|tracer| {
+            let sending = tracer.sending(&mut request.options.properties);
+            (queue.clone(), size, sending)
+        });
+        crate::contract::reply::mark_client_put(&mut request);
+        let (id, putter) = (shared.store.next_id(), putter.map(str::to_owned));
+        let mut put = put::build(request, attributes, shared.now(), id, putter)?;
+        put.max_depth = Some(max);
+        route.address(&mut put);
+        self.built.push((put, route.queue, traced));
+        Ok(())
+    }
+
+    /// Submits the unit of work to which the copies were added.
+    pub(super) fn submit(&mut self, handle: &Handle, unit: Unit) -> Commit {
+        self.began = handle.shared.trace_time();
+        let commit = handle.shared.store.commit(unit);
+        for (_, queue) in &self.placed {
+            queue.wake_for_uncommitted();
+        }
+        commit
+    }
+
+    /// Counts and traces the copies after their commit has succeeded.
+    pub(super) fn committed(self, handle: &Handle, receipt: &Receipt) {
+        let answer = |place: &usize| receipt.puts.get(*place).copied();
+        let mut created = 0;
+        for (place, queue) in &self.placed {
+            if answer(place).is_some_and(|it| !it.repeated) {
+                queue.count_puts(1);
+                created += 1;
+            }
+        }
+        let counts = &handle.shared.metrics.applications;
+        counts.put.add(created);
+        counts.repeated.add(self.placed.len() as u64 - created);
+        if !self.traced.is_empty() {
+            let answers = self.placed.iter().filter_map(|(place, _)| answer(place));
+            handle.emit_put_spans(self.traced, self.began, &Ok(answers.collect()));
+        }
+    }
+}
+
+impl Handle {
+    /// Counts a publish that has completed, and returns its result.
+    pub(super) fn published(&self, routed: Routed, verdict: Verdict) -> Published {
+        let publish = routed.publish;
+        let is_routed = verdict.copies > 0 || verdict.rejected_by.is_some();
+        self.shared.count_publish(&publish.exchange, is_routed);
+        if let Some(queue) = verdict.rejected_by {
+            return Published::Rejected(queue);
+        }
+        // As on RabbitMQ, a direct reply to a requester that has left is not returned.
+        let is_direct_reply =
+            publish.exchange.is_default() && publish.key.starts_with(DIRECT_REPLY);
+        match is_routed || is_direct_reply {
+            true => Published::Routed {
+                queues: verdict.copies,
+            },
+            false => Published::Unroutable(Box::new(publish)),
+        }
+    }
+
+    /// Converts the error of a commit that contained copies of `routed`.
+    #[cold]
+    pub(super) fn publish_error(&self, routed: Option<&Routed>, error: CommitError) -> ApiError {
+        self.shared.note_refusal(&error);
+        let queue = match &error {
+            CommitError::UnknownQueue(queue)
+            | CommitError::QueueFull { queue, .. }
+            | CommitError::KeyReused { queue, .. }
+            | CommitError::ShareFull { queue, .. } => Some(queue.clone()),
+            _ => None,
+        };
+        match routed.zip(queue) {
+            Some((routed, queue)) => refused_by(routed, &queue, error.into()),
+            None => error.into(),
+        }
+    }
+}
+
+/// Removes a queue that the store no longer has from a message's queues. Returns whether the
+/// message had that queue.
+pub(super) fn forget_queue(routed: &mut Routed, queue: &QueueName) -> bool {
+    let before = routed.queues.len();
+    routed.queues.retain(|it| it != queue);
+    routed.queues.len() < before
+}
+
+/// Rewords a queue's refusal so that only callers who may see the queue learn its name. A publisher
+/// names only the exchange, unless it uses the default exchange.
+#[cold]
+pub(super) fn refused_by(routed: &Routed, queue: &QueueName, error: ApiError) -> ApiError {
+    let exchange = &routed.publish.exchange;
+    if exchange.is_default() {
+        return error;
+    }
+    let (problem, fix) = match error.code {
+        Code::QueueFull => ("is full", "raise its limit or drain it"),
+        Code::StoreFull => ("has used up its share of the store", "drain it"),
+        Code::PutDisabled => ("has puts disabled", "enable them"),
+        Code::TooLarge => (
+            "accepts no body of this size",
+            "raise its max-message-length",
+        ),
+        Code::QueueMoving => ("is moving to another queue manager", "try again"),
+        Code::UnknownQueue => ("cannot be reached", "define its channel, or unbind it"),
+        Code::DuplicateKey => (
+            "has another message with this idempotency key",
+            "use a new key",
+        ),
+        _ => return error,
+    };
+    let advice = Advice {
+        problem: format!(
+            "no queue got the message, because a queue of exchange \"{exchange}\" {problem}"
+        ),
+        suggestion: Some(Suggestion::Cause(queue.clone())),
+        fix: fix.to_owned(),
+    };
+    ApiError::with_advice(error.code, advice)
+}

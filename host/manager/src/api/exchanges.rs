@@ -1,0 +1,267 @@
+//! Changes and inspects exchanges and bindings, and publishes messages in one unit of work.
+
+use std::ops::Bound;
+
+use oncue_core::code::Code;
+use oncue_core::exchange::{
+    Binding, Creator, Destination, ExchangeName, Hop, MessageHeaders, Plan, RoutingError,
+};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::Unit;
+use oncue_store::CommitError;
+
+use super::copies::{Copies, forget_queue, refused_by};
+use super::handle::{Exchanges, Handle};
+use super::messages::MAX_UNIT_PUTS;
+use crate::contract::command::Command;
+use crate::contract::error::ApiError;
+use crate::contract::routing::{
+    BindingFilter, BindingView, ExchangeView, MAX_FAN_OUT_BYTES, Publish, Published, RouteStep,
+    RouteTrace, Routed, RoutingChange,
+};
+use crate::queues::routing::resolve;
+
+/// The maximum number of steps that a trace lists.
+const MAX_STEPS: usize = 1000;
+
+/// What a change would do if it were made now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Impact {
+    /// Everything is already as the change asks.
+    Nothing,
+    /// The change affects only objects that do not survive a restart.
+    Transient,
+    /// The change is written to the store.
+    Durable,
+}
+
+impl Exchanges<'_> {
+    /// Validates a change without making it.
+    ///
+    /// # Errors
+    /// Same as [`Self::change`].
+    pub fn preview(self, change: &RoutingChange, creator: &Creator) -> Result<Impact, ApiError> {
+        self.handle.check_owner()?;
+        let table = self.shared.exchanges.read();
+        let mut plan = Plan::new(&table);
+        let planned = self.shared.plan_change(&mut plan, change, creator);
+        planned.map_err(|error| self.refusal(error))?;
+        let edits = plan.finish();
+        Ok(if edits.is_empty() {
+            Impact::Nothing
+        } else if edits.is_durable(&table) {
+            Impact::Durable
+        } else {
+            Impact::Transient
+        })
+    }
+
+    /// Makes a change, and returns once it is durable. Returns false if everything was already as
+    /// the change asks.
+    ///
+    /// # Errors
+    /// `unknown-exchange`, `unknown-queue`, `exchange-mismatch`, `exchange-in-use`,
+    /// `reserved-name`, `invalid-definition`, `too-many-definitions`, or a failed write.
+    pub async fn change(self, change: RoutingChange, creator: Creator) -> Result<bool, ApiError> {
+        self.try_ask(|answer| Command::Routing(Box::new(change), creator, answer))
+            .await
+    }
+
+    /// Returns one exchange.
+    ///
+    /// # Errors
+    /// `unknown-exchange`.
+    pub fn get(self, name: &ExchangeName) -> Result<ExchangeView, ApiError> {
+        self.handle.check_owner()?;
+        let table = self.shared.exchanges.read();
+        let view = table.get(name).map(|it| ExchangeView::of(name, it));
+        view.ok_or_else(|| self.refusal(RoutingError::Unknown(name.clone())))
+    }
+
+    /// Returns up to `max` visible exchanges whose names sort after `after`.
+    #[must_use]
+    pub fn list(
+        self,
+        after: Option<&ExchangeName>,
+        max: usize,
+        is_visible: &dyn Fn(&ExchangeName) -> bool,
+    ) -> Vec<ExchangeView> {
+        let table = self.shared.exchanges.read();
+        let all = table.range(after.map_or(Bound::Unbounded, Bound::Excluded));
+        let visible = all.filter(|(name, _)| is_visible(name)).take(max);
+        visible
+            .map(|(name, it)| ExchangeView::of(name, it))
+            .collect()
+    }
+
+    /// Returns up to `max` of the visible bindings that match a filter, after skipping `skip`.
+    #[must_use]
+    pub fn bindings(
+        self,
+        filter: &BindingFilter,
+        (skip, max): (usize, usize),
+        is_visible: &dyn Fn(&Binding) -> bool,
+    ) -> Vec<BindingView> {
+        let table = self.shared.exchanges.read();
+        let candidates: Box<dyn Iterator<Item = &Binding>> = match filter {
+            BindingFilter {
+                destination: Some(destination),
+                ..
+            } => Box::new(table.bindings_to(destination)),
+            BindingFilter {
+                source: Some(source),
+                ..
+            } => {
+                let bindings = table.get(source).into_iter().flat_map(|it| it.bindings());
+                Box::new(bindings.map(|(binding, _)| binding))
+            }
+            _ => {
+                let all = table.range(Bound::Unbounded);
+                Box::new(all.flat_map(|(_, it)| it.bindings()).map(|(it, _)| it))
+            }
+        };
+        let has_source =
+            |it: &Binding| filter.source.as_ref().is_none_or(|name| it.source == *name);
+        let found = candidates.filter(|it| has_source(it) && is_visible(it));
+        let view = |binding: &Binding| Some(BindingView::of(binding, table.binding(binding)?));
+        found.skip(skip).take(max).filter_map(view).collect()
+    }
+
+    /// Returns where a message would go. Only visible exchanges and queues are named.
+    ///
+    /// # Errors
+    /// `unknown-exchange`.
+    pub fn trace(
+        self,
+        exchange: &ExchangeName,
+        (key, properties): (&str, &[(String, String)]),
+        is_visible: &dyn Fn(&Destination) -> bool,
+    ) -> Result<RouteTrace, ApiError> {
+        self.get(exchange)?;
+        let sees = |name: &ExchangeName| is_visible(&Destination::Exchange(name.clone()));
+        let (table, mut steps) = (self.shared.exchanges.read(), Vec::new());
+        let headers = MessageHeaders::new(properties, None);
+        let mut queues = resolve(&table, exchange, &[key], &headers, &mut |hop| {
+            let is_shown = match hop {
+                Hop::Binding(it) => sees(&it.source) && is_visible(&it.destination),
+                Hop::Alternate { from, to } => sees(from) && sees(to),
+            };
+            if is_shown && steps.len() < MAX_STEPS {
+                steps.push(RouteStep::of(hop));
+            }
+        });
+        drop(table);
+        let is_seen = |queue: &QueueName| is_visible(&Destination::Queue(queue.clone()));
+        // Counting a hidden queue that the caller named would reveal that it exists.
+        queues.retain(|it| self.shared.may_exist(it) && (!exchange.is_default() || is_seen(it)));
+        let all = queues.len();
+        queues.retain(is_seen);
+        Ok(RouteTrace {
+            steps,
+            unlisted: (all - queues.len()) as u64,
+            queues,
+        })
+    }
+
+    /// Validates a publish and finds its queues, without putting anything.
+    ///
+    /// # Errors
+    /// `unknown-exchange`, `internal-exchange`, `invalid-message`, `fan-out-too-large`.
+    #[inline]
+    pub fn route(self, publish: Publish) -> Result<Routed, ApiError> {
+        let routed = self.shared.route_publish(publish);
+        routed.map_err(|error| self.refusal(error))
+    }
+}
+
+impl Handle {
+    /// Commits `unit` together with the copies of `publishes`, and returns the result of each
+    /// publish. The results are only `Routed` and `Unroutable`.
+    ///
+    /// # Errors
+    /// Those of [`Exchanges::route`] and [`Handle::put`]. Nothing is committed then, and the unit's
+    /// owner still holds its messages. A queue that rejects its copy gives `queue-full`.
+    pub async fn commit_publishing(
+        &self,
+        unit: Unit,
+        publishes: Vec<Publish>,
+        putter: Option<String>,
+    ) -> Result<Vec<Published>, ApiError> {
+        let count = publishes.len() as u64;
+        let result = self.commit_copies(unit, publishes, putter).await;
+        result.map_err(|error| {
+            self.shared.metrics.applications.refused.add(count);
+            self.refusal(error)
+        })
+    }
+
+    async fn commit_copies(
+        &self,
+        mut base: Unit,
+        publishes: Vec<Publish>,
+        putter: Option<String>,
+    ) -> Result<Vec<Published>, ApiError> {
+        let mut all = self.route_all(publishes)?;
+        base.refuse_when_busy |= !all.is_empty();
+        if self.homes().in_use() {
+            let queues = Vec::from_iter(all.iter().flat_map(|it| it.queues.iter().cloned()));
+            self.homes().wait_for_switch(&queues).await;
+        }
+        loop {
+            let (mut unit, mut copies, mut verdicts) =
+                (base.clone(), Copies::default(), Vec::new());
+            for routed in &all {
+                let verdict = copies.add(self, routed, putter.as_deref(), &mut unit)?;
+                if let Some(queue) = &verdict.rejected_by {
+                    let text = format!(
+                        "queue \"{queue}\" is at the length limit that it was declared with; drain it"
+                    );
+                    return Err(refused_by(
+                        routed,
+                        queue,
+                        ApiError::new(Code::QueueFull, text),
+                    ));
+                }
+                verdicts.push(verdict);
+            }
+            match copies.submit(self, unit).await {
+                Ok(receipt) => {
+                    copies.committed(self, &receipt);
+                    let results = all.into_iter().zip(verdicts);
+                    return Ok(results.map(|(it, v)| self.published(it, v)).collect());
+                }
+                Err(CommitError::UnknownQueue(queue))
+                    if all.iter().any(|it| it.queues.contains(&queue)) =>
+                {
+                    for routed in &mut all {
+                        forget_queue(routed, &queue);
+                    }
+                }
+                Err(error) => {
+                    let indirect = all.iter().find(|it| !it.publish.exchange.is_default());
+                    return Err(self.publish_error(indirect, error));
+                }
+            }
+        }
+    }
+
+    /// Routes the publishes of one unit of work, and checks that their copies fit into it.
+    fn route_all(&self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
+        let (mut all, mut extra_copies, mut extra_bytes) = (Vec::new(), 0, 0);
+        for publish in publishes {
+            let routed = self.shared.route_publish(publish)?;
+            // The caller has bounded the messages themselves, but cannot know their fan-out.
+            extra_copies += routed.queues.len().saturating_sub(1);
+            extra_bytes += routed.bytes() - routed.publish.bytes();
+            if extra_copies > 10 * MAX_UNIT_PUTS || extra_bytes > MAX_FAN_OUT_BYTES {
+                let text = format!(
+                    "the unit of work's messages fan out to at least {extra_copies} further copies \
+                     with {extra_bytes} bytes; commit fewer messages at once"
+                );
+                return Err(ApiError::new(Code::UnitTooLarge, text));
+            }
+            all.push(routed);
+        }
+        Ok(all)
+    }
+}

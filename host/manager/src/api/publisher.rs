@@ -1,0 +1,320 @@
+//! Publishes a stream of messages in order, without waiting for each commit.
+//!
+//! Many messages share a unit of work, and the units form a [`Chain`]. If the store refuses a unit,
+//! it therefore refuses all later ones too, and the publisher can submit them again in order. It
+//! halves the units until the message that caused the refusal is alone, so that no other message
+//! fails with it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_core::unit_of_work::{Chain, Receipt, Unit};
+use oncue_store::{Commit, CommitError};
+use parking_lot::Mutex;
+
+use super::copies::{Copies, Verdict, forget_queue};
+use super::handle::Handle;
+use crate::contract::clock::Sleep;
+use crate::contract::error::ApiError;
+use crate::contract::routing::{Published, Routed};
+
+/// The number of messages at which a unit of work is closed. It is also the number of copies.
+const UNIT_MESSAGES: usize = 1024;
+
+/// The total size of the copies at which a unit of work is closed, in bytes.
+const UNIT_BYTES: u64 = 4 << 20;
+
+/// The number of copies without a result at which a publisher has no more room.
+const PENDING_COPIES: usize = 8 * UNIT_MESSAGES;
+
+/// The total size of the copies without a result at which a publisher has no more room, in bytes.
+const PENDING_BYTES: u64 = 4 * UNIT_BYTES;
+
+/// How long to wait when the store's write queue is full.
+const BUSY_PAUSE: Duration = Duration::from_millis(2);
+
+/// How long to wait when the store has no space, or a queue is switching to another manager.
+const LONG_PAUSE: Duration = Duration::from_millis(100);
+
+/// A message whose result has not been returned yet.
+struct Entry {
+    routed: Routed,
+    /// The number and total size of the copies, as counted when the message was pushed.
+    weight: (usize, u64),
+    state: State,
+}
+
+enum State {
+    Unsent,
+    /// The message is in a unit of work that the store has not answered.
+    Sent(Verdict),
+    Done(Result<Verdict, ApiError>),
+}
+
+/// A submitted unit of work.
+struct Flight {
+    commit: Commit,
+    /// The numbers of the entries that the unit covers.
+    entries: Range<usize>,
+    copies: Copies,
+}
+
+/// Publishes messages in order and reports one result for each. Dropping it abandons the messages
+/// that have no result yet, which may or may not be stored.
+pub struct Publisher {
+    handle: Handle,
+    putter: Option<String>,
+    entries: VecDeque<Entry>,
+    /// The number of the first entry. Entries are numbered in the order of their push.
+    first: usize,
+    /// The number of the next entry to submit.
+    next: usize,
+    weight: (usize, u64),
+    flights: VecDeque<Flight>,
+    chain: Chain,
+    /// The maximum number of messages in the next unit of work. While it is below
+    /// [`UNIT_MESSAGES`], only one unit is in flight.
+    unit_limit: usize,
+    /// The timer that must end before more is submitted. The mutex only makes the type `Sync`.
+    pause: Option<Mutex<Sleep<'static>>>,
+}
+
+impl Handle {
+    /// Creates a publisher whose messages name `putter` as their sender.
+    #[must_use]
+    pub fn publisher(&self, putter: Option<String>) -> Publisher {
+        Publisher {
+            handle: self.clone(),
+            putter,
+            entries: VecDeque::new(),
+            first: 0,
+            next: 0,
+            weight: (0, 0),
+            flights: VecDeque::new(),
+            chain: Chain::default(),
+            unit_limit: UNIT_MESSAGES,
+            pause: None,
+        }
+    }
+}
+
+impl Publisher {
+    /// Adds a message behind all earlier ones. [`Self::flush`] submits it.
+    pub fn push(&mut self, routed: Routed) {
+        let weight = (routed.queues.len().max(1), routed.bytes());
+        self.weight = (self.weight.0 + weight.0, self.weight.1 + weight.1);
+        self.entries.push_back(Entry {
+            routed,
+            weight,
+            state: State::Unsent,
+        });
+    }
+
+    /// Returns the number of messages whose result has not been returned yet.
+    #[must_use]
+    pub fn pending(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns whether the caller should push more messages before it has collected results.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        self.weight.0 < PENDING_COPIES && self.weight.1 < PENDING_BYTES
+    }
+
+    /// Submits the pushed messages, unless earlier ones must be submitted again first.
+    pub fn flush(&mut self) {
+        if self.flights.is_empty() && self.chain.is_cut() {
+            (self.chain, self.next) = (Chain::default(), self.first);
+        }
+        while self.next < self.first + self.entries.len()
+            && self.pause.is_none()
+            && !self.chain.is_cut()
+            && (self.flights.is_empty() || self.unit_limit == UNIT_MESSAGES)
+        {
+            self.submit_unit();
+        }
+    }
+
+    /// Appends the results that are known to `results`, in the order of the pushes. It is pending
+    /// until there is at least one. The publisher submits and retries messages during this call.
+    pub fn poll_results(&mut self, cx: &mut Context<'_>, results: &mut Vec<Published>) -> Poll<()> {
+        loop {
+            self.flush();
+            if !self.poll_flight(cx) && !self.poll_pause(cx) {
+                break;
+            }
+        }
+        let before = results.len();
+        while let Some(entry) = self
+            .entries
+            .pop_front_if(|it| matches!(it.state, State::Done(_)))
+        {
+            self.first += 1;
+            self.weight = (
+                self.weight.0 - entry.weight.0,
+                self.weight.1 - entry.weight.1,
+            );
+            if let State::Done(result) = entry.state {
+                results.push(self.result(entry.routed, result));
+            }
+        }
+        self.next = self.next.max(self.first);
+        match results.len() > before {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    }
+
+    fn result(&self, routed: Routed, result: Result<Verdict, ApiError>) -> Published {
+        match result {
+            Ok(verdict) => self.handle.published(routed, verdict),
+            Err(error) => {
+                self.handle.shared.metrics.applications.refused.add(1);
+                Published::Refused(self.handle.refusal(error))
+            }
+        }
+    }
+
+    fn submit_unit(&mut self) {
+        let mut unit = Unit {
+            refuse_when_busy: true,
+            chain: Some(self.chain.clone()),
+            ..Unit::default()
+        };
+        let (mut copies, start) = (Copies::default(), self.next);
+        let (mut messages, mut bytes, mut must_wait) = (0, 0, false);
+        for entry in self.entries.range_mut(start - self.first..) {
+            if messages >= self.unit_limit
+                || unit.puts.len() >= UNIT_MESSAGES
+                || bytes >= UNIT_BYTES
+            {
+                break;
+            }
+            if let State::Unsent = entry.state {
+                let putter = self.putter.as_deref();
+                entry.state = match copies.add(&self.handle, &entry.routed, putter, &mut unit) {
+                    Ok(verdict) => State::Sent(verdict),
+                    Err(error) if error.code == Code::QueueMoving => {
+                        must_wait = true;
+                        break;
+                    }
+                    Err(error) => State::Done(Err(error)),
+                };
+                (messages, bytes) = (messages + 1, bytes + entry.weight.1);
+            }
+            self.next += 1;
+        }
+        let entries = start..self.next;
+        if unit.puts.is_empty() {
+            self.resolve(entries, |_, verdict| State::Done(Ok(verdict)));
+        } else {
+            let commit = copies.submit(&self.handle, unit);
+            self.flights.push_back(Flight {
+                commit,
+                entries,
+                copies,
+            });
+        }
+        if must_wait {
+            self.wait(LONG_PAUSE);
+        }
+    }
+
+    /// Changes the state of the sent messages in a range of entries.
+    fn resolve(&mut self, entries: Range<usize>, mut next: impl FnMut(&Routed, Verdict) -> State) {
+        let range = self.positions(entries);
+        for entry in self.entries.range_mut(range) {
+            if let State::Sent(verdict) = &mut entry.state {
+                entry.state = next(&entry.routed, std::mem::take(verdict));
+            }
+        }
+    }
+
+    /// Converts entry numbers to positions. Entries that were refused early may have left already.
+    fn positions(&self, entries: Range<usize>) -> Range<usize> {
+        entries.start.saturating_sub(self.first)..entries.end.saturating_sub(self.first)
+    }
+
+    /// Handles the result of the oldest unit of work. Returns whether there was one.
+    fn poll_flight(&mut self, cx: &mut Context<'_>) -> bool {
+        let polled = self.flights.front_mut();
+        let Some(Poll::Ready(result)) = polled.map(|it| Pin::new(&mut it.commit).poll(cx)) else {
+            return false;
+        };
+        if let Some(flight) = self.flights.pop_front() {
+            self.land(flight, result);
+        }
+        true
+    }
+
+    fn land(&mut self, flight: Flight, result: Result<Receipt, CommitError>) {
+        let Flight {
+            entries, copies, ..
+        } = flight;
+        match result {
+            Ok(receipt) => {
+                copies.committed(&self.handle, &receipt);
+                self.unit_limit = (self.unit_limit * 2).min(UNIT_MESSAGES);
+                self.resolve(entries, |_, verdict| State::Done(Ok(verdict)));
+            }
+            Err(error) => {
+                self.chain.cut();
+                if self.prepares_retry(entries.clone(), &error) {
+                    return self.resolve(entries, |_, _| State::Unsent);
+                }
+                let handle = self.handle.clone();
+                self.resolve(entries, |routed, _| {
+                    State::Done(Err(handle.publish_error(Some(routed), error.clone())))
+                });
+            }
+        }
+    }
+
+    /// Decides whether to submit a refused unit's messages again, and removes the cause if it can.
+    #[cold]
+    fn prepares_retry(&mut self, entries: Range<usize>, error: &CommitError) -> bool {
+        let (mut count, mut had_queue) = (0, false);
+        let range = self.positions(entries);
+        for entry in self.entries.range_mut(range) {
+            count += usize::from(matches!(entry.state, State::Sent(_)));
+            if let CommitError::UnknownQueue(queue) = error {
+                had_queue |= forget_queue(&mut entry.routed, queue);
+            }
+        }
+        match error {
+            CommitError::Undone => return true,
+            CommitError::UnknownQueue(_) if had_queue => return true,
+            CommitError::Busy { .. } => self.wait(BUSY_PAUSE),
+            CommitError::Full | CommitError::ShareFull { .. } => {
+                self.handle.shared.note_refusal(error);
+                self.wait(LONG_PAUSE);
+            }
+            CommitError::UnknownQueue(_)
+            | CommitError::QueueFull { .. }
+            | CommitError::KeyReused { .. }
+            | CommitError::TooLarge { .. }
+                if count > 1 => {}
+            _ => return false,
+        }
+        self.unit_limit = (count / 2).max(1);
+        true
+    }
+
+    fn wait(&mut self, time: Duration) {
+        let clock = Arc::clone(&self.handle.shared.clock);
+        let sleep: Sleep<'static> = Box::pin(async move { clock.sleep(time).await });
+        self.pause = Some(Mutex::new(sleep));
+    }
+
+    /// Returns whether a pause has just ended.
+    fn poll_pause(&mut self, cx: &mut Context<'_>) -> bool {
+        let has_ended = |sleep: &mut Mutex<Sleep<'_>>| sleep.get_mut().as_mut().poll(cx).is_ready();
+        self.pause.take_if(has_ended).is_some()
+    }
+}

@@ -1,0 +1,115 @@
+//! Messages that are published to exchanges, and the commands that change exchanges and bindings.
+
+use bytes::Bytes;
+pub use oncue_api_types::{BindingView, ExchangeView, RouteStep, RouteTrace};
+use oncue_core::code::Code;
+use oncue_core::definition::Pattern;
+use oncue_core::exchange::{
+    Binding, Destination, ExchangeDefinition, ExchangeName, ExchangeNameError, RoutingError,
+};
+use oncue_core::names::QueueName;
+use serde::{Deserialize, Serialize};
+
+use super::error::ApiError;
+use super::port::PutOptions;
+
+/// The maximum number of queues that one message may reach.
+pub const MAX_FAN_OUT: usize = 10_000;
+
+/// The maximum total size of the copies of a message that reaches several queues, in bytes.
+pub const MAX_FAN_OUT_BYTES: u64 = 256 << 20;
+
+/// A message to publish to an exchange.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Publish {
+    pub exchange: ExchangeName,
+    /// The routing key, of at most 255 bytes.
+    pub key: String,
+    pub body: Bytes,
+    /// The options of each copy. Unset fields take the defaults of the copy's queue.
+    pub options: PutOptions,
+}
+
+impl Publish {
+    /// Returns the size of one copy's body and properties, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        let amqp = self.options.amqp.as_ref();
+        let encoded = amqp.map_or(0, |it| it.as_stored().len());
+        (self.body.len() + encoded) as u64 + super::put::property_bytes(&self.options.properties)
+    }
+}
+
+/// A validated publish and the queues that it was routed to.
+#[derive(Debug)]
+pub struct Routed {
+    pub(crate) publish: Publish,
+    pub(crate) queues: Vec<QueueName>,
+}
+
+impl Routed {
+    /// Returns the message.
+    #[must_use]
+    pub fn publish(&self) -> &Publish {
+        &self.publish
+    }
+
+    /// Returns the queues. Those that the default exchange names may not exist.
+    #[must_use]
+    pub fn queues(&self) -> &[QueueName] {
+        &self.queues
+    }
+
+    /// Returns the total size of the copies, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.publish.bytes() * self.queues.len().max(1) as u64
+    }
+}
+
+/// The result of a publish.
+#[derive(Debug)]
+pub enum Published {
+    /// Each of this many queues has a copy.
+    Routed { queues: u32 },
+    /// The message matched no queue.
+    Unroutable(Box<Publish>),
+    /// This queue was declared to reject messages at its length limit, and did so. The other queues
+    /// have their copies.
+    Rejected(QueueName),
+    /// No queue has a copy, unless the error is `commit-unknown`.
+    Refused(ApiError),
+}
+
+/// A change to exchanges or bindings.
+#[derive(Clone, Debug)]
+pub enum RoutingChange {
+    /// Creates an exchange, or checks that the existing one has the same attributes.
+    Declare(ExchangeName, ExchangeDefinition),
+    /// Creates or alters an exchange, and sets the plugins that may subscribe to it.
+    Define(ExchangeName, ExchangeDefinition, Vec<Pattern>),
+    /// Deletes an exchange and its bindings.
+    Delete {
+        name: ExchangeName,
+        if_unused: bool,
+    },
+    Bind(Binding),
+    Unbind(Binding),
+}
+
+/// Selects bindings by their ends. An end that is `None` matches all bindings.
+#[derive(Clone, Debug, Default)]
+pub struct BindingFilter {
+    pub source: Option<ExchangeName>,
+    pub destination: Option<Destination>,
+}
+
+impl From<RoutingError> for ApiError {
+    fn from(error: RoutingError) -> Self {
+        Self::new(error.code(), error)
+    }
+}
+
+impl From<ExchangeNameError> for ApiError {
+    fn from(error: ExchangeNameError) -> Self {
+        Self::verbatim(Code::InvalidName, error.to_string())
+    }
+}

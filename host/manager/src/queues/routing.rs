@@ -1,0 +1,252 @@
+//! Finds the queues of a published message, on any thread.
+//!
+//! Only the scheduler changes the table of exchanges, after it has made the change durable. This
+//! module builds no puts and checks no rights.
+
+use oncue_core::amqp::{FieldValue, Publication};
+use oncue_core::code::Code;
+use oncue_core::exchange::{
+    Binding, Creator, Destination, ExchangeName, ExchangeTable, Headers, Hop, MAX_KEY_LENGTH,
+    MessageHeaders, Plan, RoutingError,
+};
+use oncue_core::names::QueueName;
+
+use super::ManagerState;
+use crate::contract::error::ApiError;
+use crate::contract::put;
+use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES, Publish, Routed, RoutingChange};
+
+/// The header whose values are further routing keys.
+const CC: &str = "CC";
+
+/// The header that works like [`CC`], but is removed before the message is stored.
+const BCC: &str = "BCC";
+
+/// The maximum number of routing keys in [`CC`] and [`BCC`] together.
+const MAX_COPY_KEYS: usize = 256;
+
+impl ManagerState {
+    /// Returns the queues that a message reaches, in order and without duplicates. Queues that the
+    /// default exchange names are included only if they exist.
+    ///
+    /// # Errors
+    /// `unknown-exchange`.
+    pub(crate) fn destinations(
+        &self,
+        exchange: &ExchangeName,
+        keys: &[&str],
+        headers: &dyn Headers,
+    ) -> Result<Vec<QueueName>, ApiError> {
+        let table = self.exchanges.read();
+        if table.get(exchange).is_none() {
+            return Err(RoutingError::Unknown(exchange.clone()).into());
+        }
+        let mut queues = resolve(&table, exchange, keys, headers, &mut |_| {});
+        drop(table);
+        queues.retain(|queue| self.may_exist(queue));
+        Ok(queues)
+    }
+
+    /// Returns whether a queue is defined here, or belongs to another manager.
+    pub(crate) fn may_exist(&self, queue: &QueueName) -> bool {
+        queue.is_remote() || self.look_up(queue, |it| !it.is_deleting()) == Some(true)
+    }
+
+    /// Validates a publish and finds its queues.
+    ///
+    /// # Errors
+    /// `unknown-exchange`, `internal-exchange`, `invalid-message`, `fan-out-too-large`, or
+    /// `not-supported` if an older host shares the store.
+    pub(crate) fn route_publish(&self, mut publish: Publish) -> Result<Routed, ApiError> {
+        self.require_amqp()?;
+        let copy_keys = prepare(&mut publish)?;
+        let Publish {
+            exchange,
+            key,
+            options,
+            ..
+        } = &publish;
+        let headers = MessageHeaders::new(&options.properties, options.amqp.as_ref());
+        let queues = {
+            let table = self.exchanges.read();
+            check_accepts_publishes(&table, exchange)?;
+            if copy_keys.is_empty() {
+                resolve(&table, exchange, &[key.as_str()], &headers, &mut |_| {})
+            } else {
+                let keys = Vec::from_iter(copy_keys.iter().chain([key]).map(String::as_str));
+                resolve(&table, exchange, &keys, &headers, &mut |_| {})
+            }
+        };
+        let routed = Routed { publish, queues };
+        let count = routed.queues.len();
+        if count > 1 && (count > MAX_FAN_OUT || routed.bytes() > MAX_FAN_OUT_BYTES) {
+            return Err(fan_out_too_large(&routed));
+        }
+        Ok(routed)
+    }
+
+    /// Counts a completed publish on its exchange.
+    pub(crate) fn count_publish(&self, exchange: &ExchangeName, is_routed: bool) {
+        if let Some(exchange) = self.exchanges.read().get(exchange) {
+            exchange.count(is_routed);
+        }
+    }
+
+    /// Adds a change to a plan. Returns whether it changes an exchange or a binding.
+    pub(crate) fn plan_change(
+        &self,
+        plan: &mut Plan<'_>,
+        change: &RoutingChange,
+        creator: &Creator,
+    ) -> Result<bool, ApiError> {
+        Ok(match change {
+            RoutingChange::Declare(name, definition) => {
+                self.require_amqp()?;
+                plan.declare(name, definition, creator)?
+            }
+            RoutingChange::Define(name, definition, subscribers) => {
+                self.require_amqp()?;
+                plan.define(name, definition, subscribers, creator)?
+            }
+            RoutingChange::Delete { name, if_unused } => plan.delete(name, *if_unused)?,
+            RoutingChange::Bind(binding) => self.plan_binding(plan, binding, creator)?,
+            RoutingChange::Unbind(binding) => plan.unbind(binding)?,
+        })
+    }
+
+    /// Adds a binding to a plan, after checking that its queue accepts puts.
+    pub(crate) fn plan_binding(
+        &self,
+        plan: &mut Plan<'_>,
+        binding: &Binding,
+        creator: &Creator,
+    ) -> Result<bool, ApiError> {
+        self.require_amqp()?;
+        let mut is_durable = true;
+        if let Destination::Queue(queue) = &binding.destination
+            && !binding.source.is_default()
+            && plan.exchange(&binding.source).is_some()
+        {
+            if !self.may_exist(queue) {
+                return Err(self.unknown_queue(queue));
+            }
+            if self.localized(queue) != *queue {
+                let text = format!(
+                    "queue \"{queue}\" is local; bind it without \"@{}\"",
+                    self.name
+                );
+                return Err(ApiError::new(Code::InvalidDefinition, text));
+            }
+            let route = self.route(queue).map_err(|error| *error)?;
+            is_durable = route.queue.declaration().is_none_or(|it| it.durable);
+        }
+        Ok(plan.bind(binding, is_durable, creator)?)
+    }
+}
+
+/// Returns the queues of the matching bindings, and those that the default exchange names.
+pub(crate) fn resolve<'a>(
+    table: &'a ExchangeTable,
+    exchange: &'a ExchangeName,
+    keys: &[&str],
+    headers: &dyn Headers,
+    trace: &mut dyn FnMut(Hop<'a>),
+) -> Vec<QueueName> {
+    let mut reached = table.resolve(exchange, keys, headers, trace);
+    if reached.default_exchange {
+        let named = keys
+            .iter()
+            .filter_map(|it| QueueName::from_amqp_address(it));
+        reached.queues.extend(named);
+        reached.queues.sort_unstable();
+        reached.queues.dedup();
+    }
+    reached.queues
+}
+
+fn check_accepts_publishes(table: &ExchangeTable, name: &ExchangeName) -> Result<(), ApiError> {
+    match table.get(name) {
+        None => Err(RoutingError::Unknown(name.clone()).into()),
+        Some(exchange) if exchange.entry.definition.internal => {
+            let text = format!(
+                "exchange \"{name}\" is internal; publish to an exchange that is bound to it"
+            );
+            Err(ApiError::new(Code::InternalExchange, text))
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// Validates a publish, and records its exchange and routing key in its options. Returns the
+/// routing keys in its [`CC`] and [`BCC`] headers.
+fn prepare(publish: &mut Publish) -> Result<Vec<String>, ApiError> {
+    let options = &mut publish.options;
+    crate::contract::trace_headers::clean(&mut options.properties);
+    let faults = put::faults(options);
+    if !faults.is_empty() {
+        let what = "the message is not valid";
+        return Err(ApiError::with_faults(Code::InvalidMessage, what, faults));
+    }
+    let Some(publication) = options.amqp.as_mut().filter(|it| it.has_properties()) else {
+        let routed = Publication::routed(publish.exchange.as_str(), &publish.key);
+        let routed = routed.map_err(|_| {
+            let length = publish.key.len();
+            invalid(format!(
+                "the routing key has {length} bytes; use at most {MAX_KEY_LENGTH}"
+            ))
+        })?;
+        options.amqp = (!publish.exchange.is_default()).then_some(routed);
+        return Ok(Vec::new());
+    };
+    let headers = publication.properties().headers.unwrap_or_default();
+    let has_keys = |name: &[u8]| name == CC.as_bytes() || name == BCC.as_bytes();
+    if !headers.entries().any(|(name, _)| has_keys(name)) {
+        return Ok(Vec::new());
+    }
+    let keys = copy_keys(publication)?;
+    *publication = publication.with_headers(&[(BCC, None)]);
+    Ok(keys)
+}
+
+#[cold]
+fn copy_keys(publication: &Publication) -> Result<Vec<String>, ApiError> {
+    let mut keys = Vec::new();
+    for name in [CC, BCC] {
+        match publication.header(name) {
+            None => {}
+            Some(FieldValue::Array(values)) => {
+                let texts = values.iter().filter_map(FieldValue::as_str);
+                keys.extend(texts.map(str::to_owned));
+            }
+            Some(_) => {
+                return Err(invalid(format!(
+                    "header \"{name}\" is not an array of routing keys"
+                )));
+            }
+        }
+    }
+    if keys.len() > MAX_COPY_KEYS || keys.iter().any(|key| key.len() > MAX_KEY_LENGTH) {
+        return Err(invalid(format!(
+            "the headers CC and BCC are too large; give at most {MAX_COPY_KEYS} routing keys of at \
+             most {MAX_KEY_LENGTH} bytes each"
+        )));
+    }
+    Ok(keys)
+}
+
+fn invalid(text: String) -> ApiError {
+    ApiError::new(Code::InvalidMessage, text)
+}
+
+#[cold]
+fn fan_out_too_large(routed: &Routed) -> ApiError {
+    let text = format!(
+        "exchange \"{}\" routes the message to {} queues with {} bytes in all, but the limits are \
+         {MAX_FAN_OUT} queues and {MAX_FAN_OUT_BYTES} bytes; send a smaller message, or remove \
+         bindings",
+        routed.publish.exchange,
+        routed.queues.len(),
+        routed.bytes()
+    );
+    ApiError::new(Code::FanOutTooLarge, text)
+}

@@ -1,0 +1,230 @@
+//! Defines and inspects exchanges and bindings.
+
+use oncue_access::identity::{ExchangeRight, Right};
+use oncue_api_types::{BindingView, ExchangeView, RouteTrace};
+use oncue_core::definition::Pattern;
+use oncue_core::exchange::{Binding, Creator, Destination, ExchangeDefinition, ExchangeName};
+use oncue_manager::api::Impact;
+use oncue_manager::contract::routing::{BindingFilter, RoutingChange};
+
+use super::facet::facet;
+use crate::error::Result;
+use crate::need::exchange_refusal;
+use crate::operation::Operation::{self, *};
+use crate::session::Session;
+use crate::session::Subject::*;
+
+/// The maximum number of exchanges or bindings in one page.
+const MAX_PAGE: usize = 10_000;
+
+facet!(Exchanges, exchanges, "exchanges and bindings");
+
+impl Exchanges<'_> {
+    /// Returns up to `max` of the exchanges that the caller may see, starting after `after`.
+    pub fn list(self, after: Option<&ExchangeName>, max: usize) -> Result<Vec<ExchangeView>> {
+        self.authorize(ListExchanges, OnHost)?;
+        let is_visible = |name: &ExchangeName| self.identity().sees_exchange(name);
+        let exchanges = self.handle().exchanges();
+        Ok(exchanges.list(after, max.min(MAX_PAGE), &is_visible))
+    }
+
+    /// Returns one exchange. The caller needs any right on it.
+    pub fn show(self, name: &ExchangeName) -> Result<ExchangeView> {
+        self.authorize(ShowExchange, OnHost)?;
+        self.require_sight(name)?;
+        self.handle().exchanges().get(name)
+    }
+
+    /// Returns up to `max` bindings whose two ends the caller may see, after skipping `skip`.
+    pub fn bindings(
+        self,
+        filter: &BindingFilter,
+        skip: usize,
+        max: usize,
+    ) -> Result<Vec<BindingView>> {
+        self.authorize(ListBindings, OnHost)?;
+        let is_visible = |binding: &Binding| {
+            self.identity().sees_exchange(&binding.source) && self.sees(&binding.destination)
+        };
+        let exchanges = self.handle().exchanges();
+        Ok(exchanges.bindings(filter, (skip, max.min(MAX_PAGE)), &is_visible))
+    }
+
+    /// Returns where a message with this routing key and these properties would go.
+    pub fn trace(
+        self,
+        exchange: &ExchangeName,
+        key: &str,
+        properties: &[(String, String)],
+    ) -> Result<RouteTrace> {
+        self.authorize(TraceRoute, OnHost)?;
+        self.require_sight(exchange)?;
+        let exchanges = self.handle().exchanges();
+        exchanges.trace(exchange, (key, properties), &|it| self.sees(it))
+    }
+
+    /// Creates an exchange, or checks that the existing one has the same attributes. Returns
+    /// whether it is new. Declaring an existing exchange needs only any right on it.
+    pub async fn declare(self, name: ExchangeName, definition: ExchangeDefinition) -> Result<bool> {
+        let rights = self.check_definition(&name, &definition);
+        let is_seen = self.show(&name).is_ok();
+        let change = RoutingChange::Declare(name, definition);
+        if is_seen {
+            let impact = self.handle().exchanges().preview(&change, &self.creator());
+            if impact? == Impact::Nothing {
+                return Ok(false);
+            }
+        }
+        self.change(DefineExchange, change, rights).await
+    }
+
+    /// Creates an exchange, or changes any attribute except its type and durability. `subscribers`
+    /// selects the plugins whose manifests may bind to it. Returns whether anything changed.
+    pub async fn define(
+        self,
+        name: ExchangeName,
+        definition: ExchangeDefinition,
+        subscribers: Vec<Pattern>,
+    ) -> Result<bool> {
+        let rights = self.check_exchange(&name, &definition, &subscribers);
+        let change = RoutingChange::Define(name, definition, subscribers);
+        self.change(DefineExchange, change, rights).await
+    }
+
+    /// Deletes an exchange with its bindings. Returns whether it existed.
+    pub async fn delete(self, name: &ExchangeName, if_unused: bool) -> Result<bool> {
+        let rights = self.require_on_exchange(ExchangeRight::Define, name);
+        let name = name.clone();
+        let change = RoutingChange::Delete { name, if_unused };
+        self.change(DeleteExchange, change, rights).await
+    }
+
+    /// Adds a binding. Returns whether it is new.
+    pub async fn bind(self, binding: Binding) -> Result<bool> {
+        let rights = self.check_binding(&binding);
+        let change = RoutingChange::Bind(binding);
+        self.change(AddBinding, change, rights).await
+    }
+
+    /// Removes a binding. Returns whether it existed.
+    pub async fn unbind(self, binding: Binding) -> Result<bool> {
+        let rights = self.check_binding(&binding);
+        let change = RoutingChange::Unbind(binding);
+        self.change(RemoveBinding, change, rights).await
+    }
+
+    /// Makes a change. Clients repeat their declarations at every connection, and create transient
+    /// objects all the time, so only durable changes and refusals for lack of a right are audited.
+    async fn change(
+        self,
+        operation: Operation,
+        change: RoutingChange,
+        rights: Result<()>,
+    ) -> Result<bool> {
+        let (exchanges, creator) = (self.0.handle().exchanges(), self.creator());
+        let (name, binding) = match &change {
+            RoutingChange::Declare(name, _)
+            | RoutingChange::Define(name, ..)
+            | RoutingChange::Delete { name, .. } => (name, None),
+            RoutingChange::Bind(it) | RoutingChange::Unbind(it) => (&it.source, Some(it)),
+        };
+        let object = match binding {
+            Some(it) => it.summary(),
+            None => name.as_str().to_owned(),
+        };
+        let rights = rights.and_then(|()| self.authorize(operation, OnHost));
+        if rights.is_ok() {
+            match exchanges.preview(&change, &creator) {
+                Err(error) => return Err(self.redact(error)),
+                Ok(Impact::Nothing) => return Ok(false),
+                Ok(Impact::Transient) => {
+                    let changed = exchanges.change(change, creator).await;
+                    return changed.map_err(|error| self.redact(error));
+                }
+                Ok(Impact::Durable) => {}
+            }
+        }
+        let work = async move {
+            rights?;
+            exchanges.change(change, creator).await
+        };
+        self.perform(operation, OnObject(&object), work).await
+    }
+
+    /// Requires the right to publish to an exchange other than the default one.
+    pub(super) fn require_publish(self, name: &ExchangeName) -> Result<()> {
+        self.require_on_exchange(ExchangeRight::Publish, name)
+    }
+
+    fn creator(self) -> Creator {
+        self.putter().map_or(Creator::Host, Creator::Token)
+    }
+
+    fn sees(self, destination: &Destination) -> bool {
+        match destination {
+            Destination::Queue(queue) => self.identity().sees(queue),
+            Destination::Exchange(name) => self.identity().sees_exchange(name),
+        }
+    }
+
+    fn require_sight(self, name: &ExchangeName) -> Result<()> {
+        match self.identity().sees_exchange(name) {
+            true => Ok(()),
+            false => self.require_publish(name),
+        }
+    }
+}
+
+impl Session {
+    /// Requires a right on an exchange.
+    #[inline]
+    pub(crate) fn require_on_exchange(
+        &self,
+        right: ExchangeRight,
+        name: &ExchangeName,
+    ) -> Result<()> {
+        match self.identity().may_on_exchange(right, name) {
+            true => Ok(()),
+            false => Err(exchange_refusal(self.identity(), right, Some(name))),
+        }
+    }
+
+    /// Checks the rights to define an exchange. Admitting plugins needs `subscribe` too, because
+    /// they receive the exchange's messages.
+    pub(crate) fn check_exchange(
+        &self,
+        name: &ExchangeName,
+        definition: &ExchangeDefinition,
+        subscribers: &[Pattern],
+    ) -> Result<()> {
+        self.check_definition(name, definition)?;
+        match subscribers.is_empty() {
+            true => Ok(()),
+            false => self.require_on_exchange(ExchangeRight::Subscribe, name),
+        }
+    }
+
+    /// Checks the rights to create an exchange. An alternate exchange counts as a binding.
+    fn check_definition(&self, name: &ExchangeName, definition: &ExchangeDefinition) -> Result<()> {
+        self.require_on_exchange(ExchangeRight::Define, name)?;
+        let Some(alternate) = &definition.alternate else {
+            return Ok(());
+        };
+        self.require_on_exchange(ExchangeRight::Subscribe, name)?;
+        match alternate.is_default() {
+            // The default exchange reaches every queue, even the manager's own.
+            true => self.require_everywhere(Right::Admin),
+            false => self.require_on_exchange(ExchangeRight::Publish, alternate),
+        }
+    }
+
+    /// Checks the rights to add or remove a binding: reading the source, and writing to the
+    /// destination.
+    pub(crate) fn check_binding(&self, binding: &Binding) -> Result<()> {
+        self.require_on_exchange(ExchangeRight::Subscribe, &binding.source)?;
+        match &binding.destination {
+            Destination::Queue(queue) => self.require(Right::Put, queue),
+            Destination::Exchange(name) => self.require_on_exchange(ExchangeRight::Publish, name),
+        }
+    }
+}

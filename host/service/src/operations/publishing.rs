@@ -1,0 +1,126 @@
+//! Publishes messages to exchanges.
+//!
+//! The right `publish` on an exchange covers all queues that are bound to it. The default exchange
+//! has no rights of its own, and needs `put` on each queue that the message names.
+
+use std::task::{Context, Poll};
+
+use oncue_access::identity::{ExchangeRight, Right};
+use oncue_core::amqp::names::DIRECT_REPLY;
+use oncue_core::unit_of_work::Unit;
+use oncue_manager::contract::port::PutRequest;
+use oncue_manager::contract::routing::{Publish, Published, Routed};
+
+use super::Exchanges;
+use crate::error::{Result, internal};
+use crate::operation::Operation::PublishMessage;
+use crate::session::Session;
+use crate::session::Subject::OnHost;
+
+impl Exchanges<'_> {
+    /// Publishes one message to all its queues atomically. The result is `Routed` or `Unroutable`.
+    pub async fn publish(self, publish: Publish) -> Result<Published> {
+        self.check_publish(&publish)?;
+        let (handle, putter) = (self.handle(), self.putter());
+        let results = handle.commit_publishing(Unit::default(), vec![publish], putter);
+        let results = results.await.map_err(|error| self.redact(error))?;
+        results.into_iter().next().ok_or_else(internal)
+    }
+
+    /// Checks that a message is valid and that the caller may publish it, without publishing it.
+    pub fn check_publish(self, publish: &Publish) -> Result<()> {
+        self.admit_publish(publish.clone()).map(drop)
+    }
+
+    /// Creates a publisher, which publishes many messages in order without waiting for each.
+    pub fn publisher(self) -> Publisher {
+        Publisher {
+            inner: self.handle().publisher(self.putter()),
+            session: Session::clone(&self),
+        }
+    }
+}
+
+impl Session {
+    /// Routes a message and checks the caller's rights.
+    fn admit_publish(&self, publish: Publish) -> Result<Routed> {
+        self.authorize(PublishMessage, OnHost)?;
+        let is_default = publish.exchange.is_default();
+        if !is_default {
+            self.require_on_exchange(ExchangeRight::Publish, &publish.exchange)?;
+        }
+        let routed = self.handle().exchanges().route(publish)?;
+        // The name of a direct reply queue is random, so knowing it proves that a reply is wanted.
+        let named = routed.queues().iter();
+        for queue in named.filter(|it| is_default && !it.as_str().starts_with(DIRECT_REPLY)) {
+            self.require(Right::Put, queue)?;
+        }
+        if let Some(key) = &routed.publish().options.idempotency_key {
+            self.check_key_reuse_of_copies(&routed, key)?;
+        }
+        Ok(routed)
+    }
+
+    #[cold]
+    fn check_key_reuse_of_copies(&self, routed: &Routed, key: &str) -> Result<()> {
+        let publish = routed.publish();
+        for queue in routed.queues() {
+            let copy = PutRequest {
+                queue: queue.clone(),
+                body: publish.body.clone(),
+                options: publish.options.clone(),
+            };
+            self.check_key_reuse_here(&copy, key)?;
+        }
+        Ok(())
+    }
+}
+
+/// Publishes one caller's messages in order, many in each commit.
+///
+/// A full or busy store delays the results instead of failing them. A queue that refuses one message
+/// does not affect the messages around it.
+pub struct Publisher {
+    session: Session,
+    inner: oncue_manager::api::Publisher,
+}
+
+impl Publisher {
+    /// Routes a message and adds it behind all earlier ones. It gets exactly one result.
+    ///
+    /// # Errors
+    /// `not-permitted`, `unknown-exchange`, `internal-exchange`, `invalid-message` or
+    /// `fan-out-too-large`. The message is not added then.
+    pub fn push(&mut self, publish: Publish) -> Result<()> {
+        self.inner.push(self.session.admit_publish(publish)?);
+        Ok(())
+    }
+
+    /// Submits the pushed messages to the store.
+    pub fn flush(&mut self) {
+        self.inner.flush();
+    }
+
+    /// Appends at least one result to `results`, in the order of the pushes. Messages are retried
+    /// only during this call, so poll until [`Self::pending`] is zero.
+    pub fn poll_results(&mut self, cx: &mut Context<'_>, results: &mut Vec<Published>) -> Poll<()> {
+        let before = results.len();
+        let polled = self.inner.poll_results(cx, results);
+        for result in results.iter_mut().skip(before) {
+            if let Published::Refused(error) = result {
+                *error = self.session.redact(error.clone());
+            }
+        }
+        polled
+    }
+
+    /// Returns the number of messages whose result has not been returned yet.
+    pub fn pending(&self) -> usize {
+        self.inner.pending()
+    }
+
+    /// Returns whether the caller should push more messages before it has collected results.
+    pub fn has_room(&self) -> bool {
+        self.inner.has_room()
+    }
+}
