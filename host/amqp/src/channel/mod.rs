@@ -1,23 +1,59 @@
 //! What each method of an open channel does.
+//!
+//! Publishes and acknowledgements are pipelined: the channel submits them in batches and does not
+//! wait for their results. Any other method first waits for those results, so that it sees the
+//! effect of everything that the client sent before it. Reply codes and the start of each reply
+//! text are RabbitMQ's, because clients match on them.
+
+mod arguments;
+mod confirms;
+mod consuming;
+mod content;
+mod exchanges;
+mod names;
+mod publishing;
+mod queues;
+mod refusal;
+mod transaction;
 
 use std::sync::Arc;
 
-use crate::codec::methods::BasicPublish;
-use crate::link::{Client, Event, Link};
+use oncue_manager::contract::consumer::Outcome;
+use oncue_service::operations::QueueOwner;
+
+use self::consuming::Consuming;
+use self::publishing::Publishing;
+use self::queues::Queues;
+use self::refusal::precondition_failed;
+use self::transaction::Transaction;
+use crate::codec::Method;
+use crate::codec::methods::{AccessRequestOk, BasicPublish, ChannelFlowOk};
+use crate::link::{Client, End, Event, Inbox, Link, Outbox, Publish};
 use crate::{Exception, ReplyCode};
 
+type Result<T = ()> = std::result::Result<T, Exception>;
+
+/// The number of methods that a channel handles before it submits them and turns to its confirms
+/// and deliveries.
+const BATCH: usize = 512;
+
 /// The state that the channels of one connection share.
-pub struct Shared;
+pub struct Shared {
+    owner: QueueOwner,
+}
 
 impl Shared {
     /// Creates the state of a connection that has just opened.
-    pub fn new(_client: &Arc<Client>) -> Self {
-        Self
+    pub fn new(client: &Arc<Client>) -> Self {
+        let owner = client.session.declared().owner();
+        Self { owner }
     }
 
-    /// Releases what the connection owns. It is called once, after the last channel has ended and
-    /// before `connection.close-ok` is sent.
-    pub async fn close(&self) {}
+    /// Deletes the connection's exclusive queues. It is called once, after the last channel has
+    /// ended and before `connection.close-ok` is sent.
+    pub async fn close(&self) {
+        self.owner.close().await;
+    }
 }
 
 /// Runs a channel until its inbox reports the end, and releases what the channel holds. The
@@ -25,11 +61,227 @@ impl Shared {
 ///
 /// # Errors
 /// Returns the exception with which the channel or its connection must be closed.
-pub async fn run(mut link: Link, _shared: Arc<Shared>) -> Result<(), Exception> {
-    let id = match link.inbox.recv().await {
-        Event::End(_) => return Ok(()),
-        Event::Method(method) => method.id(),
-        Event::Publish(_) => BasicPublish::ID,
+pub async fn run(link: Link, shared: Arc<Shared>) -> Result {
+    let mut inbox = link.inbox;
+    let context = Context {
+        outbox: link.outbox,
+        client: link.client,
+        shared,
     };
-    Err(Exception::new(ReplyCode::NotImplemented, "the method is not supported").during(id))
+    let mut channel = Channel {
+        publishing: Publishing::new(&context),
+        consuming: Consuming::new(&context, link.number),
+        queues: Queues::default(),
+        transaction: None,
+        context,
+    };
+    let served = channel.serve(&mut inbox).await;
+    // An exception closes the channel with a handshake, so its deliveries do not count as lost.
+    let end = *served.as_ref().unwrap_or(&End::Closed);
+    let closed = channel.close(end).await;
+    served.and(closed)
+}
+
+/// What every part of a channel needs in order to call the service and reply to the client.
+#[derive(Clone)]
+struct Context {
+    outbox: Outbox,
+    client: Arc<Client>,
+    shared: Arc<Shared>,
+}
+
+impl Context {
+    /// Sends the response to a method, unless the client asked for none.
+    fn reply(&self, no_wait: bool, response: impl Into<Method>) {
+        if !no_wait {
+            self.outbox.send(response);
+        }
+    }
+}
+
+struct Channel {
+    context: Context,
+    publishing: Publishing,
+    consuming: Consuming,
+    queues: Queues,
+    /// The open transaction, from `tx.select` on.
+    transaction: Option<Transaction>,
+}
+
+impl Channel {
+    async fn serve(&mut self, inbox: &mut Inbox) -> Result<End> {
+        loop {
+            let has_room = self.publishing.has_room();
+            let mut next = tokio::select! {
+                event = inbox.recv(), if has_room => Some(event),
+                reported = self.publishing.report_next() => reported.map(|()| None)?,
+                delivered = self.consuming.deliver_next() => delivered.map(|()| None)?,
+            };
+            let mut handled = 0;
+            while let Some(event) = next.take() {
+                match event {
+                    Event::End(end) => return Ok(end),
+                    Event::Publish(publish) => {
+                        self.publish(publish).map_err(|it| it.during(BasicPublish::ID))?;
+                    }
+                    Event::Method(method) => {
+                        let id = method.id();
+                        self.handle(method).await.map_err(|it| it.during(id))?;
+                    }
+                }
+                handled += 1;
+                if handled < BATCH && self.publishing.has_room() {
+                    next = inbox.try_recv();
+                }
+            }
+            if handled > 0 {
+                self.submit();
+            }
+        }
+    }
+
+    /// Submits the pending publishes and acknowledgements. The publishes go first, because a client
+    /// often acknowledges a message after publishing its successor.
+    fn submit(&mut self) {
+        self.publishing.submit();
+        if self.transaction.is_none() {
+            self.consuming.submit();
+        }
+    }
+
+    /// Waits until the earlier publishes and acknowledgements have taken effect.
+    async fn catch_up(&mut self) -> Result {
+        self.submit();
+        self.publishing.report_all().await?;
+        self.consuming.submitted().await;
+        Ok(())
+    }
+
+    fn publish(&mut self, publish: Publish) -> Result {
+        let reply_queue = self.consuming.reply_queue();
+        let (message, receipt) = content::accept(&self.context.client, publish, reply_queue)?;
+        match &mut self.transaction {
+            Some(transaction) => transaction.add(&self.context, message, receipt),
+            None => self.publishing.push(message, receipt),
+        }
+    }
+
+    async fn handle(&mut self, method: Method) -> Result {
+        let (tag, multiple, requeue) = match method {
+            Method::BasicAck(ack) => {
+                return self.consuming.settle(ack.delivery_tag, ack.multiple, Outcome::Ack);
+            }
+            Method::BasicNack(nack) => (nack.delivery_tag, nack.multiple, nack.requeue),
+            Method::BasicReject(reject) => (reject.delivery_tag, false, reject.requeue),
+            // The future is boxed so that idle channels do not reserve room for it.
+            other => return Box::pin(self.call(other)).await,
+        };
+        // The message reappears on a queue, so it must keep its order among the publishes.
+        self.publishing.submit();
+        self.publishing.report_all().await?;
+        let outcome = if requeue { Outcome::Return } else { Outcome::Reject };
+        self.consuming.settle(tag, multiple, outcome)?;
+        self.submit();
+        Ok(())
+    }
+
+    /// Handles a method that is not pipelined.
+    async fn call(&mut self, method: Method) -> Result {
+        self.catch_up().await?;
+        // Clients that consume and cancel at once expect the ready messages in between.
+        self.consuming.deliver_ready().await?;
+        let (context, queues, consuming) = (&self.context, &mut self.queues, &mut self.consuming);
+        match method {
+            Method::ExchangeDeclare(it) => exchanges::declare(context, it).await,
+            Method::ExchangeDelete(it) => exchanges::delete(context, it).await,
+            Method::ExchangeBind(it) => exchanges::bind(context, it).await,
+            Method::ExchangeUnbind(it) => exchanges::unbind(context, it).await,
+            Method::QueueDeclare(it) => queues.declare(context, it).await,
+            Method::QueueBind(it) => queues.bind(context, it).await,
+            Method::QueueUnbind(it) => queues.unbind(context, it).await,
+            Method::QueuePurge(it) => queues.purge(context, it).await,
+            Method::QueueDelete(it) => queues.delete(context, it).await,
+            Method::BasicConsume(it) if it.queue == names::DIRECT_REPLY_TO => {
+                consuming.consume_replies(it).await
+            }
+            Method::BasicConsume(it) => consuming.consume(queues.usable(context, &it.queue)?, it),
+            Method::BasicGet(it) => {
+                consuming.get(queues.usable(context, &it.queue)?, it.no_ack).await
+            }
+            Method::BasicCancel(it) => consuming.cancel(it).await,
+            Method::BasicQos(it) => consuming.set_prefetch(&it),
+            Method::BasicRecover(it) => consuming.recover(it.requeue, false).await,
+            Method::BasicRecoverAsync(it) => consuming.recover(it.requeue, true).await,
+            Method::ChannelFlow(it) => {
+                consuming.set_flow(it.active);
+                context.outbox.send(ChannelFlowOk { active: it.active });
+                Ok(())
+            }
+            Method::ConfirmSelect(it) => self.select_confirms(it.no_wait),
+            Method::TxSelect => self.select_transactions(),
+            Method::TxCommit => self.commit().await,
+            Method::TxRollback => self.roll_back(),
+            // Clients written for AMQP 0-8 still ask for a ticket, which nothing checks.
+            Method::AccessRequest(_) => {
+                context.outbox.send(AccessRequestOk { ticket: 1 });
+                Ok(())
+            }
+            // Some clients respond when the server cancels their consumer.
+            Method::BasicCancelOk(_) => Ok(()),
+            other => {
+                let detail = format!("a client may not send {} on a channel", other.name());
+                Err(Exception::new(ReplyCode::CommandInvalid, detail))
+            }
+        }
+    }
+
+    fn select_confirms(&mut self, no_wait: bool) -> Result {
+        if self.transaction.is_some() {
+            return Err(precondition_failed("cannot switch from tx to confirm mode"));
+        }
+        self.publishing.enable_confirms();
+        self.context.reply(no_wait, Method::ConfirmSelectOk);
+        Ok(())
+    }
+
+    fn select_transactions(&mut self) -> Result {
+        if self.publishing.has_confirms() {
+            return Err(precondition_failed("cannot switch from confirm to tx mode"));
+        }
+        self.transaction.get_or_insert_with(|| Transaction::new(&self.context));
+        self.context.outbox.send(Method::TxSelectOk);
+        Ok(())
+    }
+
+    /// Returns the open transaction, and opens the next one.
+    fn end_transaction(&mut self) -> Result<Transaction> {
+        match &mut self.transaction {
+            Some(open) => Ok(std::mem::replace(open, Transaction::new(&self.context))),
+            None => Err(precondition_failed("channel is not transactional")),
+        }
+    }
+
+    async fn commit(&mut self) -> Result {
+        let transaction = self.end_transaction()?;
+        transaction.commit(&self.context, &mut self.consuming).await?;
+        self.context.outbox.send(Method::TxCommitOk);
+        Ok(())
+    }
+
+    fn roll_back(&mut self) -> Result {
+        self.end_transaction()?;
+        self.consuming.roll_back();
+        self.context.outbox.send(Method::TxRollbackOk);
+        Ok(())
+    }
+
+    /// Finishes the publishes and acknowledgements that were accepted, and returns the channel's
+    /// other deliveries to their queues.
+    async fn close(mut self, end: End) -> Result {
+        self.submit();
+        self.transaction = None;
+        // The deliveries are returned first, because a full store may hold up the publishes.
+        self.consuming.close(end).await;
+        self.publishing.finish().await
+    }
 }

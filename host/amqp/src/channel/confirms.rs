@@ -1,0 +1,59 @@
+//! Numbers a channel's publishes and merges their confirms.
+
+use crate::codec::Method;
+use crate::codec::methods::{BasicAck, BasicNack};
+
+/// The confirms of one channel. Results are recorded in the order of the publishes, so consecutive
+/// equal results can always share one confirm with the `multiple` flag.
+#[derive(Default)]
+pub(super) struct Confirms {
+    /// The sequence number of the last publish whose result is recorded.
+    recorded: u64,
+    /// The sequence number of the last publish whose result is sent.
+    sent: u64,
+    /// The result of the publishes in between.
+    accepted: bool,
+}
+
+impl Confirms {
+    /// Records the next publish's result. If it differs from the unsent results, returns their
+    /// confirm.
+    pub(super) fn record(&mut self, accepted: bool) -> Option<Method> {
+        let earlier = (accepted != self.accepted).then(|| self.take()).flatten();
+        self.accepted = accepted;
+        self.recorded += 1;
+        earlier
+    }
+
+    /// Returns the confirm for the unsent results, if there are any.
+    pub(super) fn take(&mut self) -> Option<Method> {
+        let count = self.recorded - std::mem::replace(&mut self.sent, self.recorded);
+        let (delivery_tag, multiple) = (self.recorded, count > 1);
+        match (count, self.accepted) {
+            (0, _) => None,
+            (_, true) => Some(Method::BasicAck(BasicAck { delivery_tag, multiple })),
+            (_, false) => Some(Method::BasicNack(BasicNack { delivery_tag, multiple, requeue: false })),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_multiple_ack_never_covers_a_refused_publish() {
+        let mut confirms = Confirms::default();
+        let results = [true, true, false, true, false, false];
+        let mut sent: Vec<_> = results.iter().filter_map(|it| confirms.record(*it)).collect();
+        sent.extend(confirms.take());
+        let summary = sent.iter().map(|method| match method {
+            Method::BasicAck(ack) => (true, ack.delivery_tag, ack.multiple),
+            Method::BasicNack(nack) => (false, nack.delivery_tag, nack.multiple),
+            other => panic!("{other:?} is not a confirm"),
+        });
+        let expected = [(true, 2, true), (false, 3, false), (true, 4, false), (false, 6, true)];
+        assert_eq!(summary.collect::<Vec<_>>(), expected);
+        assert_eq!(confirms.take(), None);
+    }
+}

@@ -1,0 +1,326 @@
+//! A channel's consumers, and the methods that receive and settle messages.
+//!
+//! Delivery tags, credit and unacknowledged messages belong to the manager's [`Receiver`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::task::Poll;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use oncue_core::amqp::{FieldValue, Publication};
+use oncue_core::code::Code;
+use oncue_core::declared::Declaration;
+use oncue_core::message::Body;
+use oncue_core::names::QueueName;
+use oncue_manager::ApiError;
+use oncue_manager::contract::consumer::{
+    Client, ConsumerEvent, ConsumerId, Delivery, Ending, Outcome, Subscribe,
+};
+use oncue_manager::contract::routing::{Publish, Published};
+use oncue_service::operations::{QueueChoice, Receiver};
+
+use super::refusal::{self, precondition_failed};
+use super::{Context, Result, arguments, queues};
+use crate::codec::methods::{
+    BasicCancel, BasicCancelOk, BasicConsume, BasicConsumeOk, BasicDeliver, BasicGetOk, BasicQos,
+};
+use crate::codec::{Method, ShortStr};
+use crate::link::End;
+use crate::{Exception, ReplyCode};
+
+pub(super) struct Consuming {
+    context: Context,
+    receiver: Receiver,
+    consumers: BTreeMap<ConsumerId, Consumer>,
+    by_tag: BTreeMap<ShortStr, ConsumerId>,
+    /// The prefetch limit for new consumers, or 0 for no limit.
+    prefetch: u32,
+    /// The consumer of the channel's direct reply-to queue.
+    reply_consumer: Option<ConsumerId>,
+}
+
+struct Consumer {
+    tag: ShortStr,
+    queue: QueueName,
+}
+
+/// The methods that start, limit and end consumers.
+impl Consuming {
+    pub(super) fn new(context: &Context, channel: u16) -> Self {
+        let connection = context.client.id;
+        Self {
+            receiver: context.client.session.consumers().open(Client { connection, channel }),
+            context: context.clone(),
+            consumers: BTreeMap::new(),
+            by_tag: BTreeMap::new(),
+            prefetch: 0,
+            reply_consumer: None,
+        }
+    }
+
+    pub(super) fn consume(&mut self, queue: QueueName, method: BasicConsume) -> Result {
+        let tag = self.unused_tag(&method.consumer_tag)?;
+        self.subscribe(Consumer { tag, queue }, &method).map(drop)
+    }
+
+    /// Starts the consumer for direct reply-to. Its queue is an ordinary exclusive one, so a reply
+    /// is a put that handlers and HTTP clients can make too.
+    pub(super) async fn consume_replies(&mut self, method: BasicConsume) -> Result {
+        let tag = self.unused_tag(&method.consumer_tag)?;
+        if !method.no_ack {
+            return Err(precondition_failed("reply consumer cannot acknowledge"));
+        }
+        if self.reply_queue().is_some() {
+            return Err(precondition_failed("reply consumer already set"));
+        }
+        let temporary = Declaration::new(false, true, true, []).map_err(precondition_failed)?;
+        let Context { client, shared, .. } = &self.context;
+        let declared = client.session.declared();
+        let summary = declared.declare(QueueChoice::DirectReply, temporary, &shared.owner).await;
+        let queue = summary.map_err(|error| refusal::exception(&error))?.name;
+        self.reply_consumer = Some(self.subscribe(Consumer { tag, queue }, &method)?);
+        Ok(())
+    }
+
+    /// Returns the queue that stands for `amq.rabbitmq.reply-to` on this channel.
+    pub(super) fn reply_queue(&self) -> Option<&QueueName> {
+        Some(&self.consumers.get(&self.reply_consumer?)?.queue)
+    }
+
+    /// Returns the tag that the client asked for, or a random one if it asked for none.
+    fn unused_tag(&self, wanted: &ShortStr) -> Result<ShortStr> {
+        if self.by_tag.contains_key(wanted) {
+            let detail = format!("attempt to reuse consumer tag '{wanted}'");
+            return Err(Exception::new(ReplyCode::NotAllowed, detail));
+        }
+        if !wanted.is_empty() {
+            return Ok(wanted.clone());
+        }
+        let mut random = [0; 16];
+        getrandom::fill(&mut random).map_err(|it| Exception::new(ReplyCode::InternalError, it))?;
+        Ok(format!("amq.ctag-{}", URL_SAFE_NO_PAD.encode(random)).into())
+    }
+
+    fn subscribe(&mut self, consumer: Consumer, method: &BasicConsume) -> Result<ConsumerId> {
+        let subscribed = self.receiver.subscribe(Subscribe {
+            queue: consumer.queue.clone(),
+            tag: consumer.tag.as_str().to_owned(),
+            prefetch: self.prefetch,
+            auto_ack: method.no_ack,
+            exclusive: method.exclusive,
+            priority: arguments::consumer_priority(&method.arguments)?,
+        });
+        let id = subscribed.map_err(|it| queues::refuse(&self.context, &consumer.queue, &it))?;
+        let consumer_tag = consumer.tag.clone();
+        self.by_tag.insert(consumer.tag.clone(), id);
+        self.consumers.insert(id, consumer);
+        self.context.reply(method.no_wait, BasicConsumeOk { consumer_tag });
+        Ok(id)
+    }
+
+    pub(super) async fn cancel(&mut self, method: BasicCancel) -> Result {
+        let consumer_tag = method.consumer_tag;
+        if let Some(id) = self.by_tag.get(&consumer_tag).copied() {
+            if !wait_for_room(&self.context).await {
+                return Ok(());
+            }
+            self.receiver.cancel(id);
+            // No delivery may follow the response. The manager bounds what it has assigned.
+            self.deliver_assigned(usize::MAX).await?;
+            if let Some(consumer) = self.forget(id) {
+                self.context.client.session.declared().settle(&consumer.queue).await;
+            }
+        }
+        self.context.reply(method.no_wait, BasicCancelOk { consumer_tag });
+        Ok(())
+    }
+
+    fn forget(&mut self, id: ConsumerId) -> Option<Consumer> {
+        let consumer = self.consumers.remove(&id)?;
+        self.by_tag.remove(&consumer.tag);
+        Some(consumer)
+    }
+
+    pub(super) fn set_prefetch(&mut self, method: &BasicQos) -> Result {
+        if method.prefetch_size != 0 {
+            let detail = format!("prefetch_size!=0 ({})", method.prefetch_size);
+            return Err(Exception::new(ReplyCode::NotImplemented, detail));
+        }
+        let count = u32::from(method.prefetch_count);
+        if method.global {
+            self.receiver.set_shared_prefetch(count);
+        } else {
+            self.prefetch = count;
+            self.receiver.raise_prefetch(count);
+            // In RabbitMQ, a limit per consumer replaces an earlier limit for the channel.
+            self.receiver.set_shared_prefetch(0);
+        }
+        self.context.outbox.send(Method::BasicQosOk);
+        Ok(())
+    }
+
+    pub(super) fn set_flow(&mut self, is_active: bool) {
+        self.receiver.set_flow(is_active);
+    }
+
+    /// Ends the consumers and returns their unacknowledged messages. It waits for the submitted
+    /// acknowledgements, and for the deletion of auto-delete queues that have no consumer left.
+    pub(super) async fn close(mut self, end: End) {
+        self.receiver.close(match end {
+            End::Closed | End::HostStopping => Ending::Orderly,
+            End::Lost => Ending::Lost,
+        });
+        self.submitted().await;
+        let queues: BTreeSet<_> = self.consumers.into_values().map(|it| it.queue).collect();
+        for queue in &queues {
+            self.context.client.session.declared().settle(queue).await;
+        }
+    }
+}
+
+/// The methods that send messages to the client.
+impl Consuming {
+    /// Waits until there are messages and room to send them, and delivers them. It is safe to cancel.
+    pub(super) async fn deliver_next(&mut self) -> Result {
+        let room = self.context.outbox.room().await;
+        let mut events = Vec::new();
+        poll_fn(|cx| self.receiver.poll_events(cx, room, &mut events)).await;
+        self.report(events)
+    }
+
+    /// Delivers the messages that are assigned to the channel's consumers and fit the output buffer.
+    pub(super) async fn deliver_ready(&mut self) -> Result {
+        match self.context.outbox.free_bytes() {
+            0 => Ok(()),
+            room => self.deliver_assigned(room).await,
+        }
+    }
+
+    async fn deliver_assigned(&mut self, max_bytes: usize) -> Result {
+        let mut events = Vec::new();
+        let _ = poll_fn(|cx| Poll::Ready(self.receiver.poll_events(cx, max_bytes, &mut events))).await;
+        self.report(events)
+    }
+
+    fn report(&mut self, events: Vec<ConsumerEvent>) -> Result {
+        let mut reported = Ok(());
+        // Every delivery is sent even after a failure, because some need no acknowledgement.
+        for event in events {
+            reported = reported.and(match event {
+                ConsumerEvent::Delivery(delivery) => self.send(&delivery, 0),
+                ConsumerEvent::Cancelled { consumer, reason } => self.cancelled(consumer, &reason),
+                ConsumerEvent::Failed(error) => Err(refusal::exception(&error)),
+            });
+        }
+        reported
+    }
+
+    /// Sends a delivery or the response to a get. `remaining` is only for the latter.
+    fn send(&self, delivery: &Delivery, remaining: u64) -> Result {
+        let Body::Whole(body) = &delivery.message.body else {
+            let detail = "the message's body was not read from the store";
+            return Err(Exception::new(ReplyCode::InternalError, detail));
+        };
+        let mut publication = Publication::of(&delivery.message.header, &delivery.queue);
+        if delivery.delivery_count > 0 {
+            let count = FieldValue::Int(delivery.delivery_count.into());
+            publication = publication.with_headers(&[("x-delivery-count", Some(count))]);
+        }
+        let (delivery_tag, redelivered) = (delivery.tag, delivery.redelivered);
+        let exchange = ShortStr::new(publication.exchange());
+        let routing_key = ShortStr::new(publication.routing_key());
+        let method = match delivery.consumer {
+            Some(id) => Method::BasicDeliver(BasicDeliver {
+                consumer_tag: self.consumers.get(&id).map(|it| it.tag.clone()).unwrap_or_default(),
+                delivery_tag,
+                redelivered,
+                exchange,
+                routing_key,
+            }),
+            None => Method::BasicGetOk(BasicGetOk {
+                delivery_tag,
+                redelivered,
+                exchange,
+                routing_key,
+                message_count: queues::count(remaining),
+            }),
+        };
+        self.context.outbox.send_content(&method, publication.encoded(), body);
+        Ok(())
+    }
+
+    /// Tells the client that the host has ended a consumer. If the client does not accept that
+    /// notification and the queue still exists, the channel is closed instead. Otherwise the client
+    /// would wait for ever while messages accumulate.
+    fn cancelled(&mut self, id: ConsumerId, reason: &ApiError) -> Result {
+        let Some(Consumer { tag, .. }) = self.forget(id) else {
+            return Ok(());
+        };
+        if self.context.client.accepts_cancel {
+            self.context.outbox.send(BasicCancel { consumer_tag: tag, no_wait: true });
+        } else if reason.code != Code::UnknownQueue {
+            return Err(refusal::exception(reason));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn get(&mut self, queue: QueueName, no_ack: bool) -> Result {
+        if !wait_for_room(&self.context).await {
+            return Ok(());
+        }
+        let got = self.receiver.get(&queue, no_ack);
+        match got.map_err(|error| queues::refuse(&self.context, &queue, &error))? {
+            Some((delivery, remaining)) => self.send(&delivery, remaining)?,
+            None => self.context.outbox.send(Method::BasicGetEmpty),
+        }
+        Ok(())
+    }
+}
+
+/// The methods that settle messages.
+impl Consuming {
+    /// Stages an outcome, which [`Self::submit`] or [`Self::commit`] applies.
+    pub(super) fn settle(&mut self, tag: u64, multiple: bool, outcome: Outcome) -> Result {
+        self.receiver.settle(tag, multiple, outcome).map_err(precondition_failed)
+    }
+
+    pub(super) fn submit(&mut self) {
+        self.receiver.flush();
+    }
+
+    /// Waits until the submitted outcomes have taken effect.
+    pub(super) async fn submitted(&mut self) {
+        poll_fn(|cx| self.receiver.poll_flushed(cx)).await;
+    }
+
+    /// Applies the staged outcomes and publishes the messages, in one unit of work.
+    pub(super) async fn commit(&mut self, messages: Vec<Publish>) -> Result<Vec<Published>> {
+        let committed = self.receiver.commit(messages).await;
+        committed.map_err(|error| refusal::exception(&error))
+    }
+
+    pub(super) fn roll_back(&mut self) {
+        self.receiver.rollback();
+    }
+
+    /// Returns all unacknowledged messages to their queues, even during a transaction.
+    pub(super) async fn recover(&mut self, requeue: bool, no_wait: bool) -> Result {
+        if !requeue {
+            return Err(Exception::new(ReplyCode::NotImplemented, "requeue=false"));
+        }
+        self.receiver.recover();
+        self.submitted().await;
+        self.context.reply(no_wait, Method::BasicRecoverOk);
+        Ok(())
+    }
+}
+
+/// Waits until the client has read enough to be sent a message. Returns false if it disconnects.
+async fn wait_for_room(context: &Context) -> bool {
+    tokio::select! {
+        biased;
+        () = context.client.gone() => false,
+        _ = context.outbox.room() => true,
+    }
+}

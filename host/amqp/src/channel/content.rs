@@ -1,0 +1,98 @@
+//! Checks the messages that a client publishes, and converts them for the manager.
+
+use bytes::Bytes;
+use oncue_core::amqp::{Properties, Publication};
+use oncue_core::names::QueueName;
+use oncue_manager::contract::amqp::options_of;
+use oncue_manager::contract::routing;
+
+use super::refusal::{self, precondition_failed};
+use super::{Result, names};
+use crate::codec::methods::{BasicPublish, BasicReturn};
+use crate::link::{Client, Held, Outbox, Publish};
+use crate::{Exception, ReplyCode};
+
+/// What the channel keeps of a publish until its result is known.
+pub(super) struct Receipt {
+    /// The size of the body and the properties.
+    pub(super) size: usize,
+    /// The message, if the client wants it back when no queue takes it.
+    pub(super) returnable: Option<Box<Returnable>>,
+    _held: Held,
+}
+
+/// A mandatory message, as the client sent it.
+pub(super) struct Returnable {
+    method: BasicPublish,
+    properties: Bytes,
+    body: Bytes,
+}
+
+impl Returnable {
+    /// Returns the message to the client as unroutable.
+    pub(super) fn send_back(&self, outbox: &Outbox) {
+        let method = BasicReturn {
+            reply_code: ReplyCode::NoRoute as u16,
+            reply_text: ReplyCode::NoRoute.name().into(),
+            exchange: self.method.exchange.clone(),
+            routing_key: self.method.routing_key.clone(),
+        };
+        outbox.send_content(&method.into(), &self.properties, &self.body);
+    }
+}
+
+/// Checks a publish and converts it. `reply_queue` is the channel's direct reply-to queue.
+pub(super) fn accept(
+    client: &Client,
+    publish: Publish,
+    reply_queue: Option<&QueueName>,
+) -> Result<(routing::Publish, Receipt)> {
+    let Publish { method, properties, body, held } = publish;
+    if method.immediate {
+        return Err(Exception::new(ReplyCode::NotImplemented, "immediate=true"));
+    }
+    let publication = Publication::new(&method.exchange, &method.routing_key, &properties);
+    let publication = publication.map_err(|error| {
+        Exception::new(ReplyCode::FrameError, format_args!("invalid message properties: {error}"))
+    })?;
+    let fields = publication.properties();
+    check_user_id(client, fields.user_id)?;
+    let publication = if fields.reply_to == Some(names::DIRECT_REPLY_TO.as_bytes()) {
+        let missing = || precondition_failed("fast reply consumer does not exist");
+        let address = reply_queue.ok_or_else(missing)?.to_amqp();
+        let reply_to = Some(address.as_bytes());
+        publication.with_properties(&Properties { reply_to, ..fields })
+    } else {
+        publication
+    };
+    let message = routing::Publish {
+        exchange: names::exchange(&method.exchange)?,
+        key: method.routing_key.as_str().to_owned(),
+        body: body.clone(),
+        options: options_of(publication).map_err(|error| refusal::exception(&error))?,
+    };
+    let receipt = Receipt {
+        size: body.len() + properties.len(),
+        returnable: is_returnable(&method).then(|| Box::new(Returnable { method, properties, body })),
+        _held: held,
+    };
+    Ok((message, receipt))
+}
+
+/// Returns whether the client is sent a message back if it is unroutable. As in RabbitMQ, a direct
+/// reply counts as routed even if its requester has gone.
+fn is_returnable(method: &BasicPublish) -> bool {
+    method.mandatory
+        && !(method.exchange.is_empty() && method.routing_key.starts_with(names::DIRECT_REPLY_TO))
+}
+
+fn check_user_id(client: &Client, claimed: Option<&[u8]>) -> Result {
+    match claimed {
+        Some(claimed) if claimed != client.user.as_bytes() => Err(precondition_failed(format_args!(
+            "user_id property set to '{}' but authenticated user was '{}'",
+            String::from_utf8_lossy(claimed),
+            client.user
+        ))),
+        _ => Ok(()),
+    }
+}

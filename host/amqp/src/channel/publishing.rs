@@ -1,0 +1,173 @@
+//! Tracks a channel's publishes until they are stored, and reports their results to the client.
+
+use std::collections::VecDeque;
+use std::future::{pending, poll_fn};
+use std::time::Duration;
+
+use oncue_manager::ApiError;
+use oncue_manager::contract::routing::{Publish, Published};
+use oncue_service::operations::Publisher;
+
+use super::confirms::Confirms;
+use super::content::Receipt;
+use super::refusal::{self, Subject};
+use super::{Context, Result};
+use crate::codec::methods::BasicPublish;
+use crate::link::Blocked;
+use crate::{Exception, ReplyCode};
+
+/// How long the store may hold up a publish before the client is sent `connection.blocked`.
+const STALL: Duration = Duration::from_secs(2);
+
+/// The number of stalls after which the publishes of a disconnected client are abandoned. None of
+/// them has been confirmed.
+const STALLS_WHEN_GONE: u32 = 5;
+
+pub(super) struct Publishing {
+    context: Context,
+    publisher: Publisher,
+    /// One entry for each publish without a result, oldest first.
+    in_flight: VecDeque<Receipt>,
+    /// The confirms, from `confirm.select` on.
+    confirms: Option<Confirms>,
+    blocked: Option<Blocked>,
+    /// Whether the reason for a nack has been logged, which is done once per channel.
+    has_logged_refusal: bool,
+}
+
+impl Publishing {
+    pub(super) fn new(context: &Context) -> Self {
+        Self {
+            publisher: context.client.session.exchanges().publisher(),
+            context: context.clone(),
+            in_flight: VecDeque::new(),
+            confirms: None,
+            blocked: None,
+            has_logged_refusal: false,
+        }
+    }
+
+    /// Turns confirms on. No publish may be in flight.
+    pub(super) fn enable_confirms(&mut self) {
+        self.confirms.get_or_insert_default();
+    }
+
+    pub(super) fn has_confirms(&self) -> bool {
+        self.confirms.is_some()
+    }
+
+    /// Returns whether another message may be pushed.
+    pub(super) fn has_room(&self) -> bool {
+        self.publisher.has_room()
+    }
+
+    /// Adds a message to the batch that [`Self::submit`] sends to the store.
+    pub(super) fn push(&mut self, message: Publish, receipt: Receipt) -> Result {
+        let exchange = message.exchange.clone();
+        let subject = Subject::Exchange(exchange.as_str());
+        let pushed = self.publisher.push(message);
+        pushed.map_err(|error| self.context.refuse(subject, &error))?;
+        self.in_flight.push_back(receipt);
+        Ok(())
+    }
+
+    pub(super) fn submit(&mut self) {
+        if !self.in_flight.is_empty() {
+            self.publisher.flush();
+        }
+    }
+
+    /// Waits for the next results and reports them. It is safe to cancel, and never resolves while
+    /// no publish is in flight.
+    pub(super) async fn report_next(&mut self) -> Result {
+        if self.in_flight.is_empty() {
+            return pending().await;
+        }
+        let results = self.next_results().await?;
+        self.blocked = None;
+        self.report(results)
+    }
+
+    /// Waits for the results of all publishes and reports them.
+    pub(super) async fn report_all(&mut self) -> Result {
+        while !self.in_flight.is_empty() {
+            self.report_next().await?;
+        }
+        Ok(())
+    }
+
+    /// Reports all results like [`Self::report_all`], but continues after a refusal.
+    pub(super) async fn finish(mut self) -> Result {
+        let mut finished = Ok(());
+        while !self.in_flight.is_empty() {
+            finished = finished.and(self.report_next().await);
+        }
+        finished
+    }
+
+    async fn next_results(&mut self) -> Result<Vec<Published>> {
+        let mut results = Vec::new();
+        let mut stalls = 0;
+        while stalls < STALLS_WHEN_GONE {
+            let stored = poll_fn(|cx| self.publisher.poll_results(cx, &mut results));
+            if tokio::time::timeout(STALL, stored).await.is_ok() {
+                return Ok(results);
+            }
+            let Context { outbox, client, .. } = &self.context;
+            let reason = "the store is full or cannot keep up";
+            self.blocked.get_or_insert_with(|| outbox.block(reason));
+            stalls += u32::from(*client.is_gone.borrow());
+        }
+        let (connection, count) = (self.context.client.id, self.in_flight.len());
+        tracing::warn!(
+            connection,
+            "an AMQP client disconnected while the store was not accepting messages; {count} of its \
+             unconfirmed messages may not be stored"
+        );
+        self.in_flight.clear();
+        let detail = "the store did not accept the published messages in time";
+        Err(Exception::new(ReplyCode::ResourceError, detail))
+    }
+
+    fn report(&mut self, results: Vec<Published>) -> Result {
+        let mut reported = Ok(());
+        for result in results {
+            let receipt = self.in_flight.pop_front();
+            let accepted = match result {
+                Published::Routed { .. } => true,
+                Published::Unroutable(_) => {
+                    if let Some(message) = receipt.and_then(|it| it.returnable) {
+                        message.send_back(&self.context.outbox);
+                    }
+                    true
+                }
+                Published::Rejected(_) => false,
+                Published::Refused(error) => {
+                    reported = reported.and_then(|()| self.note_refusal(&error));
+                    false
+                }
+            };
+            if let Some(confirm) = self.confirms.as_mut().and_then(|it| it.record(accepted)) {
+                self.context.outbox.send(confirm);
+            }
+        }
+        if let Some(confirm) = self.confirms.as_mut().and_then(Confirms::take) {
+            self.context.outbox.send(confirm);
+        }
+        reported
+    }
+
+    /// Makes the reason for a refusal known. Without confirms, only closing the channel can tell the
+    /// client. A nack has no room for a reason, so that goes to the log.
+    fn note_refusal(&mut self, error: &ApiError) -> Result {
+        let exception = refusal::exception(error).during(BasicPublish::ID);
+        if self.confirms.is_none() || exception.code == ReplyCode::ConnectionForced {
+            return Err(exception);
+        }
+        if !std::mem::replace(&mut self.has_logged_refusal, true) {
+            let connection = self.context.client.id;
+            tracing::warn!(connection, "an AMQP publish was nacked: {}", error.message);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! Collects the publishes of a transaction. Its acknowledgements are staged by the channel's
+//! receiver, and both are committed in one unit of work.
+
+use oncue_access::quota::Share;
+use oncue_manager::contract::routing::{Publish, Published};
+
+use super::consuming::Consuming;
+use super::content::{Receipt, Returnable};
+use super::refusal::{Subject, precondition_failed};
+use super::{Context, Result};
+
+/// The memory that is counted for a message in addition to its body and properties.
+const MESSAGE_OVERHEAD: usize = 1_024;
+
+pub(super) struct Transaction {
+    messages: Vec<Publish>,
+    /// One entry for each message.
+    returnable: Vec<Option<Box<Returnable>>>,
+    bytes: usize,
+    /// The caller's share of the memory for request bodies, which all its transactions draw on.
+    memory: Share,
+}
+
+impl Transaction {
+    pub(super) fn new(context: &Context) -> Self {
+        let session = &context.client.session;
+        Self {
+            messages: Vec::new(),
+            returnable: Vec::new(),
+            bytes: 0,
+            memory: session.limits().bodies.share(session.holder()),
+        }
+    }
+
+    /// Adds a message. It is routed when the transaction commits.
+    pub(super) fn add(&mut self, context: &Context, message: Publish, receipt: Receipt) -> Result {
+        let session = &context.client.session;
+        let subject = Subject::Exchange(message.exchange.as_str());
+        let checked = session.exchanges().check_publish(&message);
+        checked.map_err(|error| context.refuse(subject, &error))?;
+        let (size, limit) = (receipt.size + MESSAGE_OVERHEAD, session.limits().bounds.body_memory);
+        self.bytes += size;
+        if self.bytes > limit / 4 {
+            return Err(precondition_failed(format_args!(
+                "the transaction is larger than {} bytes and was rolled back; commit more often",
+                limit / 4
+            )));
+        }
+        let reserved = self.memory.grow_now(size);
+        reserved.map_err(|error| precondition_failed(&error.message))?;
+        self.messages.push(message);
+        self.returnable.push(receipt.returnable);
+        Ok(())
+    }
+
+    /// Commits the messages together with the staged acknowledgements, and returns the mandatory
+    /// messages that reached no queue to the client.
+    pub(super) async fn commit(self, context: &Context, consuming: &mut Consuming) -> Result {
+        let results = consuming.commit(self.messages).await?;
+        for (result, returnable) in results.into_iter().zip(self.returnable) {
+            if let (Published::Unroutable(_), Some(message)) = (result, returnable) {
+                message.send_back(&context.outbox);
+            }
+        }
+        Ok(())
+    }
+}
