@@ -10,7 +10,7 @@ const MANUAL: [bool; 2] = [false, false];
 #[test]
 fn consumers_get_each_message_until_it_is_settled() {
     let dirs = Dirs::new();
-    let (_host, address) = start(&dirs);
+    let (_host, address) = start(&dirs, &[]);
     let connect = || Client::connect(&address);
     prefetch_limits_each_consumer(&mut connect());
     global_prefetch_limits_the_channel(&mut connect());

@@ -10,7 +10,7 @@ use crate::host::{Dirs, Host};
 #[test]
 fn every_publish_is_stored_in_order_or_reported() {
     let dirs = Dirs::new();
-    let (host, address) = start(&dirs);
+    let (host, address) = start(&dirs, &[]);
     let connect = || Client::connect(&address);
     persistent_and_transient_messages_keep_their_order(&mut connect());
     a_return_precedes_its_confirm(&mut connect());
@@ -30,7 +30,7 @@ fn every_publish_is_stored_in_order_or_reported() {
     assert!(!client.get("kept", false).unwrap().unwrap().redelivered);
     host.kill();
 
-    let (_host, address) = start(&dirs);
+    let (_host, address) = start(&dirs, &[]);
     let client = &mut Client::connect(&address);
     let message = client.get("kept", true).unwrap().unwrap();
     assert!(message.redelivered);

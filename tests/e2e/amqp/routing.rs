@@ -9,7 +9,7 @@ use crate::wait::until;
 #[test]
 fn declarations_and_routing_behave_as_on_rabbitmq() {
     let dirs = Dirs::new();
-    let (_host, address) = start(&dirs);
+    let (_host, address) = start(&dirs, &[]);
     let client = &mut Client::connect(&address);
     each_kind_of_exchange_routes(client);
     chained_and_alternate_exchanges_deliver_once(client);
