@@ -61,12 +61,20 @@ fn a_requeued_message_returns_to_its_place(client: &mut Client) {
         let message = client.get("requeued", false).unwrap().unwrap();
         (message.body, message.redelivered)
     };
-    assert_eq!([get(client), get(client)], [("a".into(), false), ("b".into(), false)]);
+    assert_eq!(
+        [get(client), get(client)],
+        [("a".into(), false), ("b".into(), false)]
+    );
     client.nack(1, [false, true]);
     assert_eq!(get(client), ("a".into(), true));
     client.nack(2, [false, false]);
-    client.call(Writer::method((60, 110)).bits(&[true]), (60, 111)).unwrap();
-    assert_eq!([get(client), get(client)], [("a".into(), true), ("c".into(), false)]);
+    client
+        .call(Writer::method((60, 110)).bits(&[true]), (60, 111))
+        .unwrap();
+    assert_eq!(
+        [get(client), get(client)],
+        [("a".into(), true), ("c".into(), false)]
+    );
     client.ack(0, true);
     client.reopen();
     assert_eq!(client.ready("requeued"), 0);
@@ -74,7 +82,9 @@ fn a_requeued_message_returns_to_its_place(client: &mut Client) {
 
 fn ready_messages_arrive_before_a_cancellation(client: &mut Client) {
     let priorities = [("x-max-priority", Field::Int(10))];
-    client.declare_with("urgent", Kind::Durable, &priorities).unwrap();
+    client
+        .declare_with("urgent", Kind::Durable, &priorities)
+        .unwrap();
     for (priority, body) in [(3, "first"), (6, "urgent"), (3, "last")] {
         let properties = Properties {
             priority: Some(priority),
@@ -93,7 +103,9 @@ fn ready_messages_arrive_before_a_cancellation(client: &mut Client) {
 
 fn consumers_take_turns_and_obey_flow(client: &mut Client) {
     let flow = |client: &mut Client, active| {
-        client.call(Writer::method((20, 20)).bits(&[active]), (20, 21)).unwrap()
+        client
+            .call(Writer::method((20, 20)).bits(&[active]), (20, 21))
+            .unwrap()
     };
     fill(client, "turns", &[]);
     for tag in ["one", "two"] {
@@ -125,14 +137,30 @@ fn a_consumer_that_never_reads_holds_up_nobody(mut stalled: Client, other: &mut 
     }
     // The sockets' buffers take a few MiB, and the rest must stay available.
     assert!(other.ready("flooded") > 0);
-    assert_eq!(other.get("flooded", true).unwrap().unwrap().body.len(), body.len());
+    assert_eq!(
+        other.get("flooded", true).unwrap().unwrap().body.len(),
+        body.len()
+    );
 }
 
 fn a_quorum_queue_counts_deliveries(client: &mut Client) {
-    let quorum = [("x-queue-type", "quorum".into()), ("x-delivery-limit", Field::Int(1))];
-    client.declare_with("quorum", Kind::Durable, &quorum).unwrap();
+    let quorum = [
+        ("x-queue-type", "quorum".into()),
+        ("x-delivery-limit", Field::Int(1)),
+    ];
+    client
+        .declare_with("quorum", Kind::Durable, &quorum)
+        .unwrap();
     client.put("quorum", "poison");
-    assert_eq!(client.get("quorum", false).unwrap().unwrap().properties.headers, None);
+    assert_eq!(
+        client
+            .get("quorum", false)
+            .unwrap()
+            .unwrap()
+            .properties
+            .headers,
+        None
+    );
     client.nack(1, [false, true]);
     let again = client.get("quorum", false).unwrap().unwrap();
     assert_eq!(again.properties.header("x-delivery-count"), Field::Int(1));
@@ -152,7 +180,10 @@ fn mistakes_get_their_reply_codes(client: &mut Client) {
 
     client.consume("mistakes", "", [false, true]).unwrap();
     let closed = client.consume("mistakes", "", MANUAL).unwrap_err();
-    assert_eq!(closed.text, "ACCESS_REFUSED - queue 'mistakes' in vhost '/' in exclusive use");
+    assert_eq!(
+        closed.text,
+        "ACCESS_REFUSED - queue 'mistakes' in vhost '/' in exclusive use"
+    );
     client.consume("mistakes", "twice", MANUAL).unwrap();
     let closed = client.consume("mistakes", "twice", MANUAL).unwrap_err();
     assert_eq!((closed.code, closed.whole_connection), (530, true));

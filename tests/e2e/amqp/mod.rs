@@ -2,11 +2,14 @@
 
 mod client;
 mod connections;
+mod consuming;
 mod crossing;
 mod failover;
 mod frames;
 mod limits;
+mod publishing;
 mod raw;
+mod routing;
 
 use crate::host::{Dirs, Host};
 

@@ -35,7 +35,10 @@ fn every_publish_is_stored_in_order_or_reported() {
     let message = client.get("kept", true).unwrap().unwrap();
     assert!(message.redelivered);
     assert_eq!(message.properties, rich_properties());
-    assert_eq!([message.exchange, message.routing_key], ["amq.topic", "kept.1"]);
+    assert_eq!(
+        [message.exchange, message.routing_key],
+        ["amq.topic", "kept.1"]
+    );
     client.publish("amq.topic", "kept.2", &Properties::default(), "still bound");
     assert_eq!(client.drain("kept"), ["still bound"]);
     assert_eq!(client.declare("lost", Kind::Passive).unwrap_err().code, 404);
@@ -77,13 +80,21 @@ fn persistent_and_transient_messages_keep_their_order(client: &mut Client) {
 
 fn a_return_precedes_its_confirm(client: &mut Client) {
     client.confirm_select().unwrap();
-    client.publish_flagged(["amq.direct", "nowhere"], [true, false], &rich_properties(), "back");
+    client.publish_flagged(
+        ["amq.direct", "nowhere"],
+        [true, false],
+        &rich_properties(),
+        "back",
+    );
     client.put("no such queue", "dropped");
     let events = client.sync().unwrap();
     let [Event::Returned(returned), confirms @ ..] = events.as_slice() else {
         panic!("{events:?}");
     };
-    assert_eq!(confirms, [Event::Confirmed(1, true), Event::Confirmed(2, true)]);
+    assert_eq!(
+        confirms,
+        [Event::Confirmed(1, true), Event::Confirmed(2, true)]
+    );
     assert_eq!([&returned.routing_key, &returned.body], ["nowhere", "back"]);
     assert_eq!(returned.properties, rich_properties());
 }
@@ -96,14 +107,19 @@ fn a_refused_publish_is_never_silent(client: &mut Client, host: &Host) {
     assert_eq!((closed.code, closed.method), (406, (60, 40)));
     assert!(closed.text.contains("queue-full"), "{closed:?}");
 
-    let limit = [("x-max-length", Field::Int(1)), ("x-overflow", "reject-publish".into())];
+    let limit = [
+        ("x-max-length", Field::Int(1)),
+        ("x-overflow", "reject-publish".into()),
+    ];
     client.declare_with("one", Kind::Durable, &limit).unwrap();
     client.confirm_select().unwrap();
     for queue in ["tiny", "one", "one", "ordered"] {
         client.put(queue, "confirmed or not");
     }
     let results = (1..).zip([false, true, false, true]);
-    let confirms: Vec<_> = results.map(|(tag, result)| Event::Confirmed(tag, result)).collect();
+    let confirms: Vec<_> = results
+        .map(|(tag, result)| Event::Confirmed(tag, result))
+        .collect();
     assert_eq!(client.sync().unwrap(), confirms);
     assert_eq!(host.bodies("tiny"), ["fits"]);
 }
@@ -119,7 +135,11 @@ fn a_bad_publish_closes_the_channel_after_the_earlier_ones(client: &mut Client) 
         ("missing", Properties::default(), 404),
         ("", with(|it| it.user_id = Some("admin".into())), 406),
         ("", with(|it| it.expiration = Some("-1".into())), 406),
-        ("", with(|it| it.reply_to = Some("amq.rabbitmq.reply-to".into())), 406),
+        (
+            "",
+            with(|it| it.reply_to = Some("amq.rabbitmq.reply-to".into())),
+            406,
+        ),
     ];
     for (exchange, properties, code) in cases {
         client.put("around", "before");
@@ -183,8 +203,16 @@ fn a_transaction_is_all_or_nothing(client: &mut Client, host: &Host) {
 fn a_direct_reply_reaches_its_requester(requester: &mut Client, responder: &mut Client) {
     let pseudo_queue = "amq.rabbitmq.reply-to";
     requester.declare(pseudo_queue, Kind::Passive).unwrap();
-    assert_eq!(requester.consume(pseudo_queue, "", [false, false]).unwrap_err().code, 406);
-    requester.consume(pseudo_queue, "replies", [true, false]).unwrap();
+    assert_eq!(
+        requester
+            .consume(pseudo_queue, "", [false, false])
+            .unwrap_err()
+            .code,
+        406
+    );
+    requester
+        .consume(pseudo_queue, "replies", [true, false])
+        .unwrap();
     responder.declare("rpc", Kind::Transient).unwrap();
     responder.consume("rpc", "", [true, false]).unwrap();
     let properties = Properties {
@@ -195,11 +223,20 @@ fn a_direct_reply_reaches_its_requester(requester: &mut Client, responder: &mut 
     requester.flush();
 
     let address = responder.delivery().properties.reply_to.unwrap();
-    assert_eq!(responder.declare(&address, Kind::Passive).unwrap().consumers, 1);
+    assert_eq!(
+        responder
+            .declare(&address, Kind::Passive)
+            .unwrap()
+            .consumers,
+        1
+    );
     responder.put(&address, "answer");
     responder.flush();
     let reply = requester.delivery();
     assert_eq!([reply.consumer, reply.body], ["replies", "answer"]);
     requester.cancel("replies");
-    assert_eq!(responder.declare(&address, Kind::Passive).unwrap_err().code, 404);
+    assert_eq!(
+        responder.declare(&address, Kind::Passive).unwrap_err().code,
+        404
+    );
 }

@@ -38,7 +38,9 @@ fn each_kind_of_exchange_routes(client: &mut Client) {
     let fanout = bound(client, "amq.fanout", "ignored");
     let headers = client.declare("", Kind::Exclusive).unwrap().name;
     let wanted = [("x-match", "all".into()), ("size", Field::Int(2))];
-    client.bind_with(&headers, "amq.headers", "", &wanted).unwrap();
+    client
+        .bind_with(&headers, "amq.headers", "", &wanted)
+        .unwrap();
     for exchange in ["amq.direct", "amq.topic", "amq.fanout", "amq.headers"] {
         for (size, key) in (1..).zip(["order.paid", "order.sent", "refund"]) {
             let properties = Properties {
@@ -50,7 +52,10 @@ fn each_kind_of_exchange_routes(client: &mut Client) {
     }
     assert_eq!(client.drain(&direct), ["order.paid"]);
     assert_eq!(client.drain(&topic), ["order.paid", "order.sent"]);
-    assert_eq!(client.drain(&fanout), ["order.paid", "order.sent", "refund"]);
+    assert_eq!(
+        client.drain(&fanout),
+        ["order.paid", "order.sent", "refund"]
+    );
     assert_eq!(client.drain(&headers), ["order.sent"]);
 
     client.unbind(&direct, "amq.direct", "order.paid").unwrap();
@@ -61,7 +66,9 @@ fn each_kind_of_exchange_routes(client: &mut Client) {
 fn chained_and_alternate_exchanges_deliver_once(client: &mut Client) {
     client.declare_exchange("rest", "fanout", &[]).unwrap();
     let alternate = [("alternate-exchange", "rest".into())];
-    client.declare_exchange("front", "direct", &alternate).unwrap();
+    client
+        .declare_exchange("front", "direct", &alternate)
+        .unwrap();
     client.declare_exchange("back", "fanout", &[]).unwrap();
     client.bind_exchange("back", "front", "known").unwrap();
     client.bind_exchange("front", "back", "").unwrap();
@@ -86,22 +93,62 @@ fn bad_declarations_get_their_reply_codes(client: &mut Client) {
     let name = "celery@höst/1 a";
     assert_eq!(client.declare(name, Kind::Durable).unwrap().name, name);
     client.declare(name, Kind::Durable).unwrap();
-    assert_closed(client.declare(name, Kind::Transient), 406, "inequivalent arg 'durable'");
+    assert_closed(
+        client.declare(name, Kind::Transient),
+        406,
+        "inequivalent arg 'durable'",
+    );
     let ttl = [("x-message-ttl", Field::Int(5))];
-    assert_closed(client.declare_with(name, Kind::Durable, &ttl), 406, "x-message-ttl");
+    assert_closed(
+        client.declare_with(name, Kind::Durable, &ttl),
+        406,
+        "x-message-ttl",
+    );
     let ttl = [("x-message-ttl", "soon".into())];
-    assert_closed(client.declare_with("ttl", Kind::Durable, &ttl), 406, "x-message-ttl");
-    assert_closed(client.declare("amq.mine", Kind::Durable), 403, "reserved prefix");
+    assert_closed(
+        client.declare_with("ttl", Kind::Durable, &ttl),
+        406,
+        "x-message-ttl",
+    );
+    assert_closed(
+        client.declare("amq.mine", Kind::Durable),
+        403,
+        "reserved prefix",
+    );
 
     client.declare_exchange("amq.topic", "topic", &[]).unwrap();
-    assert_closed(client.declare_exchange("amq.mine", "topic", &[]), 403, "amq.");
-    assert_closed(client.declare_exchange("back", "topic", &[]), 406, "inequivalent arg 'type'");
-    assert_closed(client.declare_exchange("odd", "x-odd", &[]), 406, "unknown exchange type");
+    assert_closed(
+        client.declare_exchange("amq.mine", "topic", &[]),
+        403,
+        "amq.",
+    );
+    assert_closed(
+        client.declare_exchange("back", "topic", &[]),
+        406,
+        "inequivalent arg 'type'",
+    );
+    assert_closed(
+        client.declare_exchange("odd", "x-odd", &[]),
+        406,
+        "unknown exchange type",
+    );
     assert_closed(client.delete_exchange("amq.topic", false), 403, "amq.topic");
     assert_closed(client.bind(name, "", "key"), 403, "default exchange");
-    assert_closed(client.bind(name, "missing", ""), 404, "no exchange 'missing'");
-    assert_closed(client.bind("missing", "back", ""), 404, "no queue 'missing'");
-    assert_closed(client.bind_exchange("missing", "back", ""), 404, "no exchange 'missing'");
+    assert_closed(
+        client.bind(name, "missing", ""),
+        404,
+        "no exchange 'missing'",
+    );
+    assert_closed(
+        client.bind("missing", "back", ""),
+        404,
+        "no queue 'missing'",
+    );
+    assert_closed(
+        client.bind_exchange("missing", "back", ""),
+        404,
+        "no exchange 'missing'",
+    );
     client.unbind(name, "back", "never bound").unwrap();
 }
 
@@ -128,9 +175,13 @@ fn deleting_and_purging_report_their_counts(client: &mut Client) {
     assert_eq!(client.delete("counted", [false, false]), Ok(0));
 
     client.declare("watched", Kind::Durable).unwrap();
-    client.consume("watched", "watcher", [false, false]).unwrap();
+    client
+        .consume("watched", "watcher", [false, false])
+        .unwrap();
     assert_closed(client.delete("watched", [true, false]), 406, "in use");
-    client.consume("watched", "watcher", [false, false]).unwrap();
+    client
+        .consume("watched", "watcher", [false, false])
+        .unwrap();
     client.delete("watched", [false, false]).unwrap();
     assert_eq!(client.event(), Ok(Event::Cancelled("watcher".into())));
 
@@ -143,8 +194,13 @@ fn deleting_and_purging_report_their_counts(client: &mut Client) {
 fn dead_letters_go_to_their_exchange(client: &mut Client) {
     client.declare_exchange("dlx", "fanout", &[]).unwrap();
     let dead = bound(client, "dlx", "");
-    let arguments = [("x-dead-letter-exchange", "dlx".into()), ("x-max-length", Field::Int(1))];
-    client.declare_with("short", Kind::Durable, &arguments).unwrap();
+    let arguments = [
+        ("x-dead-letter-exchange", "dlx".into()),
+        ("x-max-length", Field::Int(1)),
+    ];
+    client
+        .declare_with("short", Kind::Durable, &arguments)
+        .unwrap();
     client.put("short", "maxlen");
     client.put("short", "rejected");
     let message = client.get("short", false).unwrap().unwrap();
@@ -162,7 +218,10 @@ fn dead_letters_go_to_their_exchange(client: &mut Client) {
         };
         assert_eq!(deaths[0].get("reason"), &Field::Text(message.body));
         assert_eq!(deaths[0].get("queue"), &"short".into());
-        assert_eq!((message.exchange.as_str(), message.properties.expiration), ("dlx", None));
+        assert_eq!(
+            (message.exchange.as_str(), message.properties.expiration),
+            ("dlx", None)
+        );
     }
 }
 

@@ -12,7 +12,10 @@ use crate::{Exception, ReplyCode};
 
 fn decode(arguments: &RawTable) -> Result<FieldTable> {
     FieldTable::decode(&arguments.0).map_err(|error| {
-        Exception::new(ReplyCode::FrameError, format_args!("invalid arguments: {error}"))
+        Exception::new(
+            ReplyCode::FrameError,
+            format_args!("invalid arguments: {error}"),
+        )
     })
 }
 
@@ -30,7 +33,9 @@ pub(super) fn alternate_exchange(arguments: &RawTable) -> Result<Option<Exchange
     match decode(arguments)?.get("alternate-exchange") {
         None => Ok(None),
         Some(FieldValue::Text(name)) => names::exchange(name).map(Some),
-        Some(_) => Err(precondition_failed("invalid arg 'alternate-exchange': give a string")),
+        Some(_) => Err(precondition_failed(
+            "invalid arg 'alternate-exchange': give a string",
+        )),
     }
 }
 
@@ -46,7 +51,9 @@ pub(super) fn consumer_priority(arguments: &RawTable) -> Result<i32> {
         None => Ok(0),
         Some(value) => {
             let priority = value.as_int().and_then(|it| it.try_into().ok());
-            priority.ok_or_else(|| precondition_failed("invalid arg 'x-priority': give a 32-bit integer"))
+            priority.ok_or_else(|| {
+                precondition_failed("invalid arg 'x-priority': give a 32-bit integer")
+            })
         }
     }
 }

@@ -31,8 +31,15 @@ impl Confirms {
         let (delivery_tag, multiple) = (self.recorded, count > 1);
         match (count, self.accepted) {
             (0, _) => None,
-            (_, true) => Some(Method::BasicAck(BasicAck { delivery_tag, multiple })),
-            (_, false) => Some(Method::BasicNack(BasicNack { delivery_tag, multiple, requeue: false })),
+            (_, true) => Some(Method::BasicAck(BasicAck {
+                delivery_tag,
+                multiple,
+            })),
+            (_, false) => Some(Method::BasicNack(BasicNack {
+                delivery_tag,
+                multiple,
+                requeue: false,
+            })),
         }
     }
 }
@@ -45,14 +52,22 @@ mod tests {
     fn a_multiple_ack_never_covers_a_refused_publish() {
         let mut confirms = Confirms::default();
         let results = [true, true, false, true, false, false];
-        let mut sent: Vec<_> = results.iter().filter_map(|it| confirms.record(*it)).collect();
+        let mut sent: Vec<_> = results
+            .iter()
+            .filter_map(|it| confirms.record(*it))
+            .collect();
         sent.extend(confirms.take());
         let summary = sent.iter().map(|method| match method {
             Method::BasicAck(ack) => (true, ack.delivery_tag, ack.multiple),
             Method::BasicNack(nack) => (false, nack.delivery_tag, nack.multiple),
             other => panic!("{other:?} is not a confirm"),
         });
-        let expected = [(true, 2, true), (false, 3, false), (true, 4, false), (false, 6, true)];
+        let expected = [
+            (true, 2, true),
+            (false, 3, false),
+            (true, 4, false),
+            (false, 6, true),
+        ];
         assert_eq!(summary.collect::<Vec<_>>(), expected);
         assert_eq!(confirms.take(), None);
     }

@@ -50,7 +50,10 @@ impl Consuming {
     pub(super) fn new(context: &Context, channel: u16) -> Self {
         let connection = context.client.id;
         Self {
-            receiver: context.client.session.consumers().open(Client { connection, channel }),
+            receiver: context.client.session.consumers().open(Client {
+                connection,
+                channel,
+            }),
             context: context.clone(),
             consumers: BTreeMap::new(),
             by_tag: BTreeMap::new(),
@@ -77,7 +80,9 @@ impl Consuming {
         let temporary = Declaration::new(false, true, true, []).map_err(precondition_failed)?;
         let Context { client, shared, .. } = &self.context;
         let declared = client.session.declared();
-        let summary = declared.declare(QueueChoice::DirectReply, temporary, &shared.owner).await;
+        let summary = declared
+            .declare(QueueChoice::DirectReply, temporary, &shared.owner)
+            .await;
         let queue = summary.map_err(|error| refusal::exception(&error))?.name;
         self.reply_consumer = Some(self.subscribe(Consumer { tag, queue }, &method)?);
         Ok(())
@@ -115,7 +120,8 @@ impl Consuming {
         let consumer_tag = consumer.tag.clone();
         self.by_tag.insert(consumer.tag.clone(), id);
         self.consumers.insert(id, consumer);
-        self.context.reply(method.no_wait, BasicConsumeOk { consumer_tag });
+        self.context
+            .reply(method.no_wait, BasicConsumeOk { consumer_tag });
         Ok(id)
     }
 
@@ -129,10 +135,16 @@ impl Consuming {
             // No delivery may follow the response. The manager bounds what it has assigned.
             self.deliver_assigned(usize::MAX).await?;
             if let Some(consumer) = self.forget(id) {
-                self.context.client.session.declared().settle(&consumer.queue).await;
+                self.context
+                    .client
+                    .session
+                    .declared()
+                    .settle(&consumer.queue)
+                    .await;
             }
         }
-        self.context.reply(method.no_wait, BasicCancelOk { consumer_tag });
+        self.context
+            .reply(method.no_wait, BasicCancelOk { consumer_tag });
         Ok(())
     }
 
@@ -199,7 +211,8 @@ impl Consuming {
 
     async fn deliver_assigned(&mut self, max_bytes: usize) -> Result {
         let mut events = Vec::new();
-        let _ = poll_fn(|cx| Poll::Ready(self.receiver.poll_events(cx, max_bytes, &mut events))).await;
+        let _ =
+            poll_fn(|cx| Poll::Ready(self.receiver.poll_events(cx, max_bytes, &mut events))).await;
         self.report(events)
     }
 
@@ -232,7 +245,11 @@ impl Consuming {
         let routing_key = ShortStr::new(publication.routing_key());
         let method = match delivery.consumer {
             Some(id) => Method::BasicDeliver(BasicDeliver {
-                consumer_tag: self.consumers.get(&id).map(|it| it.tag.clone()).unwrap_or_default(),
+                consumer_tag: self
+                    .consumers
+                    .get(&id)
+                    .map(|it| it.tag.clone())
+                    .unwrap_or_default(),
                 delivery_tag,
                 redelivered,
                 exchange,
@@ -246,7 +263,9 @@ impl Consuming {
                 message_count: queues::count(remaining),
             }),
         };
-        self.context.outbox.send_content(&method, publication.encoded(), body);
+        self.context
+            .outbox
+            .send_content(&method, publication.encoded(), body);
         Ok(())
     }
 
@@ -258,7 +277,10 @@ impl Consuming {
             return Ok(());
         };
         if self.context.client.accepts_cancel {
-            self.context.outbox.send(BasicCancel { consumer_tag: tag, no_wait: true });
+            self.context.outbox.send(BasicCancel {
+                consumer_tag: tag,
+                no_wait: true,
+            });
         } else if reason.code != Code::UnknownQueue {
             return Err(refusal::exception(reason));
         }
@@ -282,7 +304,9 @@ impl Consuming {
 impl Consuming {
     /// Stages an outcome, which [`Self::submit`] or [`Self::commit`] applies.
     pub(super) fn settle(&mut self, tag: u64, multiple: bool, outcome: Outcome) -> Result {
-        self.receiver.settle(tag, multiple, outcome).map_err(precondition_failed)
+        self.receiver
+            .settle(tag, multiple, outcome)
+            .map_err(precondition_failed)
     }
 
     pub(super) fn submit(&mut self) {

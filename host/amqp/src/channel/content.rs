@@ -47,13 +47,21 @@ pub(super) fn accept(
     publish: Publish,
     reply_queue: Option<&QueueName>,
 ) -> Result<(routing::Publish, Receipt)> {
-    let Publish { method, properties, body, held } = publish;
+    let Publish {
+        method,
+        properties,
+        body,
+        held,
+    } = publish;
     if method.immediate {
         return Err(Exception::new(ReplyCode::NotImplemented, "immediate=true"));
     }
     let publication = Publication::new(&method.exchange, &method.routing_key, &properties);
     let publication = publication.map_err(|error| {
-        Exception::new(ReplyCode::FrameError, format_args!("invalid message properties: {error}"))
+        Exception::new(
+            ReplyCode::FrameError,
+            format_args!("invalid message properties: {error}"),
+        )
     })?;
     let fields = publication.properties();
     check_user_id(client, fields.user_id)?;
@@ -73,7 +81,13 @@ pub(super) fn accept(
     };
     let receipt = Receipt {
         size: body.len() + properties.len(),
-        returnable: is_returnable(&method).then(|| Box::new(Returnable { method, properties, body })),
+        returnable: is_returnable(&method).then(|| {
+            Box::new(Returnable {
+                method,
+                properties,
+                body,
+            })
+        }),
         _held: held,
     };
     Ok((message, receipt))
@@ -88,11 +102,13 @@ fn is_returnable(method: &BasicPublish) -> bool {
 
 fn check_user_id(client: &Client, claimed: Option<&[u8]>) -> Result {
     match claimed {
-        Some(claimed) if claimed != client.user.as_bytes() => Err(precondition_failed(format_args!(
-            "user_id property set to '{}' but authenticated user was '{}'",
-            String::from_utf8_lossy(claimed),
-            client.user
-        ))),
+        Some(claimed) if claimed != client.user.as_bytes() => {
+            Err(precondition_failed(format_args!(
+                "user_id property set to '{}' but authenticated user was '{}'",
+                String::from_utf8_lossy(claimed),
+                client.user
+            )))
+        }
         _ => Ok(()),
     }
 }

@@ -52,7 +52,12 @@ pub(super) async fn delete(context: &Context, method: ExchangeDelete) -> Result 
 
 pub(super) async fn bind(context: &Context, method: ExchangeBind) -> Result {
     let destination = Destination::Exchange(named(&method.destination)?);
-    let binding = binding(&method.source, destination, &method.routing_key, &method.arguments)?;
+    let binding = binding(
+        &method.source,
+        destination,
+        &method.routing_key,
+        &method.arguments,
+    )?;
     add_binding(context, binding).await?;
     context.reply(method.no_wait, Method::ExchangeBindOk);
     Ok(())
@@ -60,7 +65,12 @@ pub(super) async fn bind(context: &Context, method: ExchangeBind) -> Result {
 
 pub(super) async fn unbind(context: &Context, method: ExchangeUnbind) -> Result {
     let destination = Destination::Exchange(named(&method.destination)?);
-    let binding = binding(&method.source, destination, &method.routing_key, &method.arguments)?;
+    let binding = binding(
+        &method.source,
+        destination,
+        &method.routing_key,
+        &method.arguments,
+    )?;
     remove_binding(context, binding).await?;
     context.reply(method.no_wait, Method::ExchangeUnbindOk);
     Ok(())
@@ -109,7 +119,9 @@ pub(super) async fn remove_binding(context: &Context, binding: Binding) -> Resul
 fn named(name: &str) -> Result<ExchangeName> {
     let name = names::exchange(&names::without_line_breaks(name))?;
     if name.is_default() {
-        return Err(access_refused("operation not permitted on the default exchange"));
+        return Err(access_refused(
+            "operation not permitted on the default exchange",
+        ));
     }
     Ok(name)
 }

@@ -122,7 +122,8 @@ impl Channel {
                 match event {
                     Event::End(end) => return Ok(end),
                     Event::Publish(publish) => {
-                        self.publish(publish).map_err(|it| it.during(BasicPublish::ID))?;
+                        self.publish(publish)
+                            .map_err(|it| it.during(BasicPublish::ID))?;
                     }
                     Event::Method(method) => {
                         let id = method.id();
@@ -169,7 +170,9 @@ impl Channel {
     async fn handle(&mut self, method: Method) -> Result {
         let (tag, multiple, requeue) = match method {
             Method::BasicAck(ack) => {
-                return self.consuming.settle(ack.delivery_tag, ack.multiple, Outcome::Ack);
+                return self
+                    .consuming
+                    .settle(ack.delivery_tag, ack.multiple, Outcome::Ack);
             }
             Method::BasicNack(nack) => (nack.delivery_tag, nack.multiple, nack.requeue),
             Method::BasicReject(reject) => (reject.delivery_tag, false, reject.requeue),
@@ -179,7 +182,11 @@ impl Channel {
         // The message reappears on a queue, so it must keep its order among the publishes.
         self.publishing.submit();
         self.publishing.report_all().await?;
-        let outcome = if requeue { Outcome::Return } else { Outcome::Reject };
+        let outcome = if requeue {
+            Outcome::Return
+        } else {
+            Outcome::Reject
+        };
         self.consuming.settle(tag, multiple, outcome)?;
         self.submit();
         Ok(())
@@ -206,7 +213,9 @@ impl Channel {
             }
             Method::BasicConsume(it) => consuming.consume(queues.usable(context, &it.queue)?, it),
             Method::BasicGet(it) => {
-                consuming.get(queues.usable(context, &it.queue)?, it.no_ack).await
+                consuming
+                    .get(queues.usable(context, &it.queue)?, it.no_ack)
+                    .await
             }
             Method::BasicCancel(it) => consuming.cancel(it).await,
             Method::BasicQos(it) => consuming.set_prefetch(&it),
@@ -248,7 +257,8 @@ impl Channel {
         if self.publishing.has_confirms() {
             return Err(precondition_failed("cannot switch from confirm to tx mode"));
         }
-        self.transaction.get_or_insert_with(|| Transaction::new(&self.context));
+        self.transaction
+            .get_or_insert_with(|| Transaction::new(&self.context));
         self.context.outbox.send(Method::TxSelectOk);
         Ok(())
     }
@@ -263,7 +273,9 @@ impl Channel {
 
     async fn commit(&mut self) -> Result {
         let transaction = self.end_transaction()?;
-        transaction.commit(&self.context, &mut self.consuming).await?;
+        transaction
+            .commit(&self.context, &mut self.consuming)
+            .await?;
         self.context.outbox.send(Method::TxCommitOk);
         Ok(())
     }

@@ -58,7 +58,9 @@ impl Queues {
         arguments: &RawTable,
     ) -> Result<Binding> {
         if queue.starts_with(names::DIRECT_REPLY_TO) {
-            return Err(access_refused("cannot bind or unbind a direct reply-to queue"));
+            return Err(access_refused(
+                "cannot bind or unbind a direct reply-to queue",
+            ));
         }
         let is_implied = queue.is_empty() && key.is_empty();
         let key = if is_implied { &self.last_declared } else { key };
@@ -82,7 +84,9 @@ impl Queues {
             empty: method.if_empty,
         };
         let declared = context.client.session.declared();
-        let deleted = declared.delete(&queue, condition, &context.shared.owner).await;
+        let deleted = declared
+            .delete(&queue, condition, &context.shared.owner)
+            .await;
         let message_count = count(deleted.map_err(|error| match error.code {
             Code::QueueInUse if method.if_unused => {
                 let object = context.describe(Subject::Queue(&queue.to_amqp()));
@@ -105,7 +109,10 @@ impl Queues {
 
     fn resolve(&self, name: &str) -> Result<QueueName> {
         match (name, self.last_declared.as_str()) {
-            ("", "") => Err(Exception::new(ReplyCode::NotFound, "no previously declared queue")),
+            ("", "") => Err(Exception::new(
+                ReplyCode::NotFound,
+                "no previously declared queue",
+            )),
             ("", name) | (name, _) => names::queue(name),
         }
     }

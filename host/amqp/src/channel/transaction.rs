@@ -38,7 +38,10 @@ impl Transaction {
         let subject = Subject::Exchange(message.exchange.as_str());
         let checked = session.exchanges().check_publish(&message);
         checked.map_err(|error| context.refuse(subject, &error))?;
-        let (size, limit) = (receipt.size + MESSAGE_OVERHEAD, session.limits().bounds.body_memory);
+        let (size, limit) = (
+            receipt.size + MESSAGE_OVERHEAD,
+            session.limits().bounds.body_memory,
+        );
         self.bytes += size;
         if self.bytes > limit / 4 {
             return Err(precondition_failed(format_args!(
