@@ -254,8 +254,8 @@ impl<'a> Connection<'a> {
         let (read, written) = (moved.read as u64, moved.written as u64);
         counters.received_bytes.fetch_add(read, Relaxed);
         counters.sent_bytes.fetch_add(written, Relaxed);
-        // Heartbeats are not read while replies are backed up, so reading them counts instead.
-        if read > 0 || (written > 0 && pause == Some(Pause::UnreadReplies)) {
+        // Heartbeats are not read during a pause, so a client that accepts frames counts as alive.
+        if read > 0 || (written > 0 && pause.is_some()) {
             self.liveness.heard();
         }
         if self.socket.is_flushed() {
@@ -275,10 +275,6 @@ impl<'a> Connection<'a> {
     }
 
     fn tick(&mut self, pause: Option<Pause>) -> Result<(), Ending> {
-        // The client's heartbeats cannot be read while the host makes it wait.
-        if matches!(pause, Some(Pause::Memory(_) | Pause::RateLimit)) {
-            self.liveness.heard();
-        }
         let is_behind = pause == Some(Pause::Memory(Shortage::Backlog));
         if is_behind || self.machine.assembling() <= ALLOWANCE {
             self.liveness.finished_message();
