@@ -193,7 +193,7 @@ impl Consuming {
 
 /// The methods that send messages to the client.
 impl Consuming {
-    /// Waits until there are messages and room to send them, and delivers them. It is safe to cancel.
+    /// Waits for messages and for room to send them, and delivers them. It is safe to cancel.
     pub(super) async fn deliver_next(&mut self) -> Result {
         let room = self.context.outbox.room().await;
         let mut events = Vec::new();
@@ -201,7 +201,7 @@ impl Consuming {
         self.report(events)
     }
 
-    /// Delivers the messages that are assigned to the channel's consumers and fit the output buffer.
+    /// Delivers the messages that are assigned to the consumers and fit the output buffer.
     pub(super) async fn deliver_ready(&mut self) -> Result {
         match self.context.outbox.free_bytes() {
             0 => Ok(()),

@@ -121,8 +121,8 @@ impl Publishing {
         let (connection, count) = (self.context.client.id, self.in_flight.len());
         tracing::warn!(
             connection,
-            "an AMQP client disconnected while the store was not accepting messages; {count} of its \
-             unconfirmed messages may not be stored"
+            "an AMQP client disconnected while the store was not accepting messages; {count} of \
+             its unconfirmed messages may not be stored"
         );
         self.in_flight.clear();
         let detail = "the store did not accept the published messages in time";
@@ -157,8 +157,8 @@ impl Publishing {
         reported
     }
 
-    /// Makes the reason for a refusal known. Without confirms, only closing the channel can tell the
-    /// client. A nack has no room for a reason, so that goes to the log.
+    /// Makes the reason for a refusal known. Without confirms, only closing the channel can tell
+    /// the client. A nack has no room for a reason, so that goes to the log.
     fn note_refusal(&mut self, error: &ApiError) -> Result {
         let exception = refusal::exception(error).during(BasicPublish::ID);
         if self.confirms.is_none() || exception.code == ReplyCode::ConnectionForced {
