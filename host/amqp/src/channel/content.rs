@@ -81,7 +81,7 @@ pub(super) fn accept(
     };
     let receipt = Receipt {
         size: body.len() + properties.len(),
-        returnable: is_returnable(&method).then(|| {
+        returnable: method.mandatory.then(|| {
             Box::new(Returnable {
                 method,
                 properties,
@@ -91,13 +91,6 @@ pub(super) fn accept(
         _held: held,
     };
     Ok((message, receipt))
-}
-
-/// Returns whether the client is sent a message back if it is unroutable. As in RabbitMQ, a direct
-/// reply counts as routed even if its requester has gone.
-fn is_returnable(method: &BasicPublish) -> bool {
-    method.mandatory
-        && !(method.exchange.is_empty() && method.routing_key.starts_with(names::DIRECT_REPLY_TO))
 }
 
 fn check_user_id(client: &Client, claimed: Option<&[u8]>) -> Result {

@@ -35,8 +35,8 @@ pub enum RoutingError {
     )]
     Reserved(ExchangeName),
     #[error(
-        "exchange \"{name}\" has {attribute} {current}, not {wanted}; declare it as it is, or \
-         delete it first"
+        "inequivalent arg '{attribute}' for exchange \"{name}\": received '{wanted}' but current \
+         is '{current}'; declare it as it is, or delete it first"
     )]
     Mismatch {
         name: ExchangeName,
