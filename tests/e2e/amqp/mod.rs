@@ -4,6 +4,7 @@ mod client;
 mod connections;
 mod consuming;
 mod crossing;
+mod declared;
 mod failover;
 mod frames;
 mod limits;

@@ -109,7 +109,10 @@ impl Copies {
         check_takes(&route, attributes, size)?;
         // The store checks the depth too, but it would refuse all messages of the unit of work.
         let depth = route.queue.depth();
-        if depth >= max && request.options.idempotency_key.is_none() {
+        // A declared length limit counts only ready messages, and refuses only its own copy.
+        let is_declared_limit =
+            || (route.queue.declaration()).is_some_and(|it| it.max_depth() == max);
+        if depth >= max && request.options.idempotency_key.is_none() && !is_declared_limit() {
             let queue = route.queue.name.clone();
             shared.refused_for_room(&queue);
             return Err(CommitError::QueueFull { queue, depth, max }.into());

@@ -232,8 +232,8 @@ impl Declared<'_> {
 
 fn locked(name: &QueueName) -> ApiError {
     let text = format!(
-        "cannot obtain exclusive access to locked queue \"{name}\": another connection declared it, \
-         or the exclusive flag differs from the first declaration; use another name"
+        "cannot obtain exclusive access to locked queue \"{name}\": another connection declared \
+         it, or the exclusive flag differs from the first declaration; use another name"
     );
     ApiError::new(Code::QueueLocked, text)
 }

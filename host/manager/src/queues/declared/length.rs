@@ -58,8 +58,8 @@ fn unsigned(count: i64) -> u64 {
 
 impl Gauge {
     /// Returns the length of the ready messages. The store does not count their bytes, so the size
-    /// of a message that is neither ready nor held by a consumer is estimated. The estimate is high,
-    /// so that the limit errs towards keeping messages.
+    /// of a message that is neither ready nor held by a consumer is estimated. The estimate is
+    /// high, so that the limit errs towards keeping messages.
     fn ready(&self, unacked: Length) -> Length {
         let (depth, bytes) = (unsigned(self.depth), unsigned(self.bytes));
         let (messages, not_ready) = (unsigned(self.ready), unsigned(self.depth - self.ready));
@@ -183,8 +183,8 @@ impl ManagerState {
         true
     }
 
-    /// Claims the messages beyond the limit of a `drop-head` queue, and leaves them to the scheduler
-    /// to discard. Returns true if the queue is still too long and must be checked again soon.
+    /// Claims the messages beyond the limit of a `drop-head` queue, and leaves them to the
+    /// scheduler to discard. Returns true if the queue is still too long and must be checked again.
     pub(crate) fn drop_head(&self, queue: &Arc<QueueState>) -> bool {
         let Some(declared) = &queue.declared else {
             return false;

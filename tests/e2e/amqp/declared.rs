@@ -1,0 +1,142 @@
+//! The lifetime, limits and rights of queues that clients declare.
+
+use super::client::{Client, Event, Kind};
+use super::frames::Field;
+use super::start;
+use crate::auth::token;
+use crate::host::Dirs;
+
+#[test]
+fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let client = &mut Client::connect(&address);
+    a_waiting_consumer_gets_what_could_not_be_queued(client);
+    unacknowledged_messages_do_not_count_towards_the_length(client);
+    an_auto_delete_queue_goes_with_its_last_consumer(client);
+
+    let delay = [
+        ("x-message-ttl", Field::Int(1_000)),
+        ("x-dead-letter-exchange", "".into()),
+        ("x-dead-letter-routing-key", "results".into()),
+    ];
+    client.declare_with("delay", Kind::Durable, &delay).unwrap();
+    client.declare("results", Kind::Durable).unwrap();
+    client.declare("own", Kind::Exclusive).unwrap();
+    client.declare("transient", Kind::Transient).unwrap();
+    for queue in ["delay", "own", "transient"] {
+        client.put(queue, "before the crash");
+    }
+    assert_eq!(client.ready("transient"), 1);
+    host.kill();
+
+    let (host, address) = start(&dirs, &[]);
+    let client = &mut Client::connect(&address);
+    assert_eq!(client.declare("own", Kind::Passive).unwrap_err().code, 404);
+    let again = client.declare("transient", Kind::Durable).unwrap();
+    assert_eq!(again.messages, 0);
+    host.wait_for_depth("results", 1);
+    assert_eq!(client.drain("results"), ["before the crash"]);
+    assert_eq!(client.ready("delay"), 0);
+}
+
+fn a_waiting_consumer_gets_what_could_not_be_queued(client: &mut Client) {
+    let limits = [("x-max-length", Field::Int(0))];
+    client.declare_with("now", Kind::Durable, &limits).unwrap();
+    client.put("now", "unheard");
+    assert_eq!(client.ready("now"), 0);
+    client.consume("now", "c", [true, false]).unwrap();
+    client.put("now", "heard");
+    assert_eq!(client.delivery().body, "heard");
+    client.cancel("c");
+}
+
+fn unacknowledged_messages_do_not_count_towards_the_length(client: &mut Client) {
+    for (queue, limit, overflow, kept) in [
+        ("a", "x-max-length", "reject-publish", "2"),
+        ("b", "x-max-length", "drop-head", "3"),
+        ("c", "x-max-length-bytes", "reject-publish", "2"),
+        ("d", "x-max-length-bytes", "drop-head", "3"),
+    ] {
+        let arguments = [(limit, Field::Int(1)), ("x-overflow", overflow.into())];
+        client
+            .declare_with(queue, Kind::Durable, &arguments)
+            .unwrap();
+        client.confirm_select().unwrap();
+        client.put(queue, "1");
+        assert_eq!(client.get(queue, false).unwrap().unwrap().body, "1");
+        client.put(queue, "2");
+        client.put(queue, "3");
+        let results = [(1, true), (2, true), (3, kept == "3")];
+        let confirms = results.map(|(tag, is_ack)| Event::Confirmed(tag, is_ack));
+        assert_eq!(client.sync().unwrap(), confirms, "{queue}");
+        assert_eq!(client.drain(queue), [kept], "{queue}");
+        client.reopen();
+    }
+}
+
+fn an_auto_delete_queue_goes_with_its_last_consumer(client: &mut Client) {
+    client.declare("auto", Kind::AutoDelete).unwrap();
+    for tag in ["one", "two"] {
+        client.consume("auto", tag, [false, false]).unwrap();
+    }
+    client.put("auto", "held");
+    let held = client.delivery();
+    client.cancel("one");
+    assert_eq!(client.declare("auto", Kind::Passive).unwrap().consumers, 1);
+    client.cancel("two");
+    client.ack(held.tag, false);
+    assert_eq!(client.declare("auto", Kind::Passive).unwrap_err().code, 404);
+}
+
+#[test]
+fn a_token_declares_what_its_grants_allow_and_only_lasting_queues_are_audited() {
+    let dirs = Dirs::new();
+    let role = ["--role", "application"];
+    let grants = ["--define", "app.*", "--put", "app.*"];
+    let app = token(&dirs, &[&["app"][..], &role, &grants].concat());
+    let reader = token(
+        &dirs,
+        &[&["reader"][..], &role, &["--get", "app.q"]].concat(),
+    );
+    let (host, address) = start(&dirs, &[]);
+    let app = &mut Client::login(&address, "app", &app).unwrap();
+    let reader = &mut Client::login(&address, "reader", &reader).unwrap();
+
+    assert_eq!(
+        reader.declare("app.q", Kind::Durable).unwrap_err().code,
+        403
+    );
+    app.declare("app.q", Kind::Durable).unwrap();
+    reader.declare("app.q", Kind::Durable).unwrap();
+    assert_eq!(reader.delete("app.q", [false; 2]).unwrap_err().code, 403);
+    assert_eq!(app.purge("app.q").unwrap_err().code, 403);
+    assert_eq!(reader.purge("app.q"), Ok(0));
+
+    let private = reader.declare("", Kind::Exclusive).unwrap().name;
+    reader.consume(&private, "c", [true, false]).unwrap();
+    assert_eq!(app.get(&private, true).unwrap_err().code, 403);
+    assert_eq!(reader.declare("", Kind::Durable).unwrap_err().code, 403);
+
+    let exchange = |name: &str| ("x-dead-letter-exchange", Field::from(name));
+    let key = |name: &str| ("x-dead-letter-routing-key", Field::from(name));
+    for arguments in [
+        &[exchange("amq.direct")][..],
+        &[exchange("")],
+        &[exchange(""), key("payments")],
+    ] {
+        let refused = app.declare_with("app.d", Kind::Durable, arguments);
+        assert_eq!(refused.unwrap_err().code, 403, "{arguments:?}");
+    }
+    let allowed = [exchange(""), key("app.q")];
+    app.declare_with("app.t", Kind::AutoDelete, &allowed)
+        .unwrap();
+    assert_eq!(app.delete("app.t", [false; 2]), Ok(0));
+
+    assert_eq!(host.stop(), 0);
+    let audit = std::fs::read_to_string(dirs.data().join("audit/audit.jsonl")).unwrap();
+    let declarations = audit.lines().filter(|line| line.contains("queue-declare"));
+    let done = declarations.filter(|line| !line.contains("not-permitted"));
+    assert_eq!(done.count(), 1, "{audit}");
+    assert!(!audit.contains("app.t"), "{audit}");
+}
