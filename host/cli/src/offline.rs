@@ -40,6 +40,7 @@ const SHOWN: &[&str] = &[
     "grants.put",
     "grants.get",
     "grants.browse",
+    "grants.publish",
     "grants.http",
     "grants.sockets",
     "grants.database",

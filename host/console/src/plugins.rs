@@ -135,6 +135,7 @@ fn grants(process: &ProcessView) -> String {
     add("put", patterns(&grants.put));
     add("get", patterns(&grants.get));
     add("browse", patterns(&grants.browse));
+    add("publish", patterns(&grants.publish));
     add(
         "http",
         grants.http.iter().map(ToString::to_string).collect(),

@@ -72,7 +72,7 @@ impl MovePhase {
     /// the handler's messages would then be charged with failed attempts.
     #[must_use]
     pub fn holds_process(self, process: &ProcessAttributes, queue: &QueueName) -> bool {
-        let puts = || process.output.as_ref() == Some(queue) || process.grants.may_put(queue);
+        let puts = || process.output.as_ref() == Some(queue) || process.grants.may_reach(queue);
         process.grants.may_get(queue) || ((self.holds_puts() || self == Self::Pausing) && puts())
     }
 }

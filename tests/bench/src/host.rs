@@ -210,6 +210,7 @@ fn update(setup: &Setup, serving: &Serving) -> anyhow::Result<PluginUpdate> {
         file: format!("{}.wasm", serving.name),
         state: PluginState::Ready(version),
         definitions: Some(PluginDefinitions {
+            routing: Default::default(),
             process,
             queues: vec![(name(serving.name), queue)],
         }),

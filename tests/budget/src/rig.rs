@@ -84,6 +84,7 @@ pub fn plugin(idle: usize) -> PluginUpdate {
             style: Style::Message,
         }),
         definitions: Some(PluginDefinitions {
+            routing: Default::default(),
             process: grants,
             queues,
         }),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use oncue_core::admission::Resources;
 use oncue_core::definition::{DatabasePatch, QueuePatch};
+use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::unit_of_work::{StateWrite, Unit};
@@ -224,8 +225,11 @@ impl<'a> ActiveRun<'a> {
         let known = job.queues.len();
         let grants = &self.bench.plugin.attributes.grants;
         let wanted = self.probe.queues().into_iter().filter(|queue| {
-            let granted =
-                grants.may_put(queue) || grants.may_get(queue) || grants.may_browse(queue);
+            let exchange = ExchangeName::of_stand_in(queue);
+            let granted = grants.may_put(queue)
+                || grants.may_get(queue)
+                || grants.may_browse(queue)
+                || exchange.is_some_and(|it| grants.may_publish(&it));
             granted && *queue != job.queue && !queue.is_reserved()
         });
         job.queues.extend(wanted);
@@ -391,6 +395,7 @@ async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
         file: plugin.component.display().to_string(),
         state: PluginState::Ready(plugin.version.clone()),
         definitions: Some(PluginDefinitions {
+            routing: Default::default(),
             process: plugin.definitions.process.clone(),
             queues: vec![(job.queue.clone(), job.base.clone())],
         }),

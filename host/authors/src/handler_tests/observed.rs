@@ -189,13 +189,13 @@ impl Observed {
             group_sequence,
             priority,
             content_type,
-            properties,
             put_time,
             expires,
             ..
         } = &put.header;
         let text = |text: &Option<String>| text.as_deref().map(|text| self.mask(text));
         let asks = |queue: &&QueueName| !queue.is_reserved();
+        let properties = put.header.text_properties();
         let mut pairs = serde_json::Map::new();
         // The manager adds this property and a reply's expiry, so a case does not name them.
         for (name, value) in properties.iter().filter(|(name, _)| name != REQUEST) {

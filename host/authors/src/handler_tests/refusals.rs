@@ -49,6 +49,7 @@ fn hint(plugin: &SinglePlugin, what: &str) -> String {
         "put" => &grants.put,
         "get" => &grants.get,
         "browse" => &grants.browse,
+        "publish" => &grants.publish,
         "request" => {
             return "add the request's origin (scheme, host and port) to grants.http in the manifest"
                 .to_owned();

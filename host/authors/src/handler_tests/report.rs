@@ -135,7 +135,7 @@ fn fields_text(put: &Put) -> String {
         (header.priority > 0).then(|| header.priority.to_string()),
     );
     add("content-type", header.content_type.clone());
-    for (name, value) in &header.properties {
+    for (name, value) in header.text_properties().iter() {
         add(name, Some(value.clone()));
     }
     let reason = put.dead_letter.as_ref().map(|record| record.detail.clone());
@@ -289,7 +289,7 @@ fn put_json(put: &Put) -> Value {
         "group": header.group,
         "priority": header.priority,
         "content-type": header.content_type,
-        "properties": header.properties,
+        "properties": header.text_properties(),
         "hop-count": header.hop_count,
         "dead-letter": put.dead_letter,
     });

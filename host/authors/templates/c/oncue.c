@@ -273,6 +273,36 @@ oncue_error_t *oncue_put_message_restarting_hops(const oncue_put_t *put) {
     return NULL;
 }
 
+// The arguments and the result of a publish, in the layout of the canonical ABI.
+typedef struct {
+    string_t exchange, routing_key;
+    oncue_handler_types_content_t content;
+    oncue_handler_types_put_options_t options;
+} publish_arguments_t;
+
+typedef struct {
+    bool is_err;
+    union {
+        uint32_t ok;
+        oncue_handler_types_error_t err;
+    } val;
+} publish_result_t;
+
+EXTENSION("exchanges", "publish")
+void oncue_host_publish(publish_arguments_t *, publish_result_t *);
+
+oncue_error_t *oncue_publish_message(const char *routing_key, uint32_t *queues,
+                                     const oncue_put_t *put) {
+    put_arguments_t lent;
+    ONCUE_TRY(lend_put(put, &lent));
+    publish_arguments_t arguments = {lent.queue, lend(routing_key), lent.content, lent.options};
+    publish_result_t result;
+    oncue_host_publish(&arguments, &result);
+    if (result.is_err) return refusal(result.val.err);
+    if (queues != NULL) *queues = result.val.ok;
+    return NULL;
+}
+
 oncue_error_t *oncue_reply_message(const oncue_message_t *request, oncue_put_t reply) {
     if (request->reply_to == NULL) return oncue_reject("the message has no reply-to queue");
     reply.queue = request->reply_to;

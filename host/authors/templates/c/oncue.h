@@ -135,6 +135,12 @@ ONCUE_CHECKED oncue_error_t *oncue_forward(const oncue_message_t *message, const
 #define oncue_put_restarting_hops(to, ...)                                                         \
     oncue_put_message_restarting_hops(&(oncue_put_t){.queue = (to), .body = __VA_ARGS__})
 ONCUE_CHECKED oncue_error_t *oncue_put_message_restarting_hops(const oncue_put_t *put);
+/// Publishes a message to an exchange of the manifest's `grants.publish`. Unless `queues` is NULL,
+/// it receives the number of queues that get a copy. The options are those of a put, except `id`.
+#define oncue_publish(exchange, key, queues, ...)                                                  \
+    oncue_publish_message((key), (queues), &(oncue_put_t){.queue = (exchange), .body = __VA_ARGS__})
+ONCUE_CHECKED oncue_error_t *oncue_publish_message(const char *routing_key, uint32_t *queues,
+                                                   const oncue_put_t *put);
 
 /// Puts a reply on a message's reply-to queue, or returns a rejection if it has none.
 #define oncue_reply(request, ...) oncue_reply_message((request), (oncue_put_t){.body = __VA_ARGS__})

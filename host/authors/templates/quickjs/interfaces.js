@@ -47,6 +47,9 @@ const PARAMETERS = {
     request: { queue: string, content, options: putOptions, wait: milliseconds },
     forward: { message: resource, queue: string },
   },
+  "oncue:handler/exchanges@0.1.0": {
+    publish: { exchange: string, routingKey: string, content, options: putOptions },
+  },
   "oncue:handler/jobs@0.1.0": {
     putRestartingHops: { queue: string, content, options: putOptions },
   },

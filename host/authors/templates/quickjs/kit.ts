@@ -3,6 +3,7 @@
  * globals, and PostgreSQL is in the module "pg". All lengths of time are milliseconds.
  */
 
+import * as exchanges from "oncue:handler/exchanges@0.1.0";
 import * as jobs from "oncue:handler/jobs@0.1.0";
 import type { OnOwnedMessage } from "oncue:handler/on-owned-message@0.1.0";
 import * as queues from "oncue:handler/queues@0.1.0";
@@ -232,6 +233,20 @@ export function put(queue: string, value: unknown, options?: PutOptions): string
   } catch (error) {
     throw asRefusal(error);
   }
+}
+
+/**
+ * Publishes a message to an exchange of the manifest's `grants.publish`. Returns the number of
+ * queues that get a copy, which is 0 if no binding matches.
+ * @throws {Refusal}
+ */
+export function publish(
+  exchange: string,
+  routingKey: string,
+  value: unknown,
+  options: PutOptions = {},
+): number {
+  return ask(() => exchanges.publish(exchange, routingKey, ...encode(value, options)));
 }
 
 /**

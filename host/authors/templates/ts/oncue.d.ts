@@ -151,6 +151,17 @@ declare module "oncue:handler/queues@0.1.0" {
   export function depth(queue: string): number;
 }
 
+declare module "oncue:handler/exchanges@0.1.0" {
+  import type { Content, PutOptions } from "oncue:handler/types@0.1.0";
+
+  export function publish(
+    exchange: string,
+    routingKey: string,
+    content: Content,
+    options?: PutOptions,
+  ): number;
+}
+
 declare module "oncue:handler/jobs@0.1.0" {
   import type { Content, PutOptions } from "oncue:handler/types@0.1.0";
 

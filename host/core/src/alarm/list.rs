@@ -85,6 +85,9 @@ alarms! {
     UnguardedToolchain = "unguarded-toolchain",
         "rebuild the plugin with a supported toolchain (see oncue plugin show {name}), and deploy \
          it";
+    /// An exchange or a binding that a plugin's manifest lists is not in effect.
+    BindingMissing = "binding-missing",
+        "define the exchange with {name} among its subscribers, or add the binding";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
         "free disk space or inodes (for a shared store, also on the database server); after a disk \
@@ -239,6 +242,7 @@ impl Alarm {
         match self {
             Self::Quarantined
             | Self::UnguardedToolchain
+            | Self::BindingMissing
             | Self::StoreStopped
             | Self::StoreDamaged
             | Self::TokensUnusable

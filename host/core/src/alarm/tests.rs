@@ -91,6 +91,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "schedule-refused",
             "quarantined",
             "unguarded-toolchain",
+            "binding-missing",
             "store-stopped",
             "store-damaged",
             "tokens-unusable",

@@ -19,6 +19,7 @@ use super::pattern::Pattern;
 use super::raw::Raw;
 use super::socket::{SocketGrant, Sockets};
 use super::words::{Recordings, Style};
+use crate::exchange::ExchangeName;
 use crate::names::{DatabaseName, Label, QueueName};
 use crate::placement::WORKER;
 use crate::quantity::{format_bytes, format_count, format_millis};
@@ -33,6 +34,8 @@ pub struct Grants {
     pub get: Vec<Pattern>,
     /// Queues that the handler may browse.
     pub browse: Vec<Pattern>,
+    /// Exchanges that the handler may publish to.
+    pub publish: Vec<Pattern>,
     /// Origins that the handler may send HTTP requests to.
     pub http: Vec<WebOrigin>,
     /// Environment variables passed to the handler.
@@ -52,6 +55,20 @@ impl Grants {
     #[must_use]
     pub fn may_put(&self, queue: &QueueName) -> bool {
         self.put.iter().any(|pattern| pattern.matches(queue))
+    }
+
+    /// Returns whether the handler may publish to the exchange.
+    #[must_use]
+    pub fn may_publish(&self, exchange: &ExchangeName) -> bool {
+        let mut patterns = self.publish.iter();
+        patterns.any(|pattern| pattern.matches_text(exchange.as_str()))
+    }
+
+    /// Returns whether a grant could let the handler's messages reach the queue. Bindings can change
+    /// at any time, so a handler that publishes could reach every queue.
+    #[must_use]
+    pub fn may_reach(&self, queue: &QueueName) -> bool {
+        self.may_put(queue) || !self.publish.is_empty()
     }
 
     /// Returns whether a grant lets the handler get from the queue. Its own queue needs no grant.
@@ -259,6 +276,9 @@ impl ProcessAttributes {
     #[must_use]
     pub fn revision(&self) -> u32 {
         let grants = &self.grants;
+        if !grants.publish.is_empty() {
+            return 2;
+        }
         u32::from(grants.has_database() || !grants.sockets.is_empty() || !self.path.is_empty())
     }
 
@@ -270,7 +290,7 @@ impl ProcessAttributes {
         let entries = self.entries().into_iter();
         nest(
             entries
-                .filter(|(name, value)| !(ADDED_IN_REVISION_1.contains(name) && is_unset(value))),
+                .filter(|(name, value)| !(ADDED_LATER.contains(name) && is_unset(value))),
         )
     }
 
@@ -289,11 +309,13 @@ impl ProcessAttributes {
 /// not given tasks of a process that sets an attribute from a later revision.
 pub const ATTRIBUTES_REVISION: u32 = 2;
 
-const ADDED_IN_REVISION_1: [&str; 4] = [
+/// The attributes that revision 0 does not have.
+const ADDED_LATER: [&str; 5] = [
     "path",
     "grants.database",
     "grants.databases-at-least-once",
     "grants.sockets",
+    "grants.publish",
 ];
 
 /// The path of an HTTP request with an optional query, or empty.
@@ -421,6 +443,9 @@ attributes! {
     grants_sockets = grants.sockets: Vec<SocketGrant>, "grants.sockets", Sockets, "[]",
         "Hosts and ports that the handler may open TCP connections to. What it sends is not part \
          of the unit of work.";
+    grants_publish = grants.publish: Vec<Pattern>, "grants.publish", Patterns, "[]",
+        "Exchanges the handler may publish to. A publish reaches all queues that are bound to the \
+         exchange.";
     config = config: BTreeMap<String, String>, "config", TextTable { environment: false }, "{}",
         "Values that the handler reads through wasi:config.";
 }

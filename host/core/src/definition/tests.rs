@@ -252,7 +252,7 @@ const PROMISED_PROCESS: &str = r#"{
     "prefetch": 256, "path": "",
     "rollout": {"share": 0, "messages": 100, "time": "5m", "failures": 3},
     "grants": {"put": [], "get": [], "browse": [], "http": [], "environment": {}, "secrets": [],
-        "database": "", "databases-at-least-once": [], "sockets": []},
+        "database": "", "databases-at-least-once": [], "sockets": [], "publish": []},
     "config": {}}"#;
 
 #[test]
@@ -436,7 +436,8 @@ fn an_operator_wins_until_reset() {
 #[test]
 fn a_whole_group_can_be_reset() {
     let mut wanted = ProcessPatch::default();
-    let names = "put get browse http sockets database databases-at-least-once environment secrets";
+    let names = "put get browse publish http sockets database databases-at-least-once environment \
+                 secrets";
     for name in names.split(' ') {
         assert!(wanted.reset(&format!("grants.{name}")), "{name}");
     }
@@ -539,12 +540,14 @@ fn an_older_worker_sees_a_newer_attribute_only_if_it_is_set() {
     let plain = ProcessAttributes::default();
     let sent = plain.to_portable_raw().to_string();
     assert!(
-        !["path", "database", "sockets"]
+        !["path", "database", "sockets", "publish"]
             .iter()
             .any(|it| sent.contains(it)),
         "{sent}"
     );
     assert_eq!(plain.revision(), 0);
+    let publisher = ProcessDefinition::from_manifest(process(r#"{"grants": {"publish": ["a"]}}"#));
+    assert_eq!(publisher.resolve().revision(), 2);
     for json in [
         r#"{"path": "/a"}"#,
         r#"{"grants": {"database": "a"}}"#,

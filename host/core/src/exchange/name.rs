@@ -9,6 +9,10 @@ use smol_str::SmolStr;
 
 use crate::code::Code;
 use crate::definition::cut_text;
+use crate::names::QueueName;
+
+/// The prefix of the queue that stands in for an exchange in a handler test.
+const STAND_IN: &str = "exchange.";
 
 /// The maximum length of an exchange name, a routing key or a binding key, in bytes.
 pub const MAX_KEY_LENGTH: usize = 255;
@@ -58,6 +62,23 @@ impl ExchangeName {
     #[must_use]
     pub fn is_default(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the queue `exchange.NAME`, which receives the exchange's messages in a handler test
+    /// or a replay. A name that is too long for that is truncated.
+    #[must_use]
+    pub fn stand_in(&self) -> QueueName {
+        let mut name = format!("{STAND_IN}{}", self.0);
+        while name.len() > MAX_KEY_LENGTH {
+            name.pop();
+        }
+        QueueName::from_amqp(&name).expect("the name has 1 to 255 bytes")
+    }
+
+    /// Returns the exchange for which a queue would stand in. See [`Self::stand_in`].
+    #[must_use]
+    pub fn of_stand_in(queue: &QueueName) -> Option<Self> {
+        Self::new(queue.to_amqp().strip_prefix(STAND_IN)?).ok()
     }
 
     /// Returns whether only the manager may create or delete an exchange of this name.

@@ -157,6 +157,18 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Returns whether the plan creates or alters this exchange.
+    #[must_use]
+    pub fn defines(&self, name: &ExchangeName) -> bool {
+        self.edits.exchanges.get(name).is_some_and(Option::is_some)
+    }
+
+    /// Returns whether the plan creates or alters any exchange.
+    #[must_use]
+    pub fn defines_exchanges(&self) -> bool {
+        self.edits.exchanges.values().any(Option::is_some)
+    }
+
     /// Creates an exchange unless it exists. Returns whether it is new.
     ///
     /// # Errors
@@ -184,7 +196,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Creates an exchange, or changes any attribute except its kind and durability. Returns
-    /// whether anything changes.
+    /// whether anything changes. The bindings of manifests that are no longer admitted are removed.
     ///
     /// # Errors
     /// Same as [`Self::declare`].
@@ -218,7 +230,13 @@ impl<'a> Plan<'a> {
             known.definition != entry.definition || known.subscribers != entry.subscribers
         });
         if is_changed {
+            let bindings = self.table.get(name).into_iter().flat_map(|it| it.bindings());
+            let revoked = bindings.filter(|(_, it)| {
+                matches!(&it.creator, Creator::Manifest(plugin) if !entry.admits(plugin))
+            });
+            let revoked = revoked.map(|(binding, _)| binding.clone()).collect();
             self.edits.exchanges.insert(name.clone(), Some(entry));
+            self.remove_bindings(revoked);
         }
         Ok(is_changed)
     }
@@ -270,8 +288,7 @@ impl<'a> Plan<'a> {
         let is_stored = source.durable && is_destination_durable;
         if let Some(known) = self.binding(binding) {
             // A binding that a caller asked for must outlive the manifest that also lists it.
-            let is_manifest = |creator: &Creator| matches!(creator, Creator::Manifest(_));
-            if is_manifest(&known.creator) && !is_manifest(creator) {
+            if matches!(known.creator, Creator::Manifest(_)) && known.creator != *creator {
                 let (row, creator) = (known.row, creator.clone());
                 let entry = BindingEntry { row, creator };
                 self.edits.bindings.insert(binding.clone(), Some(entry));
@@ -297,8 +314,13 @@ impl<'a> Plan<'a> {
     pub fn unbind(&mut self, binding: &Binding) -> Result<bool, RoutingError> {
         check_not_default(binding)?;
         let exists = self.binding(binding).is_some();
-        self.remove_bindings(vec![binding.clone()]);
+        self.remove(binding);
         Ok(exists)
+    }
+
+    /// Removes a binding if it exists.
+    pub fn remove(&mut self, binding: &Binding) {
+        self.remove_bindings(vec![binding.clone()]);
     }
 
     /// Removes all bindings that lead to a destination.

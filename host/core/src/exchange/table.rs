@@ -227,6 +227,12 @@ impl ExchangeTable {
         bindings.into_iter().flatten().map(|it| &**it)
     }
 
+    /// Returns whether any exchange or binding has this creator.
+    #[must_use]
+    pub fn has_objects_of(&self, creator: &Creator) -> bool {
+        self.usage.contains_key(creator)
+    }
+
     /// Applies the edits of a plan. The table must not have changed since the plan was made.
     pub fn apply(&mut self, edits: Edits) {
         let changed = edits.bindings.keys();

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 
 pub use oncue_api_types::{IgnoredFile, NEXT_VERSION, PINNED, PluginView};
 use oncue_core::definition::{ProcessPatch, QueuePatch};
+use oncue_core::exchange::{Binding, ExchangeName};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::process_table::ComponentState;
 use tokio::sync::watch;
 
 use super::rollout::{NextVersion, RolloutReport};
+use super::routing::ExchangeAttributes;
 use super::task::{ComponentVersion, TaskId};
 
 /// The current state of one plugin, as reported by the plugins directory. Each update replaces the
@@ -66,6 +68,25 @@ pub struct PluginDefinitions {
     pub process: ProcessPatch,
     /// The queues bound to the process, with the manifest's attributes for each queue.
     pub queues: Vec<(QueueName, QueuePatch)>,
+    /// The exchanges that the plugin defines, and the bindings to its queues.
+    pub routing: PluginRouting,
+}
+
+/// The exchanges and bindings in a plugin's manifest.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PluginRouting {
+    /// The exchanges to create if they do not exist.
+    pub exchanges: Vec<(ExchangeName, ExchangeAttributes)>,
+    /// The bindings to the plugin's own queues.
+    pub bindings: Vec<Binding>,
+}
+
+impl PluginRouting {
+    /// Returns whether the manifest lists no exchange and no binding.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.exchanges.is_empty() && self.bindings.is_empty()
+    }
 }
 
 /// The state of a plugin, including the version that handles messages.

@@ -1,7 +1,9 @@
 //! Messages that are published to exchanges, and the commands that change exchanges and bindings.
 
 use bytes::Bytes;
-pub use oncue_api_types::{BindingView, ExchangeView, RouteStep, RouteTrace};
+pub use oncue_api_types::{
+    BindingView, ExchangeAttributes, ExchangeView, RouteStep, RouteTrace, parse_binding,
+};
 use oncue_core::code::Code;
 use oncue_core::definition::Pattern;
 use oncue_core::exchange::{

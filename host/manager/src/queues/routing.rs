@@ -179,7 +179,7 @@ fn check_accepts_publishes(table: &ExchangeTable, name: &ExchangeName) -> Result
 
 /// Validates a publish, and records its exchange and routing key in its options. Returns the
 /// routing keys in its [`CC`] and [`BCC`] headers.
-fn prepare(publish: &mut Publish) -> Result<Vec<String>, ApiError> {
+pub(crate) fn prepare(publish: &mut Publish) -> Result<Vec<String>, ApiError> {
     let options = &mut publish.options;
     crate::contract::trace_headers::clean(&mut options.properties);
     let faults = put::faults(options);

@@ -57,6 +57,7 @@ impl Manager {
         let name = update.name.clone();
         self.cx.catalog.plugins.insert(name.clone(), update);
         check_plugin_alarm(&mut self.cx, &name, now);
+        self.check_subscriptions(&name, now);
         self.refresh_components();
         let Context { tasks, catalog, .. } = &self.cx;
         tasks.stop_where(|task| is_outdated(catalog, task));
@@ -91,6 +92,7 @@ impl Manager {
             manager.cx.catalog.plugins.remove(&update.name);
             emit_plugin_event(&manager.shared, &update, now);
             check_plugin_alarm(&mut manager.cx, &update.name, now);
+            manager.check_subscriptions(&update.name, now);
             manager.refresh_components();
             manager.cx.tasks.stop_where(|task| {
                 task.process == process || is_outdated(&manager.cx.catalog, task)
@@ -131,7 +133,12 @@ impl Manager {
         }
         let mut queues = left_out(catalog, process, definitions);
         queues.extend(claimed);
-        Ok(self.stage_definitions(processes, queues, now))
+        let staged = self.stage_definitions(processes, queues, now);
+        // A plugin without queues is quarantined. Its bindings stay, so that no message is missed.
+        Ok(match definitions.queues.is_empty() {
+            true => staged,
+            false => self.with_manifest_routing(staged, &update.name, &definitions.routing),
+        })
     }
 }
 

@@ -24,6 +24,7 @@ mod notes;
 mod open_unit;
 pub(crate) mod progress;
 pub(crate) mod proxy;
+mod publish;
 pub mod puts;
 mod reads;
 mod recorder;

@@ -17,6 +17,7 @@ use super::state::KeyPage;
 use super::task::Task;
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::recording::{Call, GuestClock};
+use crate::contract::routing::Publish;
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::queues::Phase;
 
@@ -48,6 +49,8 @@ pub(super) trait Mode {
     async fn backout(&self);
 
     fn put(&self, request: PutRequest) -> Result<MessageId, PortError>;
+
+    async fn publish(&self, publish: Publish) -> Result<u32, PortError>;
 
     fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError>;
 

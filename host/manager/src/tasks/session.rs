@@ -26,6 +26,7 @@ use super::worker_session::WorkerSession;
 use crate::contract::port::{GetOptions, Got, PortError, PutOptions, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
 use crate::contract::replay::Replayed;
+use crate::contract::routing::Publish;
 use crate::contract::task::{Delivered, TaskCost, TaskSpec};
 use crate::queues::{ManagerState, QueueState};
 
@@ -254,6 +255,15 @@ impl TaskSession {
             Kind::Proxy(proxy) => Box::pin(proxy.send_put(request)).await,
             _ => self.put(request),
         }
+    }
+
+    /// Publishes a message within the unit of work, and returns the number of queues that get a
+    /// copy.
+    ///
+    /// # Errors
+    /// See [`PortError`].
+    pub async fn publish(&self, publish: Publish) -> Result<u32, PortError> {
+        dispatch!(self, publish(publish).await)
     }
 
     /// Puts the return value of a handler that cannot put messages itself. The output goes to the

@@ -24,6 +24,7 @@ mod database_definitions;
 mod databases;
 mod declared;
 mod defined_again;
+mod exchanges;
 mod expired_dead_letters;
 mod explain;
 mod failures;

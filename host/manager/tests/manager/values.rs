@@ -102,6 +102,7 @@ pub(crate) fn update(
         file: format!("plugins/{plugin}.wasm"),
         state,
         definitions: Some(PluginDefinitions {
+            routing: Default::default(),
             process: process_patch(process),
             queues: queues.collect(),
         }),

@@ -1,5 +1,6 @@
-//! `oncue:handler/queues` and `jobs`: passes gets, puts and browses to the session. They are linked
-//! by hand because getting a new message refills the fuel, which requires the `wasmtime::Store`.
+//! `oncue:handler/queues`, `jobs` and `exchanges`: passes gets, puts, publishes and browses to the
+//! session. They are linked by hand because getting a new message refills the fuel, which requires
+//! the `wasmtime::Store`.
 //!
 //! The body of a put is copied only once, from the guest's memory into the unit of work's buffer.
 
@@ -7,9 +8,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::definition::QueueAttributes;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port;
+use oncue_manager::contract::routing;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, LinkerInstance, Resource};
 
@@ -23,6 +26,7 @@ type GuestStore<'a> = StoreContextMut<'a, Guest>;
 // Arguments as the guest passes them.
 type Browse = (String, Option<String>, u32);
 type Put = (String, Content, PutOptions);
+type Publish = (String, String, Content, PutOptions);
 type Request = (String, Content, PutOptions, u64);
 type Forward = (Resource<MessageHandle>, String);
 
@@ -31,6 +35,11 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasm
         .instance("oncue:handler/jobs@0.1.0")?
         .func_wrap_async("put-restarting-hops", |store: GuestStore<'_>, put: Put| {
             Box::new(async move { answer(put_restarting_hops(store, put).await) })
+        })?;
+    linker
+        .instance("oncue:handler/exchanges@0.1.0")?
+        .func_wrap_async("publish", |store: GuestStore<'_>, arguments: Publish| {
+            Box::new(async move { answer(publish(store, arguments).await) })
         })?;
     let mut queues = linker.instance("oncue:handler/queues@0.1.0")?;
     queues.func_wrap_async("get", |store: GuestStore<'_>, (options,): (GetOptions,)| {
@@ -191,14 +200,25 @@ fn put_request(
     content: Content,
     options: PutOptions,
 ) -> Result<port::PutRequest, CallError> {
-    let reply_to = options.reply_to.as_deref().map(queue_name).transpose()?;
     Ok(port::PutRequest {
+        options: put_options(options)?,
         queue: queue_name(queue)?,
-        body: match content {
-            Content::Bytes(bytes) => Bytes::from(bytes),
-            Content::Text(text) => Bytes::from(text),
-        },
-        options: port::PutOptions {
+        body: body_of(content),
+    })
+}
+
+#[inline]
+fn body_of(content: Content) -> Bytes {
+    match content {
+        Content::Bytes(bytes) => Bytes::from(bytes),
+        Content::Text(text) => Bytes::from(text),
+    }
+}
+
+#[inline]
+fn put_options(options: PutOptions) -> Result<port::PutOptions, CallError> {
+    let reply_to = options.reply_to.as_deref().map(queue_name).transpose()?;
+    Ok(port::PutOptions {
             correlation_id: options.correlation_id,
             reply_to,
             group: options.group,
@@ -213,8 +233,22 @@ fn put_request(
             restarts_hops: false,
             is_repeat_only: false,
             amqp: None,
-        },
     })
+}
+
+async fn publish(
+    store: GuestStore<'_>,
+    (exchange, key, content, options): Publish,
+) -> Result<u32, CallError> {
+    let exchange = ExchangeName::new(&exchange);
+    let publish = routing::Publish {
+        exchange: exchange.map_err(|it| CallError::Refused(Error::UnknownQueue(it.to_string())))?,
+        key,
+        body: body_of(content),
+        options: put_options(options)?,
+    };
+    let session = store.data().session()?;
+    Ok(session.publish(publish).await?)
 }
 
 fn put(

@@ -132,6 +132,7 @@ pub(crate) fn update(directory: &Path, update: &Update) -> PluginUpdate {
             .map(|definitions| PluginDefinitions {
                 process: definitions.process.clone(),
                 queues: definitions.queues.clone(),
+                routing: definitions.routing.clone(),
             }),
         previous: update.previous.iter().map(ToString::to_string).collect(),
         facts: update.facts.clone(),

@@ -210,6 +210,7 @@ fn alone(name: &PluginName, definitions: Definitions) -> PluginDefinitions {
     PluginDefinitions {
         process: definitions.process,
         queues: Definitions::without_manifest(name).queues,
+        ..PluginDefinitions::default()
     }
 }
 
@@ -220,6 +221,7 @@ fn ungrant(process: &mut ProcessPatch) {
     process.grants_put = None;
     process.grants_get = None;
     process.grants_browse = None;
+    process.grants_publish = None;
     process.grants_http = None;
     process.grants_environment = None;
     process.grants_secrets = None;

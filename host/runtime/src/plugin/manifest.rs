@@ -13,8 +13,11 @@ use oncue_core::definition::{
     limits,
 };
 use oncue_core::names::{PluginName, ProcessName, QueueName};
+use oncue_manager::contract::plugin::PluginRouting;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+
+use super::manifest_routing::{self, BINDING, EXCHANGE};
 
 /// The name of the manifest's table that defines the process.
 const PROCESS: &str = "process";
@@ -28,6 +31,8 @@ pub(crate) struct Definitions {
     pub(crate) process: ProcessPatch,
     /// The queues that the process serves, with their attributes before any overrides.
     pub(crate) queues: Vec<(QueueName, QueuePatch)>,
+    /// The exchanges that the plugin defines, and the bindings to its queues.
+    pub(crate) routing: PluginRouting,
 }
 
 impl Definitions {
@@ -37,6 +42,7 @@ impl Definitions {
         Self {
             process: ProcessPatch::default(),
             queues: vec![(QueueName::from(plugin), QueuePatch::default())],
+            routing: PluginRouting::default(),
         }
     }
 }
@@ -181,9 +187,11 @@ fn read(raw: &Raw, plugin: &PluginName) -> (Definitions, Vec<Fault>) {
                     message,
                 });
             }
+            (EXCHANGE | BINDING, _) => {}
             _ => {
-                let message =
-                    "is not known here; a manifest has [process] and [queue.NAME]".to_owned();
+                let message = "is not known here; a manifest has [process], [queue.NAME], \
+                               [exchange.NAME] and [[binding]]"
+                    .to_owned();
                 faults.push(Fault {
                     path: vec![name.clone()],
                     message,
@@ -197,6 +205,7 @@ fn read(raw: &Raw, plugin: &PluginName) -> (Definitions, Vec<Fault>) {
     if definitions.queues.is_empty() {
         definitions.queues = Definitions::without_manifest(plugin).queues;
     }
+    definitions.routing = manifest_routing::read(raw, plugin, &definitions.queues, &mut faults);
     (definitions, faults)
 }
 

@@ -38,6 +38,7 @@ mod inspect;
 mod introspect;
 mod loader;
 mod manifest;
+mod manifest_routing;
 mod module;
 mod packed;
 mod received;

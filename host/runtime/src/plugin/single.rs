@@ -140,6 +140,7 @@ pub fn load_single(
         definitions: PluginDefinitions {
             process: definitions.process,
             queues: definitions.queues,
+            routing: definitions.routing,
         },
         attributes,
         loaded: fit.loaded,

@@ -34,6 +34,7 @@ const COMMON: &[Offer] = &[
             "unit-of-work",
             "budget",
             "jobs",
+            "exchanges",
             "state-expiry",
         ],
         VERSION,

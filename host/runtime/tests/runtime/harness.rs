@@ -277,6 +277,7 @@ fn definitions(manifest: &str) -> PluginDefinitions {
         other => panic!("[queue] is {other:?}"),
     };
     PluginDefinitions {
+        routing: Default::default(),
         process: ProcessPatch::parse(&part("process")).expect("a valid process"),
         queues: queues
             .into_iter()

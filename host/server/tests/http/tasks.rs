@@ -24,6 +24,7 @@ pub(crate) async fn plugin(server: &Server) {
         file: "p.wasm".to_owned(),
         state: PluginState::Ready(version),
         definitions: Some(PluginDefinitions {
+            routing: Default::default(),
             process: ProcessPatch::default(),
             queues: vec![(QueueName::new("work").expect("a name"), queue)],
         }),

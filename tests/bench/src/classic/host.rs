@@ -310,6 +310,7 @@ fn definitions(shape: Shape) -> anyhow::Result<PluginUpdate> {
         file: "echo.wasm".to_owned(),
         state: PluginState::Ready(version),
         definitions: Some(PluginDefinitions {
+            routing: Default::default(),
             process,
             queues: queues.collect::<anyhow::Result<_>>()?,
         }),

@@ -106,6 +106,7 @@ impl Host {
                 style: Style::Message,
             }),
             definitions: Some(PluginDefinitions {
+                routing: Default::default(),
                 process: ProcessPatch::parse_flags(&grants).expect("grants"),
                 queues: vec![
                     (name("echo.out"), queue("none")),

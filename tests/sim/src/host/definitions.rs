@@ -64,6 +64,7 @@ fn plugin(setup: &Setup, queue: Queue, version: Option<usize>) -> PluginUpdate {
         name: plugin,
         file: format!("plugins/{queue}.wasm"),
         definitions: Some(PluginDefinitions {
+            routing: Default::default(),
             process: process.expect("valid attributes"),
             queues: vec![(name(queue), queue_patch(setup, queue))],
         }),

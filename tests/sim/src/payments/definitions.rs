@@ -54,6 +54,7 @@ pub(super) async fn load_plugins(
             }),
             file: format!("plugins/{queue}.wasm"),
             definitions: Some(PluginDefinitions {
+                routing: Default::default(),
                 process: ProcessPatch::parse_flags(&pairs(&process)).expect("valid attributes"),
                 queues: vec![(name(queue), attributes)],
             }),

@@ -112,6 +112,7 @@ pub(super) fn plugin(
         }),
         file: format!("plugins/{queue}.wasm"),
         definitions: Some(PluginDefinitions {
+            routing: Default::default(),
             process: ProcessPatch::parse_flags(&pairs(&process)).expect("valid attributes"),
             queues: vec![(name(queue), attributes)],
         }),

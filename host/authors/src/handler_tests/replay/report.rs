@@ -229,7 +229,7 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
     }
     let sent_something = recorded.calls.iter().any(|entry| match entry.call {
         Call::Http { .. } | Call::Request { .. } | Call::Sql { .. } => true,
-        Call::Put { .. } => matches!(entry.answer, Answer::Refused(_)),
+        Call::Put { .. } | Call::Publish { .. } => matches!(entry.answer, Answer::Refused(_)),
         _ => false,
     });
     if is_changed && sent_something {

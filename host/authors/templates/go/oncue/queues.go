@@ -63,6 +63,30 @@ func PutRestartingHops(queue string, value any, options Options) (id string, err
 	return putThrough(putRestartingHops, queue, value, options)
 }
 
+// Publish publishes a message to an exchange of the manifest's grants.publish. It returns the
+// number of queues that get a copy, which is 0 if no binding matches.
+func Publish(exchange, routingKey string, value any, options Options) (queues int, err error) {
+	body, err := encode(exchange, value, &options)
+	if err != nil {
+		return 0, err
+	}
+	abi.Call(func() {
+		arguments := struct {
+			exchange, routingKey abi.List
+			content              abi.Variant
+			options              rawOptions
+		}{abi.Text(exchange), abi.Text(routingKey), abi.Variant{Text: abi.Of(body)}, options.raw()}
+		var result abi.Result[uint32]
+		publish(abi.Address(&arguments), abi.Address(&result))
+		if result.Failed {
+			err = &Refusal{codes[result.Cause().Case], result.Cause().Text.String()}
+			return
+		}
+		queues = int(result.Value)
+	})
+	return queues, err
+}
+
 // encode returns the body for a value, and sets the content type if the body is JSON.
 func encode(queue string, value any, options *Options) (body []byte, err error) {
 	if options.Expiry < 0 {
@@ -172,6 +196,9 @@ func put(arguments, result uint32)
 
 //go:wasmimport oncue:handler/jobs@0.1.0 put-restarting-hops
 func putRestartingHops(arguments, result uint32)
+
+//go:wasmimport oncue:handler/exchanges@0.1.0 publish
+func publish(arguments, result uint32)
 
 //go:wasmimport oncue:handler/queues@0.1.0 forward
 func forward(message uint32, queue string, result uint32)

@@ -10,7 +10,7 @@ from wit_world.imports import types, wasi_config_store
 from . import state
 from ._failures import Defer, Refusal, Reject, Retry, ask
 from ._messages import Message, Metadata, put
-from ._queues import browse, get, request
+from ._queues import browse, get, publish, request
 
 __all__ = [
     "Defer",
@@ -23,6 +23,7 @@ __all__ = [
     "config",
     "get",
     "handler",
+    "publish",
     "put",
     "request",
     "state",

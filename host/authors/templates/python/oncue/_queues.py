@@ -1,10 +1,10 @@
-"""Getting and browsing messages, and sending requests."""
+"""Getting, browsing and publishing messages, and sending requests."""
 
 from collections.abc import Iterator
 from datetime import timedelta
 from typing import Unpack
 
-from wit_world.imports import queues
+from wit_world.imports import exchanges, queues
 
 from ._failures import ask
 from ._messages import Message, Metadata, PutOptions, outgoing, to_metadata
@@ -51,6 +51,21 @@ def browse(queue: str) -> Iterator[Metadata]:
         yield from map(to_metadata, page.messages)
         if (cursor := page.next) is None:
             return
+
+
+def publish(exchange: str, routing_key: str, value: object, **options: Unpack[PutOptions]) -> int:
+    """Publishes a message to an exchange of the manifest's `grants.publish`. The value and the
+    options are those of `put`.
+
+    Returns:
+        The number of queues that get a copy, which is 0 if no binding matches.
+
+    Raises:
+        Refusal: The exchange is unknown or not granted, or one of its queues refuses the message.
+    """
+    content, given = outgoing(value, **options)
+    name, key = required(exchange, str, "exchange"), required(routing_key, str, "routing_key")
+    return ask(exchanges.publish, name, key, content, given)
 
 
 def request(

@@ -182,6 +182,7 @@ fn process_attributes() -> impl Strategy<Value = ProcessAttributes> {
                 ..Default::default()
             },
             grants: Grants {
+                publish: grants.0.clone(),
                 put: grants.0,
                 get: grants.1,
                 browse: grants.2,

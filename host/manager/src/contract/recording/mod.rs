@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::definition::ProcessAttributes;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
@@ -173,6 +174,9 @@ pub enum Call {
         database: Option<String>,
         statement: String,
     },
+    Publish {
+        exchange: ExchangeName,
+    },
 }
 
 impl From<&SqlRequest> for Call {
@@ -198,6 +202,7 @@ impl fmt::Display for Call {
             Self::Browse { queue } => write!(f, "browse of \"{queue}\""),
             Self::Depth { queue } => write!(f, "depth of \"{queue}\""),
             Self::Put { queue } => write!(f, "put to \"{queue}\""),
+            Self::Publish { exchange } => write!(f, "publish to \"{exchange}\""),
             Self::Request { queue } => write!(f, "request to \"{queue}\""),
             Self::State { key } => write!(f, "read of state \"{key}\""),
             Self::StateKeys { .. } => f.write_str("list of state keys"),
@@ -237,6 +242,8 @@ pub enum Answer {
         error: String,
     },
     Sql(Box<SqlResult>),
+    /// The number of queues that a publish reached.
+    Queues(u32),
 }
 
 /// The part of an HTTP response that the handler had received.

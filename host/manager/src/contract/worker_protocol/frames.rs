@@ -13,9 +13,10 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::trigger::message::TriggerMessage;
 use serde::{Deserialize, Serialize};
 
-use crate::contract::port::{GetOptions, MAX_WAIT, PortError, PutRequest};
+use crate::contract::port::{GetOptions, MAX_WAIT, PortError, PutOptions, PutRequest};
 use crate::contract::put::property_bytes;
 use crate::contract::recording::{Entry, Readings, TriggerJson};
+use crate::contract::routing::Publish;
 use crate::contract::task::{CallReport, ComponentVersion, TaskCost, TaskId};
 use crate::contract::worker::{Offer, Orders};
 
@@ -151,6 +152,8 @@ pub enum Value {
     State(Option<Bytes>),
     Keys(Vec<String>, Option<String>),
     Sql(Box<SqlResult>),
+    /// The number of queues that a publish reached.
+    Queues(u32),
 }
 
 /// A frame from a worker to the host.
@@ -209,6 +212,7 @@ pub enum Operation {
     Commit,
     Backout,
     Sql(SqlRequest),
+    Publish(Publish),
 }
 
 impl Operation {
@@ -239,18 +243,18 @@ impl Operation {
     /// Returns the total size in bytes of the fields whose length the handler controls.
     pub(crate) fn bytes(&self) -> u64 {
         let length = |text: &Option<String>| text.as_ref().map_or(0, String::len);
-        let bytes = match self {
-            Self::Put(put) | Self::Request(put, _) => {
-                let options = &put.options;
-                put.body.len()
-                    + property_bytes(&options.properties) as usize
+        let of_options = |options: &PutOptions| {
+property_bytes(&options.properties) as usize
                     + options.properties.len() * size_of::<(String, String)>()
                     + options.amqp.as_ref().map_or(0, |it| it.as_stored().len())
                     + length(&options.correlation_id)
                     + length(&options.group)
                     + length(&options.content_type)
                     + length(&options.idempotency_key)
-            }
+        };
+        let bytes = match self {
+            Self::Put(put) | Self::Request(put, _) => put.body.len() + of_options(&put.options),
+            Self::Publish(it) => it.key.len() + it.body.len() + of_options(&it.options),
             Self::Get(options) => length(&options.correlation_id),
             Self::Browse(_, cursor, _) | Self::Keys(_, cursor) => length(cursor),
             Self::Read((_, key)) => key.len(),

@@ -45,7 +45,7 @@ pub(crate) fn relays(catalog: &Catalog, database: &DatabaseName) -> BTreeSet<Pro
 }
 
 fn may_put(attributes: &ProcessAttributes, queue: &QueueName) -> bool {
-    attributes.output.as_ref() == Some(queue) || attributes.grants.may_put(queue)
+    attributes.output.as_ref() == Some(queue) || attributes.grants.may_reach(queue)
 }
 
 /// Returns the id of a queue's oldest message. Messages from before a restore or a repair sort

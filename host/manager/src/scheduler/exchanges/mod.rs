@@ -1,6 +1,7 @@
 //! Changes exchanges and bindings. Each change is planned, written, and then applied to the table
 //! that publishers read. A change that affects only transient objects needs no write.
 
+mod manifests;
 mod rows;
 
 use oncue_core::exchange::{Destination, Plan};
@@ -49,14 +50,23 @@ impl Manager {
         self.with_plan(staged, plan)
     }
 
-    /// Adds a plan's rows to a write, and applies the plan once the write is durable.
-    pub(super) fn with_plan(&self, mut staged: Staged<()>, plan: Plan<'_>) -> Staged<()> {
+    /// Adds a plan's rows to a write, and applies the plan once the write is durable. Plugins that
+    /// wait for an exchange of the plan are bound to it in the same write.
+    pub(super) fn with_plan(&self, staged: Staged<()>, mut plan: Plan<'_>) -> Staged<()> {
+        self.subscribe_waiting(&mut plan, None);
+        self.stage_edits(staged, plan)
+    }
+
+    fn stage_edits(&self, mut staged: Staged<()>, plan: Plan<'_>) -> Staged<()> {
         let table = plan.table();
         let edits = plan.finish();
         if edits.is_empty() {
             return staged;
         }
         staged.unit.records.extend(rows::of_edits(table, &edits));
-        staged.after(move |manager, _| manager.shared.exchanges.write().apply(edits))
+        staged.after(move |manager, now| {
+            manager.shared.exchanges.write().apply(edits);
+            manager.check_all_subscriptions(now);
+        })
     }
 }

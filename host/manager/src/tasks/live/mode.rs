@@ -18,12 +18,14 @@ use super::{drain, trigger_style};
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
 use crate::contract::recording::{Answer, Call, RecordedMessage};
+use crate::contract::routing::Publish;
 use crate::contract::state_value;
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::queues::event::{Event, TaskEnd};
 use crate::tasks::handler::Handler;
 use crate::tasks::mode::{Mode, get_call};
 use crate::tasks::progress::{backed_out, bare_report};
+use crate::tasks::publish::stand_in_put;
 use crate::tasks::recorder::{MAX_BYTES, sql_bytes};
 use crate::tasks::state::{KEY_PAGE, KeyPage};
 use crate::tasks::task::Task;
@@ -126,6 +128,22 @@ impl Mode for LiveSession {
                 });
         let answer = answer_of(&result, |id| Answer::Id(*id));
         self.recorder.lock().add(Call::Put { queue }, answer);
+        result
+    }
+
+    async fn publish(&self, publish: Publish) -> Result<u32, PortError> {
+        let exchange = publish.exchange.clone();
+        let result = self.may_publish(&exchange).and_then(|()| {
+            if self.shared.probe.is_none() {
+                return self.add_publish(publish, &|| self.next_put_id());
+            }
+            let put = stand_in_put(publish)?;
+            self.probe(SessionCall::Put(&put.queue))?;
+            let route = self.shared.route(&put.queue);
+            self.add_stand_in(put, route)
+        });
+        let answer = answer_of(&result, |queues| Answer::Queues(*queues));
+        self.recorder.lock().add(Call::Publish { exchange }, answer);
         result
     }
 

@@ -14,6 +14,7 @@ use oncue_store::{Browsed, MessageState, Page};
 use super::{ProxySession, unpack};
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
+use crate::contract::routing::Publish;
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::contract::waiting::until;
 use crate::contract::worker_protocol::frames::{Operation, Step, Value};
@@ -127,6 +128,15 @@ impl Mode for ProxySession {
 
     fn put(&self, request: PutRequest) -> Result<MessageId, PortError> {
         not_awaited(SessionCall::Put(&request.queue))
+    }
+
+    async fn publish(&self, publish: Publish) -> Result<u32, PortError> {
+        // An older host, which grants no exchange, would not understand the operation.
+        self.task.may_publish(&publish.exchange)?;
+        match self.ask(Operation::Publish(publish)).await? {
+            Value::Queues(queues) => Ok(queues),
+            _ => mismatch(),
+        }
     }
 
     fn state_get(&self, _: &str, key: &str) -> Result<Option<Bytes>, PortError> {

@@ -173,6 +173,7 @@ impl RemoteTask<'_> {
                 self.prefetch.recent_puts += 1;
                 session.put(request).map(Value::Id)
             }
+            Operation::Publish(publish) => session.publish(publish).await.map(Value::Queues),
             Operation::Read((bucket, key)) => session.state_get(&bucket, &key).map(Value::State),
             Operation::Write((bucket, key), value) => {
                 session.state_write(&bucket, &key, value).map(done)

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use crate::contract::port::PutRequest;
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
 use crate::contract::replay::{AlteredInput, Difference, ReplayEnd, Replayed};
+use crate::contract::routing::Publish;
 use crate::contract::task::TaskCost;
 use crate::tasks::progress::{backtrace, detail, outcome};
 
@@ -115,12 +116,20 @@ impl Player {
     /// further puts to it are refused too.
     pub(super) fn take_put(&mut self, request: &PutRequest) -> Option<Answer> {
         let queue = request.queue.clone();
+        self.take_output(queue.clone(), &request.body, Call::Put { queue })
+    }
+
+    /// Returns the recorded result of a publish, as [`Self::take_put`] does for a put.
+    pub(super) fn take_publish(&mut self, publish: &Publish) -> Option<Answer> {
+        let exchange = publish.exchange.clone();
+        self.take_output(exchange.stand_in(), &publish.body, Call::Publish { exchange })
+    }
+
+    fn take_output(&mut self, queue: QueueName, body: &[u8], call: Call) -> Option<Answer> {
         if self.puts.len() < MAX_PUTS {
-            let shown = &request.body[..request.body.len().min(MAX_PUT_BYTES)];
-            self.puts
-                .push((queue.clone(), Bytes::copy_from_slice(shown)));
+            let shown = &body[..body.len().min(MAX_PUT_BYTES)];
+            self.puts.push((queue, Bytes::copy_from_slice(shown)));
         }
-        let call = Call::Put { queue };
         self.take(&call).or_else(|| {
             let last = self
                 .recording

@@ -24,10 +24,12 @@ use super::player::Player;
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, RecordedMessage, Recording};
 use crate::contract::replay::{ReplayEnd, Replayed};
+use crate::contract::routing::Publish;
 use crate::contract::state_value::{Expiry, encode};
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::observe::masking::Secrets;
 use crate::queues::route::Route;
+use crate::tasks::publish::stand_in_put;
 use crate::queues::{Phase, QueueState};
 use crate::tasks::handler::Handler;
 use crate::tasks::mode::{Mode, get_call};
@@ -243,6 +245,20 @@ impl Mode for ReplaySession {
         Ok(recorded_id.unwrap_or(id))
     }
 
+    async fn publish(&self, publish: Publish) -> Result<u32, PortError> {
+        let recorded = self.player.lock().take_publish(&publish);
+        self.task.may_publish(&publish.exchange)?;
+        let recorded_queues = match recorded {
+            Some(Answer::Refused(error)) if is_refusal_by_queue(&error) => return Err(error),
+            Some(Answer::Queues(queues)) => Some(queues),
+            _ => None,
+        };
+        let put = stand_in_put(publish)?;
+        let route = Route::onto(assumed_queue(&put.queue));
+        let queues = self.task.add_stand_in(put, Ok(route))?;
+        Ok(recorded_queues.unwrap_or(queues))
+    }
+
     fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
         self.task.read_state(bucket, key, |stored| {
             self.task.unit.lock().reads.insert(stored.clone(), None);
@@ -320,7 +336,7 @@ fn is_refusal_by_queue(error: &PortError) -> bool {
         PortError::Other(text) => {
             matches!(
                 Code::split(text).1,
-                Some(Code::PutDisabled | Code::DuplicateKey)
+                Some(Code::PutDisabled | Code::DuplicateKey | Code::InternalExchange)
             )
         }
         _ => false,

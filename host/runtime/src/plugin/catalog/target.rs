@@ -217,7 +217,7 @@ impl PluginEntry {
                     .unwrap_or_default();
                 let alone = Definitions {
                     process,
-                    queues: Vec::new(),
+                    ..Definitions::default()
                 };
                 (None, Some(Arc::new(alone)), Vec::new())
             }

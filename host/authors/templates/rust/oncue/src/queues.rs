@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::failure::milliseconds;
-use crate::wit::oncue::handler::{jobs, queues, types};
+use crate::wit::oncue::handler::{exchanges, jobs, queues, types};
 use crate::{Refusal, Value};
 
 /// What can be sent: text, bytes, `json!(...)`, or any serializable value in a [`Json`].
@@ -105,6 +105,18 @@ pub fn put_restarting_hops(
 ) -> Result<String, Refusal> {
     let (content, options) = encode(body, options)?;
     Ok(jobs::put_restarting_hops(queue, &content, &options)?)
+}
+
+/// Publishes a message to an exchange of the manifest's `grants.publish`. Returns the number of
+/// queues that get a copy, which is 0 if no binding matches.
+pub fn publish(
+    exchange: &str,
+    routing_key: &str,
+    body: impl Body,
+    options: PutOptions,
+) -> Result<u32, Refusal> {
+    let (content, options) = encode(body, options)?;
+    Ok(exchanges::publish(exchange, routing_key, &content, &options)?)
 }
 
 /// Converts a body and its options to the types of the low-level interface.

@@ -1,0 +1,139 @@
+//! Creates the exchanges and bindings that plugins' manifests list.
+//!
+//! A binding is made only while its exchange admits the plugin as a subscriber. Until then the
+//! plugin runs without it and an alarm is raised, so the exchange and the plugin can be deployed in
+//! either order. Removing a plugin keeps its bindings, as it keeps its queues.
+
+use std::ops::Bound;
+
+use oncue_core::alarm::Alarm;
+use oncue_core::exchange::{Binding, Creator, ExchangeTable, Plan};
+use oncue_core::names::PluginName;
+use oncue_core::time::Timestamp;
+
+use crate::contract::plugin::{PluginRouting, PluginUpdate};
+use crate::contract::routing::RoutingChange;
+use crate::queues::ManagerState;
+use crate::scheduler::alarms::Subject;
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::staged::Staged;
+
+impl Manager {
+    /// Adds a manifest's exchanges and bindings to the write that defines its queues.
+    pub(crate) fn with_manifest_routing(
+        &self,
+        staged: Staged<()>,
+        plugin: &PluginName,
+        routing: &PluginRouting,
+    ) -> Staged<()> {
+        let table = self.shared.exchanges.read();
+        let (mut plan, creator) = (Plan::new(&table), Creator::Manifest(plugin.clone()));
+        for (name, attributes) in &routing.exchanges {
+            // An exchange that an operator, a client or another manifest defined stays as it is.
+            if plan.exchange(name).is_none_or(|it| it.creator == creator) {
+                let (definition, subscribers) = (&attributes.definition, &attributes.subscribers);
+                let change =
+                    RoutingChange::Define(name.clone(), definition.clone(), subscribers.clone());
+                if let Err(error) = self.shared.plan_change(&mut plan, &change, &creator) {
+                    tracing::warn!(%plugin, "an exchange of the manifest is not defined: {error}");
+                }
+            }
+        }
+        for binding in &routing.bindings {
+            subscribe(&self.shared, &mut plan, plugin, binding);
+        }
+        for binding in bindings_of(&table, &creator) {
+            if !routing.bindings.contains(binding) {
+                plan.remove(binding);
+            }
+        }
+        self.subscribe_waiting(&mut plan, Some(plugin));
+        self.stage_edits(staged, plan)
+    }
+
+    /// Adds the bindings that loaded manifests list for the exchanges that `plan` defines. The
+    /// loaded manifest of the plugin `except` is being replaced.
+    pub(super) fn subscribe_waiting(&self, plan: &mut Plan<'_>, except: Option<&PluginName>) {
+        if !plan.defines_exchanges() {
+            return;
+        }
+        let plugins = self.cx.catalog.plugins.values();
+        for update in plugins.filter(|it| Some(&it.name) != except) {
+            for binding in routing_of(update).into_iter().flat_map(|it| &it.bindings) {
+                if plan.defines(&binding.source) {
+                    subscribe(&self.shared, plan, &update.name, binding);
+                }
+            }
+        }
+    }
+
+    /// Raises or clears the alarm of every plugin whose manifest lists exchanges or bindings.
+    pub(super) fn check_all_subscriptions(&mut self, now: Timestamp) {
+        let plugins = self.cx.catalog.plugins.values();
+        let listing = plugins.filter(|it| routing_of(it).is_some_and(|it| !it.is_empty()));
+        for plugin in Vec::from_iter(listing.map(|it| it.name.clone())) {
+            self.check_subscriptions(&plugin, now);
+        }
+    }
+
+    /// Raises the alarm if something that a plugin's manifest lists is missing, and else clears it.
+    pub(crate) fn check_subscriptions(&mut self, plugin: &PluginName, now: Timestamp) {
+        let routing = self.cx.catalog.plugins.get(plugin).and_then(routing_of);
+        let problem = routing.and_then(|it| problem(&self.shared, plugin, it));
+        let problem = problem.map(|text| format!("plugin \"{plugin}\" {text}"));
+        let subject = Subject::Plugin(plugin.clone());
+        self.cx
+            .set_alarm(subject, Alarm::BindingMissing, problem, now);
+    }
+}
+
+fn routing_of(update: &PluginUpdate) -> Option<&PluginRouting> {
+    update.definitions.as_ref().map(|it| &it.routing)
+}
+
+/// Adds a manifest's binding to a plan, if its exchange admits the plugin. A failure is reported by
+/// the alarm.
+fn subscribe(shared: &ManagerState, plan: &mut Plan<'_>, plugin: &PluginName, binding: &Binding) {
+    if plan.exchange(&binding.source).is_some_and(|it| it.admits(plugin)) {
+        let _ = shared.plan_binding(plan, binding, &Creator::Manifest(plugin.clone()));
+    }
+}
+
+fn bindings_of<'a>(table: &'a ExchangeTable, creator: &Creator) -> Vec<&'a Binding> {
+    if !table.has_objects_of(creator) {
+        return Vec::new();
+    }
+    let all = table.range(Bound::Unbounded).flat_map(|(_, it)| it.bindings());
+    let own = all.filter(|(_, entry)| entry.creator == *creator);
+    own.map(|(binding, _)| binding).collect()
+}
+
+/// Describes the first exchange or binding of a manifest that is not in effect.
+fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) -> Option<String> {
+    let table = shared.exchanges.read();
+    for (name, attributes) in &routing.exchanges {
+        let wanted = attributes.definition.kind;
+        let fact = match table.get(name).map(|it| it.entry.definition.kind) {
+            Some(kind) if kind == wanted => continue,
+            Some(kind) => format!("it is a {kind} exchange"),
+            None => "it is not defined".to_owned(),
+        };
+        return Some(format!("lists the {wanted} exchange \"{name}\", but {fact}"));
+    }
+    let mut bindings = routing.bindings.iter();
+    let missing = bindings.find(|it| table.binding(it).is_none())?;
+    let cause = match table.get(&missing.source) {
+        None => "the exchange is not defined".to_owned(),
+        Some(it) if !it.entry.admits(plugin) => {
+            "the plugin is not among the exchange's subscribers".to_owned()
+        }
+        Some(_) => {
+            let creator = Creator::Manifest(plugin.clone());
+            match shared.plan_binding(&mut Plan::new(&table), missing, &creator) {
+                Ok(_) => "the binding was removed".to_owned(),
+                Err(error) => error.message,
+            }
+        }
+    };
+    Some(format!("gets no messages from {missing}: {cause}"))
+}

@@ -1,0 +1,99 @@
+//! Handles a handler's publish. Each copy is an ordinary put of the unit of work, so the limits on
+//! puts and the hop limit apply to it.
+
+use oncue_core::code::Code;
+use oncue_core::exchange::ExchangeName;
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+
+use super::task::Task;
+use crate::contract::error::ApiError;
+use crate::contract::port::{PortError, PutRequest};
+use crate::contract::routing::Publish;
+use crate::queues::route::Route;
+use crate::queues::routing::prepare;
+
+impl Task {
+    /// Checks that the handler may publish to an exchange. No grant covers the default exchange,
+    /// for which a handler has `put`.
+    pub(super) fn may_publish(&self, exchange: &ExchangeName) -> Result<(), PortError> {
+        if self.spec.attributes.grants.may_publish(exchange) {
+            return Ok(());
+        }
+        self.refused(&format!("publish {exchange}"));
+        let fix = match exchange.is_default() {
+            true => "name an exchange, or put to the queue instead",
+            false => "add it to grants.publish",
+        };
+        Err(PortError::NotGranted(format!(
+            "process \"{}\" has no grant to publish to exchange \"{exchange}\"; {fix} [not-granted]",
+            self.spec.process
+        )))
+    }
+
+    /// Adds a copy for each of the message's queues to the open unit of work, and returns their
+    /// number. If a queue refuses its copy, the earlier copies are removed again.
+    pub(super) fn add_publish(
+        &self,
+        publish: Publish,
+        next_id: &dyn Fn() -> MessageId,
+    ) -> Result<u32, PortError> {
+        let shared = &self.shared;
+        let routed = shared.route_publish(publish).map_err(port_error)?;
+        let (puts, bytes) = {
+            let unit = self.unit.lock();
+            (unit.puts.len(), unit.output_bytes)
+        };
+        let mut copies = 0;
+        for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
+            let added = match shared.route(queue) {
+                Ok(route) => self.add_put(&route, copy_for(queue, &routed.publish), next_id),
+                Err(_) if !shared.may_exist(queue) => continue,
+                Err(error) => Err(PortError::UnknownQueue(error.message)),
+            };
+            if let Err(error) = added {
+                let mut unit = self.unit.lock();
+                unit.puts.truncate(puts);
+                unit.output_bytes = bytes;
+                return Err(error);
+            }
+            copies += 1;
+        }
+        shared.count_publish(&routed.publish.exchange, copies > 0);
+        Ok(copies)
+    }
+
+    /// Adds the put that stands for a publish in a handler test or a replay, where the host's
+    /// exchanges do not exist.
+    pub(super) fn add_stand_in(
+        &self,
+        put: PutRequest,
+        route: Result<Route, Box<ApiError>>,
+    ) -> Result<u32, PortError> {
+        let route = route.map_err(|error| PortError::UnknownQueue(error.message))?;
+        self.add_put(&route, put, || self.shared.store.next_id())?;
+        Ok(1)
+    }
+}
+
+/// Validates a publish, and returns the put to the exchange's stand-in queue.
+pub(super) fn stand_in_put(mut publish: Publish) -> Result<PutRequest, PortError> {
+    prepare(&mut publish).map_err(port_error)?;
+    Ok(copy_for(&publish.exchange.stand_in(), &publish))
+}
+
+fn copy_for(queue: &QueueName, publish: &Publish) -> PutRequest {
+    PutRequest {
+        queue: queue.clone(),
+        body: publish.body.clone(),
+        options: publish.options.clone(),
+    }
+}
+
+fn port_error(error: ApiError) -> PortError {
+    match error.code {
+        Code::UnknownExchange => PortError::UnknownQueue(error.message),
+        Code::FanOutTooLarge => PortError::TooLarge(error.message),
+        _ => PortError::Other(error.message),
+    }
+}

@@ -1,0 +1,86 @@
+//! Handlers publish, and manifests subscribe.
+
+use oncue_core::definition::Pattern;
+use oncue_core::exchange::{ExchangeDefinition, ExchangeKind};
+use oncue_core::outcome::CallEnd;
+use oncue_manager::contract::port::PortError;
+use oncue_manager::contract::routing::RoutingChange;
+
+use super::{binding, change, exchange, keys, message, subscribe};
+use crate::rig::Rig;
+use crate::values::{ready, trapped, update};
+
+/// Runs a handler that publishes once and then ends with `end`. Returns the publish's result.
+fn run_publisher(rig: &mut Rig, to: &str, end: CallEnd) -> Result<u32, PortError> {
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    rig.got(&task);
+    let result = rig.drive(task.publish(message(to, "key", "copy")));
+    assert_eq!(rig.depth("a"), 0, "a copy is invisible until the commit");
+    rig.end(&task, end);
+    result
+}
+
+fn publishing_rig() -> Rig {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("p", &[("grants.publish", "amq.topic")], &[("in", &[])]);
+    subscribe(&mut rig, "a", "#");
+    subscribe(&mut rig, "b", "#");
+    rig
+}
+
+#[test]
+fn a_handlers_copies_commit_with_its_unit_of_work() {
+    let rig = &mut publishing_rig();
+    assert_eq!(run_publisher(rig, "amq.topic", CallEnd::Ok), Ok(2));
+    let header = rig.browse("b").remove(0).message.header;
+    assert_eq!((header.hop_count, header.put_by.as_deref()), (1, Some("process/p")));
+
+    let rig = &mut publishing_rig();
+    assert_eq!(run_publisher(rig, "amq.topic", trapped()), Ok(2));
+    assert_eq!([rig.depth("a"), rig.depth("b")], [0, 0]);
+}
+
+#[test]
+fn a_handler_needs_a_grant_and_publishes_to_all_queues_or_none() {
+    let rig = &mut publishing_rig();
+    for denied in ["amq.direct", ""] {
+        let result = run_publisher(rig, denied, CallEnd::Ok);
+        assert!(matches!(result, Err(PortError::NotGranted(_))), "{result:?}");
+    }
+    rig.define("b", &[("max-message-length", "1")]);
+    let result = run_publisher(rig, "amq.topic", CallEnd::Ok);
+    assert!(matches!(result, Err(PortError::TooLarge(_))), "{result:?}");
+    assert_eq!([rig.depth("in"), rig.depth("a")], [0, 0]);
+}
+
+#[test]
+fn a_manifest_subscribes_only_while_the_exchange_admits_its_plugin() {
+    let rig = &mut Rig::new();
+    let load = |rig: &mut Rig, key: &str| {
+        let mut plugin = update("billing", ready("billing", "1"), &[], &[("in", &[])]);
+        let routing = &mut plugin.definitions.as_mut().unwrap().routing;
+        routing.bindings.push(binding("orders", "in", key));
+        rig.update(plugin).unwrap();
+    };
+    let admit = |rig: &mut Rig, plugins: &str| {
+        let (topic, plugins) = (ExchangeDefinition::new(ExchangeKind::Topic), Pattern::new(plugins));
+        let define = RoutingChange::Define(exchange("orders"), topic, vec![plugins.unwrap()]);
+        assert_eq!(change(rig, define), Ok(true));
+    };
+    let state = |rig: &mut Rig| (keys(rig).join(" "), rig.alarm("binding-missing").is_some());
+
+    load(rig, "order.*");
+    assert_eq!(state(rig), (String::new(), true));
+    admit(rig, "shipping");
+    assert_eq!(state(rig), (String::new(), true));
+    admit(rig, "bill*");
+    assert_eq!(state(rig), ("order.*".to_owned(), false));
+
+    // A new manifest replaces the plugin's own bindings, but not an operator's.
+    super::bind(rig, "orders", "in", "manual");
+    load(rig, "order.paid");
+    assert_eq!(state(rig), ("manual order.paid".to_owned(), false));
+    admit(rig, "shipping");
+    assert_eq!(state(rig), ("manual".to_owned(), true));
+}

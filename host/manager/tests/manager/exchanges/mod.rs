@@ -1,0 +1,190 @@
+//! Exchanges and bindings: how they are stored, and how messages are published through them.
+
+mod handlers;
+mod publisher;
+
+use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
+use oncue_core::code::Code;
+use oncue_core::exchange::{
+    Binding, Creator, Destination, ExchangeDefinition, ExchangeKind, ExchangeName,
+};
+use oncue_core::unit_of_work::Unit;
+use oncue_manager::contract::amqp::options_of;
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::routing::{BindingFilter, Publish, Published, RoutingChange};
+use oncue_manager::{ApiError, ManagerConfig};
+use oncue_store::CommitError;
+
+use crate::rig::Rig;
+use crate::values::name;
+
+fn exchange(text: &str) -> ExchangeName {
+    ExchangeName::new(text).unwrap()
+}
+
+fn binding(source: &str, queue: &str, key: &str) -> Binding {
+    Binding::new(exchange(source), Destination::Queue(name(queue)), key)
+}
+
+fn change(rig: &mut Rig, change: RoutingChange) -> Result<bool, Code> {
+    let handle = rig.handle.clone();
+    let changed = rig.ask(async move { handle.exchanges().change(change, Creator::Host).await });
+    changed.map_err(|error| error.code)
+}
+
+fn declare(rig: &mut Rig, text: &str, definition: ExchangeDefinition) {
+    assert_eq!(change(rig, RoutingChange::Declare(exchange(text), definition)), Ok(true));
+}
+
+fn bind(rig: &mut Rig, source: &str, queue: &str, key: &str) {
+    assert_eq!(change(rig, RoutingChange::Bind(binding(source, queue, key))), Ok(true));
+}
+
+/// Defines a queue without a trigger, and binds it to `amq.topic`.
+fn subscribe(rig: &mut Rig, queue: &str, key: &str) {
+    rig.define(queue, &[("trigger", "none")]);
+    bind(rig, "amq.topic", queue, key);
+}
+
+fn message(to: &str, key: &str, body: &str) -> Publish {
+    Publish {
+        exchange: exchange(to),
+        key: key.to_owned(),
+        body: body.to_owned().into(),
+        options: PutOptions::default(),
+    }
+}
+
+/// Publishes a message in a unit of work of its own, and returns the number of its copies.
+fn publish(rig: &mut Rig, message: Publish) -> Result<u32, ApiError> {
+    let handle = rig.handle.clone();
+    let results = rig.ask(handle.commit_publishing(Unit::default(), vec![message], None))?;
+    match &results[..] {
+        [Published::Routed { queues }] => Ok(*queues),
+        [Published::Unroutable(_)] => Ok(0),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the keys of all bindings.
+fn keys(rig: &Rig) -> Vec<String> {
+    let exchanges = rig.handle.exchanges();
+    let all = exchanges.bindings(&BindingFilter::default(), (0, usize::MAX), &|_| true);
+    all.into_iter().map(|it| it.rule.key).collect()
+}
+
+fn restarted(rig: Rig) -> Rig {
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    rig
+}
+
+#[test]
+fn a_message_reaches_each_matching_queue_once_in_one_commit() {
+    let rig = &mut Rig::new();
+    subscribe(rig, "billing", "order.*");
+    subscribe(rig, "audit", "#");
+    bind(rig, "amq.topic", "audit", "*.new");
+    subscribe(rig, "other", "invoice.#");
+    let before = rig.memory_commits();
+    assert_eq!(publish(rig, message("amq.topic", "order.new", "a")).unwrap(), 2);
+    assert_eq!(rig.memory_commits(), before + 1);
+    assert_eq!([rig.depth("billing"), rig.depth("audit"), rig.depth("other")], [1, 1, 0]);
+    let origin = rig.browse("audit").remove(0).message.header.amqp.unwrap();
+    assert_eq!((origin.exchange(), origin.routing_key()), ("amq.topic", "order.new"));
+
+    assert_eq!(publish(rig, message("amq.direct", "none", "b")).unwrap(), 0);
+    let view = rig.handle.exchanges().get(&exchange("amq.direct")).unwrap();
+    assert_eq!((view.published, view.unroutable), (1, 1));
+}
+
+#[test]
+fn one_refusing_queue_keeps_the_message_from_all_and_is_not_named() {
+    let rig = &mut Rig::new();
+    subscribe(rig, "a-roomy", "#");
+    subscribe(rig, "b-secret", "#");
+    rig.define("b-secret", &[("max-depth", "1")]);
+    rig.put("b-secret", "first");
+    let error = publish(rig, message("amq.topic", "k", "x")).unwrap_err();
+    assert_eq!((error.code, rig.depth("a-roomy")), (Code::QueueFull, 0));
+    assert!(!error.message.contains("b-secret"), "{error}");
+    assert!(error.advice.unwrap().render(|_| true).contains("b-secret"));
+}
+
+#[test]
+fn cc_and_bcc_add_routing_keys_and_bcc_is_removed() {
+    let rig = &mut Rig::new();
+    for queue in ["to", "cc", "bcc"] {
+        subscribe(rig, queue, queue);
+    }
+    let list = |key: &str| FieldValue::Array(vec![key.into()]);
+    let table = FieldTable::from_iter([("CC", list("cc")), ("BCC", list("bcc"))]).encode();
+    let properties = Properties {
+        headers: Some(TableRef::new(&table).unwrap()),
+        ..Properties::default()
+    };
+    let mut sent = message("amq.topic", "to", "x");
+    let publication = Publication::new("amq.topic", "to", &properties.encode()).unwrap();
+    sent.options = options_of(publication).unwrap();
+    assert_eq!(publish(rig, sent).unwrap(), 3);
+    let stored = rig.browse("bcc").remove(0).message.header.amqp.unwrap();
+    assert_eq!((stored.header("CC"), stored.header("BCC")), (Some(list("cc")), None));
+}
+
+#[test]
+fn only_durable_exchanges_and_bindings_are_written_and_recovered() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("trigger", "none")]);
+    let mut definition = ExchangeDefinition::new(ExchangeKind::Topic);
+    declare(&mut rig, "kept / é", definition.clone());
+    bind(&mut rig, "kept / é", "q", "a.*");
+    bind(&mut rig, "kept / é", "q", "removed");
+    let removed = RoutingChange::Unbind(binding("kept / é", "q", "removed"));
+    assert_eq!(change(&mut rig, removed), Ok(true));
+    let before = rig.memory_commits();
+    definition.durable = false;
+    declare(&mut rig, "transient", definition);
+    bind(&mut rig, "transient", "q", "#");
+    assert_eq!(rig.memory_commits(), before);
+
+    let mut rig = restarted(rig);
+    // A new binding must not take the row of a recovered one.
+    bind(&mut rig, "kept / é", "q", "b.*");
+    let rig = &mut restarted(rig);
+    assert_eq!(keys(rig), ["a.*", "b.*"]);
+    assert_eq!(publish(rig, message("kept / é", "a.b", "x")).unwrap(), 1);
+    let error = publish(rig, message("transient", "a.b", "x")).unwrap_err();
+    assert_eq!(error.code, Code::UnknownExchange);
+}
+
+#[test]
+fn deleting_a_queue_removes_its_bindings_and_an_auto_delete_exchange() {
+    let mut rig = Rig::new();
+    let mut definition = ExchangeDefinition::new(ExchangeKind::Fanout);
+    definition.auto_delete = true;
+    declare(&mut rig, "x", definition);
+    subscribe(&mut rig, "q", "#");
+    bind(&mut rig, "x", "q", "");
+    let handle = rig.handle.clone();
+    rig.ask(async move { handle.queues().delete(name("q"), false).await }).unwrap();
+    rig.define("q", &[]);
+    assert!(keys(&rig).is_empty());
+    let rig = restarted(rig);
+    assert!(keys(&rig).is_empty() && rig.handle.exchanges().get(&exchange("x")).is_err());
+}
+
+#[test]
+fn a_change_whose_write_fails_has_no_effect() {
+    let (mut rig, store) = Rig::faulty();
+    subscribe(&mut rig, "q", "kept");
+    for attempt in [
+        RoutingChange::Bind(binding("amq.topic", "q", "new")),
+        RoutingChange::Unbind(binding("amq.topic", "q", "kept")),
+    ] {
+        store.refuse_commit(CommitError::Full);
+        assert_eq!(change(&mut rig, attempt), Err(Code::StoreFull));
+        assert_eq!(keys(&rig), ["kept"]);
+    }
+    let missing = RoutingChange::Bind(binding("amq.topic", "missing", ""));
+    assert_eq!(change(&mut rig, missing), Err(Code::UnknownQueue));
+}
