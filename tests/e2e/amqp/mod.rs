@@ -5,6 +5,7 @@ mod connections;
 mod consuming;
 mod crossing;
 mod declared;
+mod exchange_rights;
 mod failover;
 mod frames;
 mod limits;

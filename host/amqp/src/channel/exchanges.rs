@@ -12,7 +12,7 @@ pub(super) async fn declare(context: &Context, method: ExchangeDeclare) -> Resul
     let exchanges = context.client.session.exchanges();
     let (name, declared) = if method.passive {
         let name = named(&method.exchange)?;
-        let shown = exchanges.show(&name).map(drop);
+        let shown = exchanges.check_exists(&name);
         (name, shown)
     } else {
         let definition = definition(&method)?;

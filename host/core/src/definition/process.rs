@@ -288,10 +288,7 @@ impl ProcessAttributes {
     pub fn to_portable_raw(&self) -> Raw {
         let is_unset = |value: &Raw| *value == Raw::text("") || *value == Raw::List(Vec::new());
         let entries = self.entries().into_iter();
-        nest(
-            entries
-                .filter(|(name, value)| !(ADDED_LATER.contains(name) && is_unset(value))),
-        )
+        nest(entries.filter(|(name, value)| !(ADDED_LATER.contains(name) && is_unset(value))))
     }
 
     /// Returns the component's file name, by default the process name plus `.wasm`.

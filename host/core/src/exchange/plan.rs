@@ -230,10 +230,14 @@ impl<'a> Plan<'a> {
             known.definition != entry.definition || known.subscribers != entry.subscribers
         });
         if is_changed {
-            let bindings = self.table.get(name).into_iter().flat_map(|it| it.bindings());
-            let revoked = bindings.filter(|(_, it)| {
-                matches!(&it.creator, Creator::Manifest(plugin) if !entry.admits(plugin))
-            });
+            let bindings = self
+                .table
+                .get(name)
+                .into_iter()
+                .flat_map(|it| it.bindings());
+            let revoked = bindings.filter(
+                |(_, it)| matches!(&it.creator, Creator::Manifest(plugin) if !entry.admits(plugin)),
+            );
             let revoked = revoked.map(|(binding, _)| binding.clone()).collect();
             self.edits.exchanges.insert(name.clone(), Some(entry));
             self.remove_bindings(revoked);

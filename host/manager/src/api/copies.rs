@@ -60,6 +60,7 @@ impl Copies {
             return Err(stopping());
         }
         handle.check_owner()?;
+        shared.require_amqp()?;
         self.built.clear();
         for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
             let built = self.build(handle, routed, queue, putter);

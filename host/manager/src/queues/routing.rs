@@ -58,7 +58,7 @@ impl ManagerState {
     /// `unknown-exchange`, `internal-exchange`, `invalid-message`, `fan-out-too-large`, or
     /// `not-supported` if an older host shares the store.
     pub(crate) fn route_publish(&self, mut publish: Publish) -> Result<Routed, ApiError> {
-        self.require_amqp()?;
+        self.allows_amqp()?;
         let copy_keys = prepare(&mut publish)?;
         let Publish {
             exchange,
@@ -101,11 +101,11 @@ impl ManagerState {
     ) -> Result<bool, ApiError> {
         Ok(match change {
             RoutingChange::Declare(name, definition) => {
-                self.require_amqp()?;
+                self.allows_amqp()?;
                 plan.declare(name, definition, creator)?
             }
             RoutingChange::Define(name, definition, subscribers) => {
-                self.require_amqp()?;
+                self.allows_amqp()?;
                 plan.define(name, definition, subscribers, creator)?
             }
             RoutingChange::Delete { name, if_unused } => plan.delete(name, *if_unused)?,
@@ -121,7 +121,7 @@ impl ManagerState {
         binding: &Binding,
         creator: &Creator,
     ) -> Result<bool, ApiError> {
-        self.require_amqp()?;
+        self.allows_amqp()?;
         let mut is_durable = true;
         if let Destination::Queue(queue) = &binding.destination
             && !binding.source.is_default()

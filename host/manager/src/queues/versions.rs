@@ -67,6 +67,14 @@ impl ManagerState {
     }
 
     /// Works like [`Self::require_amqp`], but does not mark the store.
+    #[inline]
+    pub(crate) fn allows_amqp(&self) -> Result<(), ApiError> {
+        match self.amqp_gate.is_marked.load(Ordering::Acquire) {
+            true => Ok(()),
+            false => self.check_amqp(),
+        }
+    }
+
     #[cold]
     fn check_amqp(&self) -> Result<(), ApiError> {
         if self.amqp_gate.is_used() {

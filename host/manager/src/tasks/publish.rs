@@ -40,6 +40,7 @@ impl Task {
     ) -> Result<u32, PortError> {
         let shared = &self.shared;
         let routed = shared.route_publish(publish).map_err(port_error)?;
+        shared.require_amqp().map_err(port_error)?;
         let (puts, bytes) = {
             let unit = self.unit.lock();
             (unit.puts.len(), unit.output_bytes)

@@ -219,20 +219,20 @@ fn body_of(content: Content) -> Bytes {
 fn put_options(options: PutOptions) -> Result<port::PutOptions, CallError> {
     let reply_to = options.reply_to.as_deref().map(queue_name).transpose()?;
     Ok(port::PutOptions {
-            correlation_id: options.correlation_id,
-            reply_to,
-            group: options.group,
-            group_sequence: options.group_sequence,
-            priority: options.priority,
-            persistent: options.persistent,
-            content_type: options.content_type,
-            properties: options.properties,
-            delay: options.delay,
-            expiry: options.expiry,
-            idempotency_key: options.idempotency_key,
-            restarts_hops: false,
-            is_repeat_only: false,
-            amqp: None,
+        correlation_id: options.correlation_id,
+        reply_to,
+        group: options.group,
+        group_sequence: options.group_sequence,
+        priority: options.priority,
+        persistent: options.persistent,
+        content_type: options.content_type,
+        properties: options.properties,
+        delay: options.delay,
+        expiry: options.expiry,
+        idempotency_key: options.idempotency_key,
+        restarts_hops: false,
+        is_repeat_only: false,
+        amqp: None,
     })
 }
 

@@ -12,7 +12,15 @@ use super::{detect, introspect, manifest, packed};
 pub fn read_manifest(bytes: &[u8]) -> Result<PluginDefinitions, String> {
     let plugin = PluginName::new("fuzz").map_err(|error| error.to_string())?;
     match manifest::parse(bytes, "fuzz.toml", &plugin).definitions {
-        Ok(manifest::Definitions { process, queues, routing }) => Ok(PluginDefinitions { process, queues, routing }),
+        Ok(manifest::Definitions {
+            process,
+            queues,
+            routing,
+        }) => Ok(PluginDefinitions {
+            process,
+            queues,
+            routing,
+        }),
         Err(faults) => Err(manifest::reason(&faults)),
     }
 }

@@ -404,6 +404,21 @@ mod tests {
     }
 
     #[test]
+    fn a_binding_leads_to_a_queue_of_the_manifest() {
+        let text = "[exchange.x]\ntype = \"topic\"\n[[binding]]\nexchange = \"x\"\nkey = \"a.*\"\n";
+        let routing = check(text, &[]).definitions.expect("no faults").routing;
+        assert_eq!(routing.bindings[0].summary(), "x -> orders (a.*)");
+        assert_eq!(routing.exchanges[0].1.subscribers[0].as_str(), "orders");
+        check(
+            "[exchange.\"amq.x\"]\n[[binding]]\nexchange = \"x\"\nqueue = \"other\"\n",
+            &[
+                "1:11: \"exchange.amq.x\" is not a valid name",
+                "4:1: \"binding.0.queue\" is not a queue of this manifest",
+            ],
+        );
+    }
+
+    #[test]
     fn without_queues_the_plugins_own_is_served() {
         let manifest = check("[process]\nmemory = \"32 MiB\"\n", &[]);
         let definitions = manifest.definitions.expect("no faults");

@@ -25,7 +25,10 @@ pub(super) fn read(
     };
     let misshapen = |name: &str, form: &str| {
         let max = limits::MAX_ENTRIES;
-        vec![Fault::new(name, format!("is not valid; write {form} for each of up to {max}"))]
+        vec![Fault::new(
+            name,
+            format!("is not valid; write {form} for each of up to {max}"),
+        )]
     };
     match manifest.get(EXCHANGE) {
         None => {}

@@ -35,6 +35,16 @@ impl Exchanges<'_> {
         self.handle().exchanges().get(name)
     }
 
+    /// Checks that an exchange exists. The built-in ones need no right, because clients check them
+    /// to test their connection.
+    pub fn check_exists(self, name: &ExchangeName) -> Result<()> {
+        self.authorize(ShowExchange, OnHost)?;
+        if !name.is_reserved() {
+            self.require_sight(name)?;
+        }
+        self.handle().exchanges().get(name).map(drop)
+    }
+
     /// Returns up to `max` bindings whose two ends the caller may see, after skipping `skip`.
     pub fn bindings(
         self,
@@ -67,7 +77,7 @@ impl Exchanges<'_> {
     /// whether it is new. Declaring an existing exchange needs only any right on it.
     pub async fn declare(self, name: ExchangeName, definition: ExchangeDefinition) -> Result<bool> {
         let rights = self.check_definition(&name, &definition);
-        let is_seen = self.show(&name).is_ok();
+        let is_seen = self.check_exists(&name).is_ok();
         let change = RoutingChange::Declare(name, definition);
         if is_seen {
             let impact = self.handle().exchanges().preview(&change, &self.creator());

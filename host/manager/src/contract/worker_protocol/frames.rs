@@ -244,13 +244,13 @@ impl Operation {
     pub(crate) fn bytes(&self) -> u64 {
         let length = |text: &Option<String>| text.as_ref().map_or(0, String::len);
         let of_options = |options: &PutOptions| {
-property_bytes(&options.properties) as usize
-                    + options.properties.len() * size_of::<(String, String)>()
-                    + options.amqp.as_ref().map_or(0, |it| it.as_stored().len())
-                    + length(&options.correlation_id)
-                    + length(&options.group)
-                    + length(&options.content_type)
-                    + length(&options.idempotency_key)
+            property_bytes(&options.properties) as usize
+                + options.properties.len() * size_of::<(String, String)>()
+                + options.amqp.as_ref().map_or(0, |it| it.as_stored().len())
+                + length(&options.correlation_id)
+                + length(&options.group)
+                + length(&options.content_type)
+                + length(&options.idempotency_key)
         };
         let bytes = match self {
             Self::Put(put) | Self::Request(put, _) => put.body.len() + of_options(&put.options),

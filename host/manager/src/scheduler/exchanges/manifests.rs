@@ -94,7 +94,10 @@ fn routing_of(update: &PluginUpdate) -> Option<&PluginRouting> {
 /// Adds a manifest's binding to a plan, if its exchange admits the plugin. A failure is reported by
 /// the alarm.
 fn subscribe(shared: &ManagerState, plan: &mut Plan<'_>, plugin: &PluginName, binding: &Binding) {
-    if plan.exchange(&binding.source).is_some_and(|it| it.admits(plugin)) {
+    if plan
+        .exchange(&binding.source)
+        .is_some_and(|it| it.admits(plugin))
+    {
         let _ = shared.plan_binding(plan, binding, &Creator::Manifest(plugin.clone()));
     }
 }
@@ -103,7 +106,9 @@ fn bindings_of<'a>(table: &'a ExchangeTable, creator: &Creator) -> Vec<&'a Bindi
     if !table.has_objects_of(creator) {
         return Vec::new();
     }
-    let all = table.range(Bound::Unbounded).flat_map(|(_, it)| it.bindings());
+    let all = table
+        .range(Bound::Unbounded)
+        .flat_map(|(_, it)| it.bindings());
     let own = all.filter(|(_, entry)| entry.creator == *creator);
     own.map(|(binding, _)| binding).collect()
 }
@@ -118,7 +123,9 @@ fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) 
             Some(kind) => format!("it is a {kind} exchange"),
             None => "it is not defined".to_owned(),
         };
-        return Some(format!("lists the {wanted} exchange \"{name}\", but {fact}"));
+        return Some(format!(
+            "lists the {wanted} exchange \"{name}\", but {fact}"
+        ));
     }
     let mut bindings = routing.bindings.iter();
     let missing = bindings.find(|it| table.binding(it).is_none())?;

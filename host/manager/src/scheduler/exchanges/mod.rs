@@ -63,6 +63,9 @@ impl Manager {
         if edits.is_empty() {
             return staged;
         }
+        if edits.is_durable(table) {
+            self.shared.mark_for_amqp();
+        }
         staged.unit.records.extend(rows::of_edits(table, &edits));
         staged.after(move |manager, now| {
             manager.shared.exchanges.write().apply(edits);

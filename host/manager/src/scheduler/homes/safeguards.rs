@@ -274,7 +274,9 @@ fn channels_with_outputs(
         return Ok(Vec::new());
     };
     let attributes = catalog.processes.get(process).map(|it| &it.attributes);
-    let may_put = attributes.is_none_or(|it| { it.output.is_some() || !it.grants.put.is_empty() || !it.grants.publish.is_empty() });
+    let may_put = attributes.is_none_or(|it| {
+        it.output.is_some() || !it.grants.put.is_empty() || !it.grants.publish.is_empty()
+    });
     let (putter, mut holding) = (Some(format!("process/{process}")), Vec::new());
     for channel in catalog.shared.channels.all() {
         let depth = catalog.shared.depth(&channel.queue);

@@ -122,7 +122,11 @@ impl Player {
     /// Returns the recorded result of a publish, as [`Self::take_put`] does for a put.
     pub(super) fn take_publish(&mut self, publish: &Publish) -> Option<Answer> {
         let exchange = publish.exchange.clone();
-        self.take_output(exchange.stand_in(), &publish.body, Call::Publish { exchange })
+        self.take_output(
+            exchange.stand_in(),
+            &publish.body,
+            Call::Publish { exchange },
+        )
     }
 
     fn take_output(&mut self, queue: QueueName, body: &[u8], call: Call) -> Option<Answer> {

@@ -29,12 +29,12 @@ use crate::contract::state_value::{Expiry, encode};
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::observe::masking::Secrets;
 use crate::queues::route::Route;
-use crate::tasks::publish::stand_in_put;
 use crate::queues::{Phase, QueueState};
 use crate::tasks::handler::Handler;
 use crate::tasks::mode::{Mode, get_call};
 use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::progress::backed_out;
+use crate::tasks::publish::stand_in_put;
 use crate::tasks::state::KeyPage;
 use crate::tasks::task::Task;
 

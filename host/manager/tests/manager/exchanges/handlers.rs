@@ -34,7 +34,10 @@ fn a_handlers_copies_commit_with_its_unit_of_work() {
     let rig = &mut publishing_rig();
     assert_eq!(run_publisher(rig, "amq.topic", CallEnd::Ok), Ok(2));
     let header = rig.browse("b").remove(0).message.header;
-    assert_eq!((header.hop_count, header.put_by.as_deref()), (1, Some("process/p")));
+    assert_eq!(
+        (header.hop_count, header.put_by.as_deref()),
+        (1, Some("process/p"))
+    );
 
     let rig = &mut publishing_rig();
     assert_eq!(run_publisher(rig, "amq.topic", trapped()), Ok(2));
@@ -46,7 +49,10 @@ fn a_handler_needs_a_grant_and_publishes_to_all_queues_or_none() {
     let rig = &mut publishing_rig();
     for denied in ["amq.direct", ""] {
         let result = run_publisher(rig, denied, CallEnd::Ok);
-        assert!(matches!(result, Err(PortError::NotGranted(_))), "{result:?}");
+        assert!(
+            matches!(result, Err(PortError::NotGranted(_))),
+            "{result:?}"
+        );
     }
     rig.define("b", &[("max-message-length", "1")]);
     let result = run_publisher(rig, "amq.topic", CallEnd::Ok);
@@ -64,7 +70,10 @@ fn a_manifest_subscribes_only_while_the_exchange_admits_its_plugin() {
         rig.update(plugin).unwrap();
     };
     let admit = |rig: &mut Rig, plugins: &str| {
-        let (topic, plugins) = (ExchangeDefinition::new(ExchangeKind::Topic), Pattern::new(plugins));
+        let (topic, plugins) = (
+            ExchangeDefinition::new(ExchangeKind::Topic),
+            Pattern::new(plugins),
+        );
         let define = RoutingChange::Define(exchange("orders"), topic, vec![plugins.unwrap()]);
         assert_eq!(change(rig, define), Ok(true));
     };

@@ -33,11 +33,17 @@ fn change(rig: &mut Rig, change: RoutingChange) -> Result<bool, Code> {
 }
 
 fn declare(rig: &mut Rig, text: &str, definition: ExchangeDefinition) {
-    assert_eq!(change(rig, RoutingChange::Declare(exchange(text), definition)), Ok(true));
+    assert_eq!(
+        change(rig, RoutingChange::Declare(exchange(text), definition)),
+        Ok(true)
+    );
 }
 
 fn bind(rig: &mut Rig, source: &str, queue: &str, key: &str) {
-    assert_eq!(change(rig, RoutingChange::Bind(binding(source, queue, key))), Ok(true));
+    assert_eq!(
+        change(rig, RoutingChange::Bind(binding(source, queue, key))),
+        Ok(true)
+    );
 }
 
 /// Defines a queue without a trigger, and binds it to `amq.topic`.
@@ -87,11 +93,20 @@ fn a_message_reaches_each_matching_queue_once_in_one_commit() {
     bind(rig, "amq.topic", "audit", "*.new");
     subscribe(rig, "other", "invoice.#");
     let before = rig.memory_commits();
-    assert_eq!(publish(rig, message("amq.topic", "order.new", "a")).unwrap(), 2);
+    assert_eq!(
+        publish(rig, message("amq.topic", "order.new", "a")).unwrap(),
+        2
+    );
     assert_eq!(rig.memory_commits(), before + 1);
-    assert_eq!([rig.depth("billing"), rig.depth("audit"), rig.depth("other")], [1, 1, 0]);
+    assert_eq!(
+        [rig.depth("billing"), rig.depth("audit"), rig.depth("other")],
+        [1, 1, 0]
+    );
     let origin = rig.browse("audit").remove(0).message.header.amqp.unwrap();
-    assert_eq!((origin.exchange(), origin.routing_key()), ("amq.topic", "order.new"));
+    assert_eq!(
+        (origin.exchange(), origin.routing_key()),
+        ("amq.topic", "order.new")
+    );
 
     assert_eq!(publish(rig, message("amq.direct", "none", "b")).unwrap(), 0);
     let view = rig.handle.exchanges().get(&exchange("amq.direct")).unwrap();
@@ -128,7 +143,10 @@ fn cc_and_bcc_add_routing_keys_and_bcc_is_removed() {
     sent.options = options_of(publication).unwrap();
     assert_eq!(publish(rig, sent).unwrap(), 3);
     let stored = rig.browse("bcc").remove(0).message.header.amqp.unwrap();
-    assert_eq!((stored.header("CC"), stored.header("BCC")), (Some(list("cc")), None));
+    assert_eq!(
+        (stored.header("CC"), stored.header("BCC")),
+        (Some(list("cc")), None)
+    );
 }
 
 #[test]
@@ -166,7 +184,8 @@ fn deleting_a_queue_removes_its_bindings_and_an_auto_delete_exchange() {
     subscribe(&mut rig, "q", "#");
     bind(&mut rig, "x", "q", "");
     let handle = rig.handle.clone();
-    rig.ask(async move { handle.queues().delete(name("q"), false).await }).unwrap();
+    rig.ask(async move { handle.queues().delete(name("q"), false).await })
+        .unwrap();
     rig.define("q", &[]);
     assert!(keys(&rig).is_empty());
     let rig = restarted(rig);

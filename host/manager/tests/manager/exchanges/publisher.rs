@@ -22,7 +22,9 @@ fn submit(rig: &Rig, publisher: &mut Publisher, keys: &[&str]) {
 /// Returns the results that are known now, each as a number of copies or an error code.
 fn poll(rig: &mut Rig, publisher: &mut Publisher) -> Vec<String> {
     let mut results = Vec::new();
-    rig.poll(&mut Box::pin(poll_fn(|cx| publisher.poll_results(cx, &mut results))));
+    rig.poll(&mut Box::pin(poll_fn(|cx| {
+        publisher.poll_results(cx, &mut results)
+    })));
     let word = |result: Published| match result {
         Published::Routed { queues } => queues.to_string(),
         Published::Unroutable(_) => "unroutable".to_owned(),
@@ -55,7 +57,10 @@ fn a_full_queue_fails_only_its_own_messages() {
     submit(&rig, publisher, &["3"]);
     assert_eq!(store.stalled(), 2);
     store.resume();
-    assert_eq!(poll(&mut rig, publisher), ["1", "2", "queue-full", "1", "1"]);
+    assert_eq!(
+        poll(&mut rig, publisher),
+        ["1", "2", "queue-full", "1", "1"]
+    );
     assert_eq!(rig.bodies("all"), ["1", "small.1", "2", "3"]);
 }
 

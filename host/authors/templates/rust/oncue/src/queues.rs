@@ -116,7 +116,12 @@ pub fn publish(
     options: PutOptions,
 ) -> Result<u32, Refusal> {
     let (content, options) = encode(body, options)?;
-    Ok(exchanges::publish(exchange, routing_key, &content, &options)?)
+    Ok(exchanges::publish(
+        exchange,
+        routing_key,
+        &content,
+        &options,
+    )?)
 }
 
 /// Converts a body and its options to the types of the low-level interface.
