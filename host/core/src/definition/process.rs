@@ -64,8 +64,8 @@ impl Grants {
         patterns.any(|pattern| pattern.matches_text(exchange.as_str()))
     }
 
-    /// Returns whether a grant could let the handler's messages reach the queue. Bindings can change
-    /// at any time, so a handler that publishes could reach every queue.
+    /// Returns whether a grant could let the handler's messages reach the queue. Bindings can
+    /// change at any time, so a handler that publishes could reach every queue.
     #[must_use]
     pub fn may_reach(&self, queue: &QueueName) -> bool {
         self.may_put(queue) || !self.publish.is_empty()

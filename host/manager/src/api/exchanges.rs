@@ -213,9 +213,8 @@ impl Handle {
             for routed in &all {
                 let verdict = copies.add(self, routed, putter.as_deref(), &mut unit)?;
                 if let Some(queue) = &verdict.rejected_by {
-                    let text = format!(
-                        "queue \"{queue}\" is at the length limit that it was declared with; drain it"
-                    );
+                    let text =
+                        format!("queue \"{queue}\" is at its declared length limit; drain it");
                     return Err(refused_by(
                         routed,
                         queue,

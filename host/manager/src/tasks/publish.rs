@@ -26,7 +26,8 @@ impl Task {
             false => "add it to grants.publish",
         };
         Err(PortError::NotGranted(format!(
-            "process \"{}\" has no grant to publish to exchange \"{exchange}\"; {fix} [not-granted]",
+            "process \"{}\" has no grant to publish to exchange \"{exchange}\"; {fix} \
+             [not-granted]",
             self.spec.process
         )))
     }

@@ -78,8 +78,8 @@ impl Session {
 
 /// Publishes one caller's messages in order, many in each commit.
 ///
-/// A full or busy store delays the results instead of failing them. A queue that refuses one message
-/// does not affect the messages around it.
+/// A full or busy store delays the results instead of failing them. A queue that refuses one
+/// message does not affect the messages around it.
 pub struct Publisher {
     session: Session,
     inner: oncue_manager::api::Publisher,
