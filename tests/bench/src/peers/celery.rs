@@ -10,7 +10,8 @@ use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection};
 use serde_json::json;
 
-use super::rabbit::{Node, PERSISTENT};
+use super::amqp::PERSISTENT;
+use super::rabbit::Node;
 use super::server::{Server, command, prefix, version};
 
 const APPLICATION: &str = include_str!("../../celery_greeter.py");

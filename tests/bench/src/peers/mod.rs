@@ -4,7 +4,9 @@
 //! To handle a message, a contender durably puts a copy and durably acknowledges the original. This
 //! module installs nothing; the script `install-peers` does that.
 
+mod amqp;
 mod celery;
+mod light;
 mod nats;
 mod oncue;
 mod postgres;
@@ -13,8 +15,8 @@ mod redis;
 mod server;
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -22,13 +24,15 @@ use futures_core::Stream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::callers::{Called, Caller, Load, closed};
+use crate::callers::{Called, Caller, Load, closed, quantile};
 
+pub(crate) use amqp::{Amqp, Broker, QueueType};
 pub(crate) use celery::Celery;
+pub(crate) use light::Light;
 pub(crate) use nats::{Nats, Sync};
 pub(crate) use oncue::{InProcess, OverHttp};
 pub(crate) use postgres::Postgres;
-pub(crate) use rabbit::{Node, QueueType, Rabbit};
+pub(crate) use rabbit::Node;
 pub(crate) use redis::Redis;
 pub(crate) use server::find;
 
@@ -79,6 +83,11 @@ pub(crate) trait Contender {
     /// Returns the number of messages that the consumers have put since the last call. Fails if
     /// unhandled messages remain.
     async fn handled(&mut self) -> anyhow::Result<u64>;
+
+    /// Returns the CPU time that the server has used, in seconds, if the contender measures it.
+    fn spent(&self) -> Option<f64> {
+        None
+    }
 }
 
 /// The number of handled messages, and the permits that limit the messages in flight.
@@ -86,6 +95,8 @@ pub(crate) trait Contender {
 pub(crate) struct Progress {
     handled: AtomicU64,
     room: Semaphore,
+    /// The microseconds from each put to the end of its handling, if the consumers report them.
+    latencies: Mutex<Vec<u32>>,
 }
 
 impl Progress {
@@ -95,9 +106,45 @@ impl Progress {
             .add_permits(usize::try_from(count).unwrap_or(usize::MAX));
     }
 
+    fn record(&self, latency: u32) {
+        let mut latencies = self
+            .latencies
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        latencies.push(latency);
+    }
+
+    /// Returns the 99th percentile of the latencies in milliseconds, if there are any.
+    fn p99(&self) -> Option<f64> {
+        let mut latencies = self
+            .latencies
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        latencies.sort_unstable();
+        (!latencies.is_empty()).then(|| quantile(&latencies, 0.99))
+    }
+
     fn count(&self) -> u64 {
         self.handled.load(Ordering::SeqCst)
     }
+}
+
+/// The result of one load on a contender.
+pub(crate) struct Measured {
+    /// Messages per second.
+    pub(crate) rate: f64,
+    /// The median latency, in milliseconds.
+    pub(crate) p50: Option<f64>,
+    /// The 99th percentile of the latency, in milliseconds.
+    pub(crate) p99: Option<f64>,
+    /// The server's CPU time per message, in microseconds.
+    pub(crate) cpu: Option<f64>,
+}
+
+/// Returns the server's CPU microseconds per message of `load`, which began at the time `before`.
+#[expect(clippy::cast_precision_loss, reason = "counts of millions at most")]
+fn cpu_since(contender: &impl Contender, before: Option<f64>, load: &Load) -> Option<f64> {
+    Some((contender.spent()? - before?) * 1e6 / load.done as f64)
 }
 
 /// Measures durable puts from the given number of concurrent producers.
@@ -105,22 +152,34 @@ pub(crate) async fn puts(
     contender: &mut impl Contender,
     producers: usize,
     time: Duration,
-) -> anyhow::Result<Load> {
-    let load = closed(contender.putters(Queue::Kept, producers).await?, time).await?;
+) -> anyhow::Result<Measured> {
+    let putters = contender.putters(Queue::Kept, producers).await?;
+    let before = contender.spent();
+    let mut load = closed(putters, time).await?;
+    let cpu = cpu_since(contender, before, &load);
     let kept = contender.kept().await?;
     anyhow::ensure!(
         kept == load.done,
         "{} puts were answered, {kept} were kept",
         load.done
     );
-    Ok(load)
+    Ok(Measured {
+        rate: load.rate(),
+        p50: Some(load.quantile(0.5)),
+        p99: Some(load.quantile(0.99)),
+        cpu,
+    })
 }
 
 /// Measures the messages handled per second, with [`IN_FLIGHT`] messages in flight.
-pub(crate) async fn handled(contender: &mut impl Contender, time: Duration) -> anyhow::Result<f64> {
+pub(crate) async fn handled(
+    contender: &mut impl Contender,
+    time: Duration,
+) -> anyhow::Result<Measured> {
     let progress = Arc::new(Progress {
         handled: AtomicU64::new(0),
         room: Semaphore::new(IN_FLIGHT),
+        latencies: Mutex::default(),
     });
     let mut consumers = contender.consume(&progress).await?;
     let putters = contender.putters(Queue::Handled, IN_FLIGHT).await?;
@@ -128,7 +187,7 @@ pub(crate) async fn handled(contender: &mut impl Contender, time: Duration) -> a
         inner,
         progress: Arc::clone(&progress),
     });
-    let warm = time / 3;
+    let (warm, before) = (time / 3, contender.spent());
     let load = tokio::spawn(closed(putters.collect(), time + warm));
     tokio::time::sleep(warm).await;
     let (begun, from) = (Instant::now(), progress.count());
@@ -156,6 +215,7 @@ pub(crate) async fn handled(contender: &mut impl Contender, time: Duration) -> a
         );
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+    let cpu = cpu_since(contender, before, &load);
     consumers.shutdown().await;
     let handled = contender.handled().await?;
     anyhow::ensure!(
@@ -164,7 +224,13 @@ pub(crate) async fn handled(contender: &mut impl Contender, time: Duration) -> a
         load.done
     );
     #[expect(clippy::cast_precision_loss, reason = "a count of some thousands")]
-    Ok(count as f64 / seconds)
+    let rate = count as f64 / seconds;
+    Ok(Measured {
+        rate,
+        p50: None,
+        p99: progress.p99(),
+        cpu,
+    })
 }
 
 /// A producer that acquires an in-flight permit before each put.

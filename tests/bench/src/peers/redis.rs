@@ -32,7 +32,7 @@ const READ: usize = 32;
 const READERS: usize = 4;
 
 pub(crate) struct Redis {
-    _server: Server,
+    server: Server,
     client: Client,
     connection: MultiplexedConnection,
 }
@@ -74,7 +74,7 @@ impl Redis {
             version(&program, &["--version"])
         );
         let redis = Self {
-            _server: server,
+            server,
             client,
             connection,
         };
@@ -162,6 +162,10 @@ impl Contender for Redis {
             .await?;
         anyhow::ensure!(left == 0, "{left} messages are left");
         self.take(OUT).await
+    }
+
+    fn spent(&self) -> Option<f64> {
+        self.server.spent().ok()
     }
 }
 

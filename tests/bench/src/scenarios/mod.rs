@@ -16,6 +16,8 @@ mod peers;
 mod puts;
 mod reload;
 #[cfg(feature = "peers")]
+mod routing;
+#[cfg(feature = "peers")]
 mod shared;
 mod smoke;
 mod soak;
@@ -52,6 +54,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     puts::SCENARIO,
     classic::SCENARIO,
     peers::SCENARIO,
+    #[cfg(feature = "peers")]
+    routing::SCENARIO,
     #[cfg(feature = "peers")]
     languages::SCENARIO,
     idle::SCENARIO,

@@ -33,10 +33,12 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
 mod built_in {
     use std::time::Duration;
 
+    use anyhow::Context as _;
+
     use crate::host;
     use crate::peers::{
-        Contender, InProcess, Nats, Node, OverHttp, Postgres, QueueType, Rabbit, Redis, Sync,
-        handled, puts,
+        Amqp, Broker, Contender, InProcess, Light, Measured, Nats, Node, OverHttp, Postgres,
+        QueueType, Redis, Sync, handled, puts,
     };
     use crate::run::{Bound, Run};
 
@@ -45,6 +47,10 @@ mod built_in {
 
     /// The name of the oncue contender that is compared with the fastest other system.
     const OURS: &str = "oncue";
+
+    /// oncue over AMQP, with RabbitMQ's client and with the light client.
+    const OURS_AMQP: &str = "oncue-amqp";
+    const OURS_LIGHT: &str = "oncue-light";
 
     /// The other systems that sync to disk before they confirm a put.
     const DURABLE: [&str; 5] = [
@@ -56,12 +62,13 @@ mod built_in {
     ];
 
     /// A contender that was started successfully.
-    #[expect(clippy::large_enum_variant, reason = "there are eight of them")]
+    #[expect(clippy::large_enum_variant, reason = "there are only a few of them")]
     enum Side {
         OverHttp(OverHttp),
         InProcess(InProcess),
         Nats(Nats),
-        Rabbit(Rabbit),
+        Amqp(Amqp),
+        Light(Light),
         Redis(Redis),
         Postgres(Postgres),
     }
@@ -79,7 +86,8 @@ mod built_in {
                     Side::OverHttp(side) => measure(run, name, side, time).await?,
                     Side::InProcess(side) => measure(run, name, side, time).await?,
                     Side::Nats(side) => measure(run, name, side, time).await?,
-                    Side::Rabbit(side) => measure(run, name, side, time).await?,
+                    Side::Amqp(side) => measure_amqp(run, name, side, time).await?,
+                    Side::Light(side) => measure(run, name, side, time).await?,
                     Side::Redis(side) => measure(run, name, side, time).await?,
                     Side::Postgres(side) => measure(run, name, side, time).await?,
                 }
@@ -95,6 +103,7 @@ mod built_in {
             }
         }
         ratios(run);
+        amqp_ratios(run);
         Ok(())
     }
 
@@ -123,16 +132,25 @@ mod built_in {
             let started = Nats::start(&home.join(name), sync).await?;
             add(name, started.map(|(note, side)| (note, Side::Nats(side))));
         }
-        let node = Node::start(&home.join("rabbit"))?;
-        for (name, kind) in [
-            ("rabbit-classic", QueueType::Classic),
-            ("rabbit-quorum", QueueType::Quorum),
+        let rabbit = Node::start(&home.join("rabbit"))?.map(Broker::Rabbit);
+        let oncue = Some(Broker::start_oncue(&home.join("oncue-amqp"))?);
+        for (name, broker, kind) in [
+            (OURS_AMQP, &oncue, QueueType::Classic),
+            ("rabbit-classic", &rabbit, QueueType::Classic),
+            ("rabbit-quorum", &rabbit, QueueType::Quorum),
         ] {
-            let started = match &node {
-                Some(node) => Some(Rabbit::start(node, kind).await?),
+            let started = match broker {
+                Some(broker) => Some(Amqp::start(broker, kind).await?),
                 None => None,
             };
-            add(name, started.map(|(note, side)| (note, Side::Rabbit(side))));
+            add(name, started.map(|(note, side)| (note, Side::Amqp(side))));
+        }
+        for (name, broker) in [(OURS_LIGHT, &oncue), ("rabbit-light", &rabbit)] {
+            let started = match broker {
+                Some(broker) => Some(Light::start(broker).await?),
+                None => None,
+            };
+            add(name, started.map(|(note, side)| (note, Side::Light(side))));
         }
         let started = Redis::start(&home.join("redis")).await?;
         add(
@@ -153,19 +171,78 @@ mod built_in {
         side: &mut impl Contender,
         time: Duration,
     ) -> anyhow::Result<()> {
-        use anyhow::Context as _;
         for producers in PRODUCERS {
             let load = puts(side, producers, time).await;
-            let mut load = load.with_context(|| format!("{name}, {producers} producers"))?;
-            let figure = format!("{name}.put-{producers}");
-            run.sample(&figure, load.rate(), "puts/s");
-            run.sample(&format!("{figure}.p50"), load.quantile(0.5), "ms");
-            run.sample(&format!("{figure}.p99"), load.quantile(0.99), "ms");
+            let load = load.with_context(|| format!("{name}, {producers} producers"))?;
+            record(run, &format!("{name}.put-{producers}"), &load, "puts/s");
         }
-        let rate = handled(side, time).await;
-        let rate = rate.with_context(|| format!("{name}, put to handled"))?;
-        run.sample(&format!("{name}.handled"), rate, "messages/s");
+        let load = handled(side, time).await;
+        let load = load.with_context(|| format!("{name}, put to handled"))?;
+        record(run, &format!("{name}.handled"), &load, "messages/s");
         Ok(())
+    }
+
+    /// Measures what [`measure`] does, and also consumers that only acknowledge.
+    async fn measure_amqp(
+        run: &mut Run,
+        name: &str,
+        side: &mut Amqp,
+        time: Duration,
+    ) -> anyhow::Result<()> {
+        side.puts_copies = true;
+        measure(run, name, side, time).await?;
+        side.puts_copies = false;
+        let load = handled(side, time).await;
+        let load = load.with_context(|| format!("{name}, put to acknowledged"))?;
+        record(run, &format!("{name}.acked"), &load, "messages/s");
+        Ok(())
+    }
+
+    fn record(run: &mut Run, figure: &str, load: &Measured, unit: &'static str) {
+        run.sample(figure, load.rate, unit);
+        for (part, value, unit) in [
+            ("p50", load.p50, "ms"),
+            ("p99", load.p99, "ms"),
+            ("cpu", load.cpu, "us/message"),
+        ] {
+            if let Some(value) = value {
+                run.sample(&format!("{figure}.{part}"), value, unit);
+            }
+        }
+    }
+
+    /// Compares oncue over AMQP with RabbitMQ's better queue type for each figure, and with Redis.
+    fn amqp_ratios(run: &mut Run) {
+        for what in ["put-128", "acked", "handled"] {
+            for (part, bound) in [
+                ("", Bound::AtLeast(2.0)),
+                (".cpu", Bound::AtMost(0.5)),
+                (".p99", Bound::AtMost(1.0)),
+            ] {
+                let of = |name: &str| run.values(&format!("{name}.{what}{part}")).to_vec();
+                let (ours, classic, quorum) =
+                    (of(OURS_AMQP), of("rabbit-classic"), of("rabbit-quorum"));
+                let figure = format!("{OURS_AMQP}.{what}{part}/best-rabbit");
+                for ((ours, classic), quorum) in ours.into_iter().zip(classic).zip(quorum) {
+                    let best = match bound {
+                        Bound::AtLeast(_) => classic.max(quorum),
+                        Bound::AtMost(_) => classic.min(quorum),
+                    };
+                    run.sample(&figure, ours / best, "ratio");
+                }
+                run.verdict(&format!("amqp.{what}{part}"), &figure, bound);
+            }
+        }
+        for what in ["put-128", "handled"] {
+            let (ours, redis) = (format!("{OURS_LIGHT}.{what}"), format!("redis.{what}"));
+            run.ratio(&ours, &format!("rabbit-light.{what}"));
+            run.ratio(&ours, &redis);
+            run.verdict(
+                &format!("light.{what}"),
+                &format!("{ours}/{redis}"),
+                Bound::AtLeast(0.9),
+            );
+        }
     }
 
     /// Computes oncue's ratio to each other system, and to the fastest equally durable one.
