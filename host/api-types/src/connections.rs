@@ -21,11 +21,24 @@ api_types! {
         pub heartbeat: u32,
         /// The number of open channels.
         pub channels: u32,
+        /// The number of subscriptions to queues.
+        pub consumers: u32,
+        /// The number of messages that the client has received and not yet acknowledged.
+        pub unacked: u64,
         /// Whether the host has blocked the client's publishing.
         pub blocked: bool,
         /// The number of bytes received from the client.
         pub received_bytes: u64,
         /// The number of bytes sent to the client.
         pub sent_bytes: u64,
+    }
+
+    /// A page of connections.
+    pub struct ConnectionsPage {
+        /// The connections, oldest first.
+        pub connections: Vec<ConnectionView>,
+        /// The cursor of the next page; absent at the end.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub next: Option<String>,
     }
 }

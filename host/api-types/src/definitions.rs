@@ -18,9 +18,10 @@ api_types! {
     pub struct DefinitionChange {
         /// The kind of change: `+` for added, `~` for changed, `-` for removed.
         pub change: &'static str as String,
-        /// The kind of definition: `process`, `queue`, `channel` or `database`.
+        /// The kind of definition: `process`, `queue`, `channel`, `database`, `exchange` or
+        /// `binding`.
         pub what: Defined as String,
-        /// The name of the process, queue, channel or database.
+        /// The definition's name, or a description of the binding.
         pub name: String,
         /// The attribute that changes. Absent if the definition itself is new.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,6 +35,47 @@ api_types! {
     }
 }
 
+impl DefinitionChange {
+    /// Returns the change that adds a definition.
+    #[must_use]
+    pub fn addition(what: Defined, name: String) -> Self {
+        Self { change: "+", what, name, attribute: None, from: None, to: None }
+    }
+
+    /// Returns the changes to the named `attributes` of the definition that `self` adds. They begin
+    /// with `self` if `before` is `None`, which stands for a new definition.
+    #[must_use]
+    pub fn compare(self, attributes: &[&'static str], before: Option<Raw>, after: &Raw) -> Vec<Self> {
+        let mut changes = Vec::from_iter(before.is_none().then(|| self.clone()));
+        for name in attributes {
+            let from = before.as_ref().and_then(|layer| value_of(layer, name));
+            let to = value_of(after, name);
+            let change = match (from, to) {
+                _ if from == to => continue,
+                (None, _) => "+",
+                (Some(_), Some(_)) => "~",
+                (Some(_), None) => "-",
+            };
+            changes.push(Self {
+                change,
+                attribute: Some(name),
+                from: from.cloned(),
+                to: to.cloned(),
+                ..self.clone()
+            });
+        }
+        changes
+    }
+}
+
+/// Returns the value of an attribute. A dotted name refers to a member of a table.
+fn value_of<'a>(layer: &'a Raw, name: &str) -> Option<&'a Raw> {
+    match name.split_once('.') {
+        None => layer.get(name),
+        Some((group, member)) => layer.get(group)?.get(member),
+    }
+}
+
 /// A kind of definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -43,6 +85,8 @@ pub enum Defined {
     Queue,
     Channel,
     Database,
+    Exchange,
+    Binding,
 }
 
 impl Defined {
@@ -54,6 +98,8 @@ impl Defined {
             Self::Queue => "queue",
             Self::Channel => "channel",
             Self::Database => "database",
+            Self::Exchange => "exchange",
+            Self::Binding => "binding",
         }
     }
 }

@@ -98,6 +98,7 @@ api_types! {
     }
 
     /// One step from an exchange towards a queue.
+    #[derive(PartialEq)]
     pub struct RouteStep {
         /// The binding that matched. For an alternate exchange, the key is empty.
         #[serde(flatten)]

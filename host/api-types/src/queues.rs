@@ -7,7 +7,7 @@ use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::queue::Counts;
 use oncue_core::time::Timestamp;
 
-use crate::{FailuresView, ProcessAttributesJson, QueueAttributesJson};
+use crate::{ConsumerJson, FailuresView, ProcessAttributesJson, QueueAttributesJson};
 
 api_types! {
     /// A queue's definition and current state.
@@ -183,6 +183,10 @@ api_types! {
         pub sentence: String,
         /// Every condition of the trigger rule with its current value, in evaluation order.
         pub conditions: Vec<ConditionView>,
+        /// The first 100 consumers of the queue, if the caller may observe it.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        #[schema(required = false)]
+        pub consumers: Vec<ConsumerJson>,
         /// The path that the queue's last trigger took, as step numbers of the trigger flowchart
         /// that the console draws.
         pub last_trace: Vec<u8>,

@@ -3,7 +3,10 @@
 //! The host reads these field by field, so that it can report all validation errors at once. Unset
 //! fields are left out because an older host refuses a field that it does not know.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
+use serde_json::Value;
 use utoipa::ToSchema;
 
 /// A filter for dead letters. An empty filter selects all of them.
@@ -108,4 +111,49 @@ pub struct MoveRequest {
 pub struct TriggerRequest {
     /// True turns the trigger on, and false turns it off.
     pub on: bool,
+}
+
+/// The attributes of an exchange. Null resets an attribute to its default.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[schema(as = ExchangeAttributes)]
+pub struct ExchangeRequest {
+    /// How bindings are matched: `direct`, `fanout`, `topic` or `headers`.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// Whether the exchange survives a restart. Defaults to true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub durable: Option<bool>,
+    /// Whether the exchange is deleted when the last binding from it is removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_delete: Option<bool>,
+    /// Whether the exchange receives messages only from other exchanges.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub internal: Option<bool>,
+    /// The exchange that receives the messages which match no binding of this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alternate: Option<String>,
+    /// Patterns for the plugins whose manifests may bind their queues to the exchange.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subscribers: Option<Vec<String>>,
+}
+
+/// A binding to add or remove. It has either `queue` or `to-exchange`.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct BindingRequest {
+    /// The exchange whose messages are matched.
+    pub exchange: String,
+    /// The queue that receives the messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
+    /// The exchange that receives the messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to_exchange: Option<String>,
+    /// The routing key or topic pattern. Defaults to the empty key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The headers that a headers exchange compares, and `x-match`. Null matches any value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arguments: Option<BTreeMap<String, Value>>,
 }

@@ -133,6 +133,8 @@ codes! {
     InternalExchange = "internal-exchange", Refused;
     /// The message would reach too many queues, or its copies would be too large in total.
     FanOutTooLarge = "fan-out-too-large", Refused;
+    /// The message matches no binding that leads to a queue.
+    Unroutable = "unroutable", Refused;
     // Leases.
     /// No consumer has that id; it may have been cancelled.
     UnknownConsumer = "unknown-consumer", Absent;

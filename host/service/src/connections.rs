@@ -183,6 +183,8 @@ impl Login {
             since: service.now(),
             heartbeat: client.heartbeat.into(),
             channels: 0,
+            consumers: 0,
+            unacked: 0,
             blocked: false,
             received_bytes: 0,
             sent_bytes: 0,

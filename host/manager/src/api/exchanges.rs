@@ -78,6 +78,12 @@ impl Exchanges<'_> {
         view.ok_or_else(|| self.refusal(RoutingError::Unknown(name.clone())))
     }
 
+    /// Returns the number of published messages that have reached no queue since the host started.
+    #[must_use]
+    pub fn unroutable(self) -> u64 {
+        self.shared.metrics.unroutable.read()
+    }
+
     /// Returns up to `max` visible exchanges whose names sort after `after`.
     #[must_use]
     pub fn list(

@@ -5,6 +5,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use oncue_api_types::ConsumerJson;
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -179,6 +180,27 @@ pub struct ConsumerView {
     pub state: ConsumerState,
     /// When the subscription began.
     pub since: Timestamp,
+}
+
+impl From<ConsumerView> for ConsumerJson {
+    fn from(view: ConsumerView) -> Self {
+        Self {
+            id: view.id.0,
+            queue: view.queue,
+            tag: view.tag,
+            connection: view.client.connection,
+            channel: view.client.channel.into(),
+            identity: view.user,
+            prefetch: view.prefetch,
+            unacked: view.unacked,
+            delivered: view.delivered,
+            auto_ack: view.auto_ack,
+            exclusive: view.exclusive,
+            priority: view.priority,
+            state: view.state.as_str(),
+            since: view.since,
+        }
+    }
 }
 
 /// The consumers of one queue, in numbers.

@@ -1,7 +1,8 @@
 //! A set of definitions that is applied in one command, and the changes that result.
 
-pub use oncue_api_types::{Defined, DefinitionChange};
+pub use oncue_api_types::{Defined, DefinitionChange, Topology};
 use oncue_core::definition::{ChannelPatch, DatabasePatch, ProcessPatch, QueuePatch};
+use oncue_core::exchange::Creator;
 use oncue_core::names::{DatabaseName, ManagerName, ProcessName, QueueName};
 
 /// The maximum number of definitions in one command.
@@ -19,4 +20,8 @@ pub struct DefinitionSet {
     pub channels: Vec<(ManagerName, ChannelPatch)>,
     /// The database definitions. Each name occurs once.
     pub databases: Vec<(DatabaseName, DatabasePatch)>,
+    /// The exchanges, declared queues and bindings. A binding is only ever added.
+    pub topology: Topology,
+    /// The caller against whose quota the topology counts.
+    pub creator: Creator,
 }

@@ -77,6 +77,8 @@ pub struct Metrics {
     pub applications: Messages,
     /// Messages that expired before delivery.
     pub expired: Count,
+    /// Published messages that reached no queue.
+    pub unroutable: Count,
     /// Messages moved to a backout or dead-letter queue, indexed like [`DEAD_LETTER_REASONS`].
     pub dead_lettered: [Count; DEAD_LETTER_REASONS.len()],
     /// Handler calls, indexed like [`Outcome::ALL`].

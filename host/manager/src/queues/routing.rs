@@ -87,6 +87,9 @@ impl ManagerState {
 
     /// Counts a completed publish on its exchange.
     pub(crate) fn count_publish(&self, exchange: &ExchangeName, is_routed: bool) {
+        if !is_routed {
+            self.metrics.unroutable.add(1);
+        }
         if let Some(exchange) = self.exchanges.read().get(exchange) {
             exchange.count(is_routed);
         }
@@ -127,6 +130,13 @@ impl ManagerState {
             && !binding.source.is_default()
             && plan.exchange(&binding.source).is_some()
         {
+            is_durable = self.is_durable_target(queue)?;
+        }
+        Ok(plan.bind(binding, is_durable, creator)?)
+    }
+
+    /// Checks that a queue can be bound, and returns whether it survives a restart.
+    pub(crate) fn is_durable_target(&self, queue: &QueueName) -> Result<bool, ApiError> {
             if !self.may_exist(queue) {
                 return Err(self.unknown_queue(queue));
             }
@@ -138,9 +148,7 @@ impl ManagerState {
                 return Err(ApiError::new(Code::InvalidDefinition, text));
             }
             let route = self.route(queue).map_err(|error| *error)?;
-            is_durable = route.queue.declaration().is_none_or(|it| it.durable);
-        }
-        Ok(plan.bind(binding, is_durable, creator)?)
+            Ok(route.queue.declaration().is_none_or(|it| it.durable))
     }
 }
 

@@ -3,13 +3,16 @@
 //!
 //! A dry run and the real run compute the same plan, so the dry run shows what would change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use oncue_core::code::Code;
+use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{
     CHANNEL_ATTRIBUTES, DATABASE_ATTRIBUTES, Fault, Layered, PROCESS_ATTRIBUTES, Patch,
     ProcessDefinition, QUEUE_ATTRIBUTES, QueueDefinition, Raw,
 };
+use oncue_core::exchange::{self, Creator};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 
@@ -24,6 +27,7 @@ use super::homes::holds::home_fault;
 use super::machines::Machines;
 use super::main_loop::Manager;
 use super::staged::{Staged, at_once};
+use super::topology::{NewDeclarations, plan_routing};
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
 
@@ -34,6 +38,7 @@ struct Plan {
     queues: Vec<(QueueName, QueueDefinition)>,
     channels: Vec<PlannedChannel>,
     databases: Vec<PlannedDatabase>,
+    declarations: NewDeclarations,
     changes: Vec<DefinitionChange>,
 }
 
@@ -43,12 +48,26 @@ impl Manager {
     /// that the caller approved.
     pub(super) fn apply(
         &mut self,
-        set: DefinitionSet,
+        mut set: DefinitionSet,
         agreed: Option<Vec<DefinitionChange>>,
         now: Timestamp,
     ) -> Result<Staged<Vec<DefinitionChange>>, ApiError> {
-        let plan = plan(&self.cx.catalog, set);
-        check_plan(&self.cx, &self.machines, &self.channels, &plan)?;
+        let (shared, catalog, mut faults) = (Arc::clone(&self.shared), &self.cx.catalog, Vec::new());
+        let declarations = NewDeclarations::add_to(catalog, &mut set, &mut faults);
+        let (topology, creator) = (std::mem::take(&mut set.topology), set.creator.clone());
+        if topology.count() > 0 {
+            shared.allows_amqp()?;
+        }
+        let mut plan = plan(catalog, set);
+        (plan.changes, plan.declarations) = (declarations.describe(plan.changes), declarations);
+        let table = shared.exchanges.read();
+        let mut routing = exchange::Plan::new(&table);
+        let planned = plan.queues.iter().map(|(name, _)| name);
+        let new = BTreeSet::from_iter(planned.filter(|it| catalog.queues.get(it).is_none()));
+        let wanted = (&topology, &creator);
+        let changes = plan_routing(&shared, &mut routing, wanted, &new, &mut faults);
+        plan.changes.extend(changes);
+        check_plan(&self.cx, &self.machines, &self.channels, &plan, faults)?;
         match agreed {
             None => Ok(at_once(plan.changes)),
             Some(agreed) if agreed != plan.changes => Err(ApiError::new(
@@ -56,26 +75,36 @@ impl Manager {
                 "the definitions were changed by someone else, so nothing was applied; review \
                  the changes again",
             )),
-            Some(_) => Ok(self.stage_plan(plan, now)),
+            Some(_) => {
+                if !plan.declarations.queues.is_empty() {
+                    shared.require_amqp()?;
+                }
+                let changes = std::mem::take(&mut plan.changes);
+                let staged = match changes.is_empty() {
+                    true => Staged::nothing(),
+                    false => self.stage_plan(plan, &creator, now),
+                };
+                Ok(self.with_plan(staged, routing).then(|_, _| Ok(changes)))
+            }
         }
     }
 
-    fn stage_plan(&mut self, plan: Plan, now: Timestamp) -> Staged<Vec<DefinitionChange>> {
-        if plan.changes.is_empty() {
-            return at_once(Vec::new());
-        }
+    fn stage_plan(&mut self, plan: Plan, creator: &Creator, now: Timestamp) -> Staged<()> {
         let processes = Vec::from_iter(plan.processes.iter().map(|(name, _)| name.clone()));
-        let queues: Vec<_> = plan.queues.iter().map(|(name, _)| name.clone()).collect();
-        let staged = self.stage_definitions(plan.processes, plan.queues, now);
+        let declarations = plan.declarations.queues;
+        let (declared, defined): (Vec<_>, Vec<_>) =
+            (plan.queues.into_iter()).partition(|(name, _)| declarations.contains_key(name));
+        let queues: Vec<_> = defined.iter().map(|(name, _)| name.clone()).collect();
+        let staged = self.stage_definitions(plan.processes, defined, now);
+        let staged = self.with_declared(staged, declared, &declarations, creator);
         let staged = with_databases(staged, plan.databases);
-        with_channels(staged, plan.channels).then(|manager, now| {
+        with_channels(staged, plan.channels).after(|manager, now| {
             for name in processes {
                 manager.cx.announce("process", name.as_str(), now);
             }
             for name in queues {
                 manager.cx.announce("queue", name.as_str(), now);
             }
-            Ok(plan.changes)
         })
     }
 }
@@ -137,14 +166,16 @@ fn plan(catalog: &Catalog, set: DefinitionSet) -> Plan {
     plan
 }
 
-/// Validates every planned definition against its own rules and the rest of the plan.
+/// Validates every planned definition against its own rules and the rest of the plan. `faults` has
+/// the errors that were already found.
 fn check_plan(
     cx: &Context,
     machines: &Machines,
     channels: &ChannelTable,
     plan: &Plan,
+    mut faults: Vec<Fault>,
 ) -> Result<(), ApiError> {
-    let mut faults = Vec::new();
+    faults.truncate(MAX_FAULTS);
     let under = |what: Defined, name: &str, fault: Fault| fault.under(&[what.as_str(), name]);
     for (name, definition) in &plan.processes {
         let mut found = definition.check();
@@ -210,39 +241,10 @@ impl Plan {
             Defined::Queue => QUEUE_ATTRIBUTES,
             Defined::Channel => CHANNEL_ATTRIBUTES,
             Defined::Database => DATABASE_ATTRIBUTES,
+            Defined::Exchange | Defined::Binding => &[],
         };
-        let changes = &mut self.changes;
-        let change = |change, attribute, from, to| DefinitionChange {
-            change,
-            what,
-            name: name.to_owned(),
-            attribute,
-            from,
-            to,
-        };
-        if before.is_none() {
-            changes.push(change("+", None, None, None));
-        }
-        for info in attributes {
-            let from = before.as_ref().and_then(|layer| value_of(layer, info.name));
-            let to = value_of(&after, info.name);
-            if from == to {
-                continue;
-            }
-            let mark = match (from, to) {
-                (None, _) => "+",
-                (Some(_), Some(_)) => "~",
-                (Some(_), None) => "-",
-            };
-            changes.push(change(mark, Some(info.name), from.cloned(), to.cloned()));
-        }
-    }
-}
-
-/// Returns the value of an attribute. A dotted name refers to a member of a table.
-fn value_of<'a>(layer: &'a Raw, name: &str) -> Option<&'a Raw> {
-    match name.split_once('.') {
-        None => layer.get(name),
-        Some((group, member)) => layer.get(group)?.get(member),
+        let names = Vec::from_iter(attributes.iter().map(|info| info.name));
+        let added = DefinitionChange::addition(what, name.to_owned());
+        self.changes.extend(added.compare(&names, before, &after));
     }
 }

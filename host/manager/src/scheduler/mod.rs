@@ -45,6 +45,7 @@ pub mod sweep;
 pub(crate) mod targets;
 pub(crate) mod task_ends;
 pub(crate) mod task_table;
+mod topology;
 pub mod trigger_process;
 pub(crate) mod unserved;
 mod upgrade;

@@ -202,6 +202,7 @@ impl Manager {
                 .chain(self.machines.condition(&self.cx.catalog, entry, now))
                 .chain(self.store_state.owner_condition(&self.shared))
                 .collect(),
+            consumers: Vec::new(),
             last_trace: note.trace.numbers(),
             last_fired: self.shared.to_wall(entry.gate.last_fired()),
             next_check: self.shared.to_wall(note.next_check),

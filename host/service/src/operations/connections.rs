@@ -13,7 +13,18 @@ impl Connections<'_> {
     /// Returns the open connections, oldest first.
     pub fn list(self) -> Result<Vec<ConnectionView>> {
         self.authorize(ListConnections, OnHost)?;
-        Ok(self.service.0.connections.list())
+        let mut connections = self.service.0.connections.list();
+        let consumers = self.handle().consumers();
+        for consumer in consumers.list(None, &self.visible()) {
+            let id = consumer.client.connection;
+            if let Ok(index) = connections.binary_search_by_key(&id, |it| it.id) {
+                connections[index].consumers += 1;
+            }
+        }
+        for connection in &mut connections {
+            connection.unacked = consumers.unacked_of(connection.id);
+        }
+        Ok(connections)
     }
 
     /// Asks a connection to close. Its unacknowledged messages return to their queues shortly

@@ -149,7 +149,7 @@ impl Declared<'_> {
     }
 
     /// Checks that the caller could itself publish to where the queue's dead letters will go.
-    fn check_dead_lettering(self, arguments: &Arguments) -> Result<()> {
+    pub(super) fn check_dead_lettering(self, arguments: &Arguments) -> Result<()> {
         let key = arguments.dead_letter_routing_key.as_deref();
         match (arguments.dead_letter_exchange.as_deref(), key) {
             (None, _) => Ok(()),

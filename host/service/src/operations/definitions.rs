@@ -9,13 +9,14 @@ use oncue_core::code::Code;
 use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
-use oncue_manager::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
+use oncue_manager::contract::definition_set::{Defined, DefinitionChange, DefinitionSet, Topology};
 use oncue_manager::contract::status::QueueView;
 use tokio::sync::MutexGuard;
 
 use super::facet::facet;
 use crate::error::{Result, internal};
 use crate::journal::Record;
+use crate::need::printable;
 use crate::operation::Operation::*;
 use crate::redaction;
 use crate::session::Subject::*;
@@ -107,8 +108,10 @@ impl Definitions<'_> {
     }
 
     /// Returns what a set of definitions would change, if the caller may make those changes.
-    pub async fn preview(self, set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
+    pub async fn preview(self, mut set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
+        set.creator = self.exchanges().creator();
         let work = async {
+            self.check_topology(&set.topology)?;
             for (queue, _) in &set.queues {
                 self.require(Right::Define, queue)?;
             }
@@ -126,11 +129,13 @@ impl Definitions<'_> {
     }
 
     /// Applies a set of definitions atomically. Each changed definition gets an audit entry.
-    pub async fn apply(self, set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
+    pub async fn apply(self, mut set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
+        set.creator = self.exchanges().creator();
         let work = async {
             // The manager makes only the changes that were checked, so nothing slips in between.
             let agreed = self.preview(set.clone()).await?;
-            let queues = set.queues.iter().map(|(queue, _)| queue.clone()).collect();
+            let queues = set.queues.iter().map(|(queue, _)| queue);
+            let queues = queues.chain(set.topology.declared.keys()).cloned().collect();
             let _reserved = self.reserve(queues).await?;
             self.handle().apply_definitions(set, agreed).await
         };
@@ -139,7 +144,11 @@ impl Definitions<'_> {
             .iter()
             .map(|it| (it.what.as_str(), it.name.as_str()));
         for (what, name) in BTreeSet::from_iter(changed) {
-            let record = Record::new(&format!("{what}-define"), name, None);
+            let record = match what {
+                "binding" => Record::new("binding-add", &printable(name), None),
+                "exchange" => Record::new("exchange-define", &printable(name), None),
+                _ => Record::new(&format!("{what}-define"), name, None),
+            };
             record.write(&self.service, Some(&self.identity().name), None);
         }
         Ok(changes)
@@ -176,6 +185,18 @@ impl Definitions<'_> {
             identity.name
         );
         Err(ApiError::new(Code::TooManyDefinitions, detail))
+    }
+
+    /// Checks the same rights that creating each part of a topology on its own would need.
+    fn check_topology(self, topology: &Topology) -> Result<()> {
+        for (name, it) in &topology.exchanges {
+            self.check_exchange(name, &it.definition, &it.subscribers)?;
+        }
+        for (queue, declaration) in &topology.declared {
+            self.require(Right::Define, queue)?;
+            self.declared().check_dead_lettering(&declaration.arguments)?;
+        }
+        (topology.bindings.iter()).try_for_each(|binding| self.check_binding(binding))
     }
 
     fn check_patch(self, queue: &QueueName, patch: &QueuePatch) -> Result<()> {

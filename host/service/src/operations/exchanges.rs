@@ -60,6 +60,12 @@ impl Exchanges<'_> {
         Ok(exchanges.bindings(filter, (skip, max.min(MAX_PAGE)), &is_visible))
     }
 
+    /// Returns the number of published messages that have reached no queue since the host started.
+    pub fn unroutable(self) -> Result<u64> {
+        self.authorize(Metrics, OnHost)?;
+        Ok(self.handle().exchanges().unroutable())
+    }
+
     /// Returns where a message with this routing key and these properties would go.
     pub fn trace(
         self,
@@ -166,7 +172,7 @@ impl Exchanges<'_> {
         self.require_on_exchange(ExchangeRight::Publish, name)
     }
 
-    fn creator(self) -> Creator {
+    pub(super) fn creator(self) -> Creator {
         self.putter().map_or(Creator::Host, Creator::Token)
     }
 

@@ -11,6 +11,7 @@ mod databases;
 mod dead_letters;
 mod declared;
 mod definitions;
+mod exchange_requests;
 mod exchanges;
 mod facet;
 mod health;

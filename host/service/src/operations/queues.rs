@@ -17,6 +17,9 @@ use crate::operation::Operation::*;
 use crate::redaction;
 use crate::session::Subject::*;
 
+/// The maximum number of consumers in an explanation.
+const EXPLAINED_CONSUMERS: usize = 100;
+
 facet!(Queues, queues, "queues");
 
 impl Queues<'_> {
@@ -83,6 +86,9 @@ impl Queues<'_> {
         };
         let mut view = self.perform(ExplainQueue, OnQueue(queue), work).await?;
         view.cause = view.cause.filter(|_| with_cause);
+        // A caller that may not list consumers still gets the rest of the explanation.
+        let consumers = self.consumers().list(Some(&view.queue)).unwrap_or_default();
+        view.consumers = consumers.into_iter().take(EXPLAINED_CONSUMERS).map(Into::into).collect();
         let home = self.home_of(&view.queue);
         Ok((redaction::explanation(self.identity(), view), home))
     }

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::code::Code;
+use oncue_core::declared::Declaration;
+use oncue_core::definition::QueueDefinition;
+use oncue_core::exchange::Creator;
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
@@ -12,7 +15,7 @@ use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
 use super::{DeclaredRow, is_temporary, row_name};
 use crate::contract::command::{Answer, Command};
-use crate::contract::declared::{DeclaredCommand, NewQueue};
+use crate::contract::declared::{Connection, DeclaredCommand, NewQueue};
 use crate::contract::error::ApiError;
 use crate::queues::QueueState;
 use crate::queues::declared::DeclaredQueue;
@@ -20,6 +23,9 @@ use crate::scheduler::definitions::queues::{check_queue, new_definition, reserve
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{queue_row, row};
 use crate::scheduler::staged::Staged;
+
+/// The name under which the queues of a host without tokens are counted.
+const LOCAL_TOKEN: &str = "local";
 
 type Created = Answer<Result<bool, ApiError>>;
 
@@ -44,27 +50,30 @@ impl Manager {
             }
             next = self.next_creation(&batch);
         }
-        let (queues, answers) = (batch.queues, batch.answers);
-        Staged::write(batch.rows).finally(move |manager, written, now| {
-            let states = Vec::from_iter(queues.iter().map(|(_, state)| Arc::clone(state)));
-            if written.is_ok() {
-                manager.install_new_queues(queues, now);
+        with_batch(Staged::nothing(), batch).finally(|_, _, _| Ok(()))
+    }
+
+    /// Adds the creation of validated, durable queues to the write of a definition set.
+    pub(in crate::scheduler) fn with_declared(
+        &mut self,
+        staged: Staged<()>,
+        queues: Vec<(QueueName, QueueDefinition)>,
+        declarations: &BTreeMap<QueueName, Declaration>,
+        creator: &Creator,
+    ) -> Staged<()> {
+        let token = match creator {
+            Creator::Token(name) => name.as_str(),
+            Creator::Host | Creator::Manifest(_) => LOCAL_TOKEN,
+        };
+        let mut batch = Batch::default();
+        for (name, definition) in queues {
+            if let Some(declaration) = declarations.get(&name).cloned() {
+                let token = token.to_owned();
+                let stored = DeclaredRow { declaration, token };
+                self.add_entry(&name, definition, stored, None, &mut batch);
             }
-            for state in states {
-                if written.is_err() {
-                    manager.shared.remove_queue_state(&state.name);
-                    continue;
-                }
-                manager.declared.install(&manager.shared, &state, now);
-                if !is_temporary(&state) {
-                    manager.cx.announce("queue", state.name.as_str(), now);
-                }
-            }
-            for answer in answers.into_values() {
-                let _ = answer.send(written.clone().map(|()| true));
-            }
-            Ok(())
-        })
+        }
+        with_batch(staged, batch)
     }
 
     /// Takes the next waiting command if it creates a queue that is not in `batch` yet.
@@ -96,6 +105,20 @@ impl Manager {
             declaration: queue.declaration,
             token: queue.token,
         };
+        let owner = stored.declaration.exclusive.then_some(queue.connection);
+        self.add_entry(name, definition, stored, owner, batch);
+        Ok(true)
+    }
+
+    /// Creates the rows and the state of a validated queue.
+    fn add_entry(
+        &mut self,
+        name: &QueueName,
+        definition: QueueDefinition,
+        stored: DeclaredRow,
+        owner: Option<Connection>,
+        batch: &mut Batch,
+    ) {
         let rows = &mut batch.rows;
         rows.push(queue_row(name, &definition, false));
         rows.push(row(RecordKind::Host, &row_name(name), &stored));
@@ -103,7 +126,6 @@ impl Manager {
         self.cx.catalog.queues.share(&mut entry);
         let schedule = entry.attributes.schedule.as_deref();
         rows.extend(self.schedules.change(name, schedule, self.shared.wall()));
-        let owner = stored.declaration.exclusive.then_some(queue.connection);
         let counts = &Counts::NOTHING;
         let declared = DeclaredQueue::new(stored.declaration, stored.token, owner, counts);
         let attributes = Arc::clone(&entry.attributes);
@@ -112,7 +134,6 @@ impl Manager {
         // Register the state first, because the store reports the queue's first change to it.
         self.shared.add_queue_state(Arc::clone(&state));
         batch.queues.push((entry, state));
-        Ok(true)
     }
 
     fn check_quota(&self, queue: &NewQueue, batch: &Batch) -> Result<(), ApiError> {
@@ -135,3 +156,29 @@ impl Manager {
         Err(ApiError::new(Code::TooManyDefinitions, text))
     }
 }
+
+/// Adds a batch's rows to a write, and installs its queues once the write is durable.
+fn with_batch(mut staged: Staged<()>, batch: Batch) -> Staged<()> {
+        let (queues, answers) = (batch.queues, batch.answers);
+        staged.unit.records.extend(batch.rows);
+        staged.finally(move |manager, written, now| {
+            let states = Vec::from_iter(queues.iter().map(|(_, state)| Arc::clone(state)));
+            if written.is_ok() && !queues.is_empty() {
+                manager.install_new_queues(queues, now);
+            }
+            for state in states {
+                if written.is_err() {
+                    manager.shared.remove_queue_state(&state.name);
+                    continue;
+                }
+                manager.declared.install(&manager.shared, &state, now);
+                if !is_temporary(&state) {
+                    manager.cx.announce("queue", state.name.as_str(), now);
+                }
+            }
+            for answer in answers.into_values() {
+                let _ = answer.send(written.clone().map(|()| true));
+            }
+            written
+        })
+    }

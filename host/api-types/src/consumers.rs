@@ -1,0 +1,49 @@
+//! Consumers that have subscribed to a queue.
+
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+
+api_types! {
+    /// A subscription through which an AMQP client receives a queue's messages.
+    pub struct ConsumerJson as Consumer {
+        /// The consumer's id. It is unique until the host restarts.
+        pub id: u64,
+        /// The queue that the consumer reads.
+        pub queue: QueueName as String,
+        /// The client's name for the subscription.
+        pub tag: String,
+        /// The id of the client's connection.
+        pub connection: u64,
+        /// The number of the channel within that connection.
+        pub channel: u32,
+        /// The name of the token that the client uses, or `local` on a host without tokens.
+        pub identity: String,
+        /// The maximum number of unacknowledged messages, or 0 for no limit.
+        pub prefetch: u32,
+        /// The number of messages that the consumer has received and not yet acknowledged.
+        pub unacked: u32,
+        /// The number of messages delivered since the subscription began.
+        pub delivered: u64,
+        /// Whether a message is removed as soon as it is delivered.
+        pub auto_ack: bool,
+        /// Whether this must be the queue's only consumer.
+        pub exclusive: bool,
+        /// A consumer gets messages only while no consumer with a higher priority can take them.
+        pub priority: i32,
+        /// `ready` if the consumer can get a message now. Otherwise the reason why it cannot:
+        /// `at-prefetch`, `not-reading`, `flow-stopped`, `at-share`, `isolating`, `standby` or
+        /// `paused`.
+        pub state: &'static str as String,
+        /// When the subscription began.
+        pub since: Timestamp as u64,
+    }
+
+    /// A page of consumers.
+    pub struct ConsumersPage {
+        /// The consumers, oldest first.
+        pub consumers: Vec<ConsumerJson>,
+        /// The cursor of the next page; absent at the end.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub next: Option<String>,
+    }
+}

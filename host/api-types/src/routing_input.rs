@@ -1,0 +1,415 @@
+//! Reads and writes exchanges, bindings and declared queues in the form that requests and
+//! definitions files share. The host, the CLI and the console all validate with these functions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::declared::{ArgumentValue, Declaration, SERVER_PREFIX};
+use oncue_core::definition::limits::MAX_FAULTS;
+use oncue_core::definition::{Fault, Pattern, Raw, cut_text, nearest};
+use oncue_core::exchange::{
+    Argument, Arguments, Binding, Destination, ExchangeDefinition, ExchangeKind, ExchangeName,
+};
+use oncue_core::names::QueueName;
+
+use crate::ExchangeView;
+
+/// The maximum number of patterns in `subscribers`.
+const MAX_SUBSCRIBERS: usize = 100;
+
+/// The arguments of a declaration whose values are strings.
+const TEXT_ARGUMENTS: [&str; 4] = [
+    "x-queue-type",
+    "x-overflow",
+    "x-dead-letter-exchange",
+    "x-dead-letter-routing-key",
+];
+
+type Parsed<T> = Result<T, Vec<Fault>>;
+
+/// Returns a fault about a whole object rather than one of its fields.
+fn whole(message: impl Into<String>) -> Fault {
+    Fault {
+        path: Vec::new(),
+        message: message.into(),
+    }
+}
+
+fn unknown(name: &str, known: &[&str]) -> String {
+    match nearest(name, known.iter().copied()) {
+        Some(meant) => format!("is not known here; did you mean \"{meant}\"?"),
+        None => format!("is not known here; use {}", known.join(", ")),
+    }
+}
+
+/// Calls `read` for each field of a table, and collects the errors.
+fn read_fields<'a>(
+    raw: &'a Raw,
+    known: &[&str],
+    read: &mut dyn FnMut(&'a str, &'a Raw) -> Result<(), String>,
+) -> Parsed<()> {
+    let Raw::Table(entries) = raw else {
+        return Err(vec![whole("is not a table; give its fields by name")]);
+    };
+    let mut faults = Vec::new();
+    for (index, (name, value)) in entries.iter().enumerate().take(MAX_FAULTS) {
+        let result = if !known.contains(&name.as_str()) {
+            Err(unknown(name, known))
+        } else if entries[..index].iter().any(|(other, _)| other == name) {
+            Err("is given twice; remove one".to_owned())
+        } else {
+            read(name, value)
+        };
+        faults.extend(result.err().map(|why| Fault::new(&cut_text(name), why)));
+    }
+    match faults.is_empty() {
+        true => Ok(()),
+        false => Err(faults),
+    }
+}
+
+fn text(raw: &Raw) -> Result<&str, String> {
+    match raw {
+        Raw::Text(text) => Ok(text),
+        _ => Err("is not a string; put it in quotes".to_owned()),
+    }
+}
+
+/// Reads a boolean. Null stands for `default`.
+fn flag(raw: &Raw, default: bool) -> Result<bool, String> {
+    match raw {
+        Raw::Null => Ok(default),
+        Raw::Boolean(value) => Ok(*value),
+        _ => Err("is not a boolean; use true or false".to_owned()),
+    }
+}
+
+fn exchange_name(text: &str) -> Result<ExchangeName, String> {
+    ExchangeName::new(text).map_err(|_too_long| "is too long; use at most 255 bytes".to_owned())
+}
+
+fn queue_name(text: &str) -> Result<QueueName, String> {
+    QueueName::new(text).map_err(|error| error.fact())
+}
+
+fn kind(raw: &Raw) -> Result<ExchangeKind, String> {
+    let word = text(raw)?;
+    word.parse().map_err(|_unknown| {
+        format!("is \"{}\"; use direct, fanout, topic or headers", cut_text(word))
+    })
+}
+
+fn patterns(raw: &Raw) -> Result<Vec<Pattern>, String> {
+    match raw {
+        Raw::Null => Ok(Vec::new()),
+        Raw::List(list) if list.len() <= MAX_SUBSCRIBERS => {
+            list.iter().map(|it| Pattern::new(text(it)?)).collect()
+        }
+        _ => Err(format!(
+            "is not a list of up to {MAX_SUBSCRIBERS} plugin names or patterns; write it like \
+             [\"billing\", \"audit-*\"]"
+        )),
+    }
+}
+
+/// An exchange as an operator defines it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExchangeAttributes {
+    pub definition: ExchangeDefinition,
+    /// The plugins whose manifests may bind their queues to the exchange.
+    pub subscribers: Vec<Pattern>,
+}
+
+impl ExchangeAttributes {
+    /// The names of all attributes.
+    pub const NAMES: [&str; 6] = ["type", "durable", "auto-delete", "internal", "alternate", "subscribers"];
+
+    /// Reads the attributes in `raw`. Those that it omits are taken from `current`, or have their
+    /// defaults if the exchange is new.
+    ///
+    /// # Errors
+    /// Returns all validation errors. A new exchange needs a `type`.
+    pub fn parse(raw: &Raw, current: Option<Self>) -> Parsed<Self> {
+        let lacks_type = current.is_none() && raw.get("type").is_none();
+        let mut read = current.unwrap_or(Self {
+            definition: ExchangeDefinition::new(ExchangeKind::Direct),
+            subscribers: Vec::new(),
+        });
+        read_fields(raw, &Self::NAMES, &mut |name, value| {
+            let definition = &mut read.definition;
+            match name {
+                "type" => definition.kind = kind(value)?,
+                "durable" => definition.durable = flag(value, true)?,
+                "auto-delete" => definition.auto_delete = flag(value, false)?,
+                "internal" => definition.internal = flag(value, false)?,
+                "alternate" if *value == Raw::Null => definition.alternate = None,
+                "alternate" => definition.alternate = Some(exchange_name(text(value)?)?),
+                _ => read.subscribers = patterns(value)?,
+            }
+            Ok(())
+        })?;
+        if lacks_type {
+            let message = "is missing; use direct, fanout, topic or headers";
+            return Err(vec![Fault::new("type", message)]);
+        }
+        Ok(read)
+    }
+
+    /// Returns the type and the attributes that differ from their defaults.
+    #[must_use]
+    pub fn to_raw(&self) -> Raw {
+        let it = &self.definition;
+        let alternate = it.alternate.as_ref().map(|name| Raw::text(name.as_str()));
+        let subscribers = self.subscribers.iter().map(|it| Raw::text(it.as_str()));
+        let subscribers = Some(Raw::List(subscribers.collect()));
+        table([
+            ("type", Some(Raw::text(it.kind.as_str()))),
+            ("durable", (!it.durable).then_some(Raw::Boolean(false))),
+            ("auto-delete", it.auto_delete.then_some(Raw::Boolean(true))),
+            ("internal", it.internal.then_some(Raw::Boolean(true))),
+            ("alternate", alternate),
+            ("subscribers", subscribers.filter(|_| !self.subscribers.is_empty())),
+        ])
+    }
+}
+
+impl From<&ExchangeView> for ExchangeAttributes {
+    fn from(view: &ExchangeView) -> Self {
+        let subscribers = view.subscribers.iter();
+        Self {
+            definition: ExchangeDefinition {
+                kind: view.kind,
+                durable: view.durable,
+                auto_delete: view.auto_delete,
+                internal: view.internal,
+                alternate: view.alternate.clone(),
+            },
+            subscribers: subscribers.filter_map(|it| Pattern::new(it).ok()).collect(),
+        }
+    }
+}
+
+fn table<'a>(fields: impl IntoIterator<Item = (&'a str, Option<Raw>)>) -> Raw {
+    let set = fields.into_iter();
+    Raw::Table(Vec::from_iter(
+        set.filter_map(|(name, value)| Some((name.to_owned(), value?))),
+    ))
+}
+
+/// Reads a binding's argument. TOML has no null, so an empty table also means "any value". A list
+/// holds the bytes of a value that only AMQP can express.
+fn argument(raw: &Raw) -> Option<Argument> {
+    let byte = |raw: &Raw| match raw {
+        Raw::Integer(number) => u8::try_from(*number).ok(),
+        _ => None,
+    };
+    match raw {
+        Raw::Table(entries) if entries.is_empty() => Some(Argument::Void),
+        Raw::List(list) => list.iter().map(byte).collect::<Option<_>>().map(Argument::Encoded),
+        scalar => Argument::of_raw(scalar),
+    }
+}
+
+/// Reads a binding's argument from a command line or a form. Text that is a JSON number, boolean,
+/// string or null has that type, and any other text is a string.
+#[must_use]
+pub fn argument_of_text(text: &str) -> Argument {
+    let typed = serde_json::from_str::<Raw>(text).ok();
+    let typed = typed.as_ref().and_then(argument);
+    typed.unwrap_or_else(|| Argument::Text(text.to_owned()))
+}
+
+fn arguments(raw: &Raw) -> Result<Arguments, String> {
+    let Raw::Table(entries) = raw else {
+        return Err("is not a table; give each header's name and value".to_owned());
+    };
+    let mut read = BTreeMap::new();
+    for (name, value) in entries {
+        let fault = |why: &str| format!("has \"{}\" {why}", cut_text(name));
+        let value = argument(value);
+        let value = value.ok_or_else(|| fault("with a nested value; use a string or a number"))?;
+        if read.insert(name.clone(), value).is_some() {
+            return Err(fault("twice; remove one"));
+        }
+    }
+    Ok(Arguments(read))
+}
+
+/// Reads a binding.
+///
+/// # Errors
+/// Returns all validation errors.
+pub fn parse_binding(raw: &Raw) -> Parsed<Binding> {
+    let (mut source, mut destinations) = (None, Vec::new());
+    let (mut key, mut headers) = ("", Arguments::default());
+    let known = ["exchange", "queue", "to-exchange", "key", "arguments"];
+    read_fields(raw, &known, &mut |name, value| {
+        match name {
+            _ if *value == Raw::Null => {}
+            "exchange" => source = Some(exchange_name(text(value)?)?),
+            "queue" => destinations.push(Destination::Queue(queue_name(text(value)?)?)),
+            "to-exchange" => destinations.push(Destination::Exchange(exchange_name(text(value)?)?)),
+            "key" => key = text(value)?,
+            _ => headers = arguments(value)?,
+        }
+        Ok(())
+    })?;
+    let (field, message) = match (source, destinations.pop()) {
+        (Some(source), Some(destination)) if destinations.is_empty() => {
+            return Ok(Binding {
+                arguments: headers,
+                ..Binding::new(source, destination, key)
+            });
+        }
+        (None, _) => ("exchange", "is missing; name the exchange to bind to"),
+        (_, None) => ("queue", "is missing; give it or \"to-exchange\""),
+        _ => ("queue", "is given together with \"to-exchange\"; remove one"),
+    };
+    Err(vec![Fault::new(field, message)])
+}
+
+/// Writes a binding as [`parse_binding`] reads it.
+#[must_use]
+pub fn binding_to_raw(binding: &Binding) -> Raw {
+    let destination = match &binding.destination {
+        Destination::Queue(name) => ("queue", Some(Raw::text(name.as_str()))),
+        Destination::Exchange(name) => ("to-exchange", Some(Raw::text(name.as_str()))),
+    };
+    let arguments = binding.arguments.0.iter().map(|(name, value)| match value {
+        Argument::Void => (name.clone(), Raw::Table(Vec::new())),
+        value => (name.clone(), value.to_raw()),
+    });
+    let arguments = Some(Raw::Table(arguments.collect()));
+    table([
+        ("exchange", Some(Raw::text(binding.source.as_str()))),
+        destination,
+        ("key", (!binding.key.is_empty()).then(|| Raw::text(&binding.key))),
+        ("arguments", arguments.filter(|_| !binding.arguments.is_empty())),
+    ])
+}
+
+/// Converts a value from JSON or TOML to the argument of a queue declaration.
+#[must_use]
+pub fn declaration_argument(raw: &Raw) -> ArgumentValue<'_> {
+    match raw {
+        Raw::Integer(number) => ArgumentValue::Integer(*number),
+        Raw::Text(text) => ArgumentValue::Text(text),
+        Raw::Boolean(value) => ArgumentValue::Boolean(*value),
+        _ => ArgumentValue::Other,
+    }
+}
+
+/// Reads the declaration of a durable queue. Unlike a client's, it may have no unknown arguments.
+fn parse_declaration(raw: &Raw) -> Parsed<Declaration> {
+    let names = Declaration::default().arguments.shown().map(|(name, _)| name);
+    let known = Vec::from_iter(names.into_iter().chain(["auto-delete"]));
+    let (mut auto_delete, mut given) = (false, Vec::new());
+    read_fields(raw, &known, &mut |name, value| {
+        match name {
+            "auto-delete" => auto_delete = flag(value, false)?,
+            _ => given.push((name, declaration_argument(value))),
+        }
+        Ok(())
+    })?;
+    Declaration::new(true, false, auto_delete, given)
+        .map_err(|error| vec![whole(format!("has an {error}"))])
+}
+
+/// Writes a durable queue's declaration for a definitions file. `arguments` has each value as text.
+#[must_use]
+pub fn declaration_to_raw(auto_delete: bool, arguments: Vec<(&str, Option<String>)>) -> Raw {
+    let arguments = arguments.into_iter().map(|(name, value)| {
+        let typed = |text: String| match TEXT_ARGUMENTS.contains(&name) {
+            true => Raw::Text(text),
+            false => text.parse().map_or(Raw::Boolean(text == "true"), Raw::Integer),
+        };
+        (name, value.map(typed))
+    });
+    let flag = ("auto-delete", auto_delete.then_some(Raw::Boolean(true)));
+    table([flag].into_iter().chain(arguments))
+}
+
+/// The exchanges, declared queues and bindings of a definitions file.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Topology {
+    pub exchanges: BTreeMap<ExchangeName, ExchangeAttributes>,
+    /// The durable queues that are created as if an AMQP client had declared them.
+    pub declared: BTreeMap<QueueName, Declaration>,
+    pub bindings: BTreeSet<Binding>,
+}
+
+impl Topology {
+    /// The names of the tables of a definitions file that make up a topology.
+    pub const TABLES: [&str; 3] = ["exchange", "declared", "binding"];
+
+    /// Returns the number of definitions.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.exchanges.len() + self.declared.len() + self.bindings.len()
+    }
+
+    /// Reads one of the [`Self::TABLES`], and adds its validation errors to `faults`.
+    pub fn read(&mut self, table: &str, raw: &Raw, faults: &mut Vec<Fault>) {
+        let mut report = |name: &str, result: Parsed<()>| {
+            let found = result.err().into_iter().flatten();
+            faults.extend(found.map(|fault| fault.under(&[table, cut_text(name).as_str()])));
+            faults.len() <= MAX_FAULTS
+        };
+        let is_read = match (table, raw) {
+            ("binding", Raw::List(list)) => list.iter().enumerate().all(|(index, raw)| {
+                let read = parse_binding(raw).map(|binding| self.bindings.extend([binding]));
+                report(&index.to_string(), read)
+            }),
+            ("exchange", Raw::Table(entries)) => {
+                (entries.iter()).all(|(name, raw)| report(name, self.read_exchange(name, raw)))
+            }
+            ("declared", Raw::Table(entries)) => {
+                (entries.iter()).all(|(name, raw)| report(name, self.read_declared(name, raw)))
+            }
+            _ => false,
+        };
+        if !is_read && faults.len() <= MAX_FAULTS {
+            let message = match table {
+                "binding" => "is not a list; write [[binding]] above each binding".to_owned(),
+                _ => format!("is not a table; write [{table}.NAME]"),
+            };
+            faults.push(Fault::new(table, message));
+        }
+    }
+
+    fn read_exchange(&mut self, name: &str, raw: &Raw) -> Parsed<()> {
+        let name = exchange_name(name).map_err(|message| vec![whole(message)])?;
+        match self.exchanges.insert(name, ExchangeAttributes::parse(raw, None)?) {
+            None => Ok(()),
+            Some(_) => Err(vec![whole("is given twice; remove one")]),
+        }
+    }
+
+    fn read_declared(&mut self, name: &str, raw: &Raw) -> Parsed<()> {
+        let name = queue_name(name).map_err(|message| vec![whole(message)])?;
+        if name.as_str().starts_with(SERVER_PREFIX) {
+            let message = "is reserved for the host; choose a name without \"amq.\"";
+            return Err(vec![whole(message)]);
+        }
+        match self.declared.insert(name, parse_declaration(raw)?) {
+            None => Ok(()),
+            Some(_) => Err(vec![whole("is given twice; remove one")]),
+        }
+    }
+
+    /// Returns the tables as [`Self::read`] takes them. Empty ones are left out, because older
+    /// hosts refuse them.
+    #[must_use]
+    pub fn to_tables(&self) -> Vec<(&'static str, Raw)> {
+        let exchanges = self.exchanges.iter();
+        let exchanges = table(exchanges.map(|(name, it)| (name.as_str(), Some(it.to_raw()))));
+        let declared = self.declared.iter();
+        let declared = declared.map(|(name, it)| {
+            let raw = declaration_to_raw(it.auto_delete, it.arguments.shown().into());
+            (name.as_str(), Some(raw))
+        });
+        let bindings = Raw::List(self.bindings.iter().map(binding_to_raw).collect());
+        let tables = Self::TABLES.into_iter().zip([exchanges, table(declared), bindings]);
+        let empty = [Raw::Table(Vec::new()), Raw::List(Vec::new())];
+        tables.filter(|(_, raw)| !empty.contains(raw)).collect()
+    }
+}

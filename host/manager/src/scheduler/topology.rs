@@ -1,0 +1,133 @@
+//! Plans the exchanges, declared queues and bindings of a definition set. [`super::definition_set`]
+//! writes them together with the set's other definitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_api_types::{ExchangeAttributes, ExchangeView, Topology};
+use oncue_core::declared::Declaration;
+use oncue_core::definition::{Fault, Patch as _, Raw};
+use oncue_core::exchange::{Creator, Destination, Plan};
+use oncue_core::names::QueueName;
+
+use super::catalog::Catalog;
+use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
+use crate::contract::error::ApiError;
+use crate::queues::ManagerState;
+
+fn fault(table: &str, name: &str, reason: impl std::fmt::Display) -> Fault {
+    Fault {
+        path: vec![table.to_owned(), name.to_owned()],
+        message: format!("cannot be applied: {reason}"),
+    }
+}
+
+/// The declared queues that a definition set creates.
+#[derive(Default)]
+pub(super) struct NewDeclarations {
+    pub(super) queues: BTreeMap<QueueName, Declaration>,
+    /// The names of those queues for which the set has no attributes besides the declaration.
+    implied: BTreeSet<String>,
+}
+
+impl NewDeclarations {
+    /// Adds the set's new declared queues to its queue definitions. Every declared queue among those
+    /// gets the attributes that follow from its declaration, unless the set overrides them.
+    pub(super) fn add_to(catalog: &Catalog, set: &mut DefinitionSet, faults: &mut Vec<Fault>) -> Self {
+        let mut new = Self::default();
+        for (name, wanted) in &set.topology.declared {
+            let Some(queue) = catalog.shared.queue_state(name) else {
+                new.implied.insert(name.to_string());
+                new.queues.insert(name.clone(), wanted.clone());
+                continue;
+            };
+            let checked = match queue.declaration() {
+                _ if queue.is_deleting() => {
+                    faults.push(fault("declared", name.as_str(), "it is being deleted; try again"));
+                    continue;
+                }
+                Some(current) => current.check_equivalent(wanted),
+                None => wanted.check_provided_by(&queue.attributes.load()),
+            };
+            faults.extend(checked.err().map(|it| {
+                let reason = format!("its {} differs ({it}); delete the queue first", it.argument);
+                fault("declared", name.as_str(), reason)
+            }));
+        }
+        for (name, layer) in &mut set.queues {
+            new.implied.remove(name.as_str());
+            let known = catalog.shared.queue_state(name);
+            let known = known.as_ref().and_then(|it| it.declaration());
+            if let Some(declaration) = known.or(new.queues.get(name)) {
+                let mut merged = declaration.attributes();
+                merged.merge(layer);
+                *layer = merged;
+            }
+        }
+        let implied = new.queues.iter().filter(|(name, _)| new.implied.contains(name.as_str()));
+        set.queues.extend(implied.map(|(name, it)| (name.clone(), it.attributes())));
+        new
+    }
+
+    /// Lists each new queue's arguments in place of the attributes that only follow from them.
+    pub(super) fn describe(&self, changes: Vec<DefinitionChange>) -> Vec<DefinitionChange> {
+        let mut described = Vec::new();
+        for change in changes {
+            let name = QueueName::new(&change.name).ok();
+            let declaration = name.and_then(|it| self.queues.get(&it));
+            match declaration.filter(|_| change.what == Defined::Queue) {
+                Some(declaration) if change.attribute.is_none() => {
+                    let auto_delete = declaration.auto_delete.then(|| true.to_string());
+                    let shown = declaration.arguments.shown().into_iter();
+                    described.push(change.clone());
+                    for (attribute, value) in shown.chain([("auto-delete", auto_delete)]) {
+                        described.extend(value.map(|value| DefinitionChange {
+                            attribute: Some(attribute),
+                            to: Some(value.parse().map_or(Raw::Text(value), Raw::Integer)),
+                            ..change.clone()
+                        }));
+                    }
+                }
+                Some(_) if self.implied.contains(&change.name) => {}
+                _ => described.push(change),
+            }
+        }
+        described
+    }
+}
+
+/// Adds a set's exchanges and bindings to `plan`, and returns the changes. `new_queues` has the
+/// queues that the same set creates.
+pub(super) fn plan_routing(
+    shared: &ManagerState,
+    plan: &mut Plan<'_>,
+    (topology, creator): (&Topology, &Creator),
+    new_queues: &BTreeSet<&QueueName>,
+    faults: &mut Vec<Fault>,
+) -> Vec<DefinitionChange> {
+    let mut changes = Vec::new();
+    for (name, wanted) in &topology.exchanges {
+        let known = plan.table().get(name).map(|it| ExchangeView::of(name, it));
+        match plan.define(name, &wanted.definition, &wanted.subscribers, creator) {
+            Ok(false) => {}
+            Ok(true) => {
+                let before = known.as_ref().map(|it| ExchangeAttributes::from(it).to_raw());
+                let added = DefinitionChange::addition(Defined::Exchange, name.as_str().to_owned());
+                changes.extend(added.compare(&ExchangeAttributes::NAMES, before, &wanted.to_raw()));
+            }
+            Err(error) => faults.push(fault("exchange", &name.to_string(), error)),
+        }
+    }
+    for binding in &topology.bindings {
+        let is_durable = match &binding.destination {
+            Destination::Queue(it) if !new_queues.contains(it) => shared.is_durable_target(it),
+            _ => Ok(true),
+        };
+        let bind = |is_durable| plan.bind(binding, is_durable, creator).map_err(ApiError::from);
+        match is_durable.and_then(bind) {
+            Ok(false) => {}
+            Ok(true) => changes.push(DefinitionChange::addition(Defined::Binding, binding.to_string())),
+            Err(error) => faults.push(fault("binding", &binding.summary(), error.message)),
+        }
+    }
+    changes
+}

@@ -1,0 +1,64 @@
+//! The operations on exchanges as HTTP and the console offer them. Unlike their AMQP counterparts,
+//! they patch attributes, and report a missing exchange or an unroutable message as an error.
+
+use oncue_access::identity::ExchangeRight;
+use oncue_api_types::{ExchangeAttributes, ExchangeView};
+use oncue_core::code::Code;
+use oncue_core::definition::{Raw, cut_text};
+use oncue_core::exchange::{ExchangeName, RoutingError};
+use oncue_manager::ApiError;
+use oncue_manager::contract::routing::{Publish, Published};
+
+use super::Exchanges;
+use crate::error::{Result, internal};
+
+impl Exchanges<'_> {
+    /// Creates an exchange, or changes the attributes that `patch` has. Also returns whether the
+    /// exchange was created.
+    pub async fn patch(self, name: &ExchangeName, patch: &Raw) -> Result<(ExchangeView, bool)> {
+        self.require_on_exchange(ExchangeRight::Define, name)?;
+        let current = self.show(name).ok();
+        let attributes = ExchangeAttributes::parse(patch, current.as_ref().map(Into::into));
+        let attributes = attributes.map_err(|faults| {
+            let what = format!("exchange \"{name}\" is not valid");
+            ApiError::with_faults(Code::InvalidDefinition, what, faults)
+        })?;
+        self.define(name.clone(), attributes.definition, attributes.subscribers)
+            .await?;
+        Ok((self.show(name)?, current.is_none()))
+    }
+
+    /// Deletes an exchange that must exist. With `force`, its bindings are deleted too.
+    pub async fn delete_existing(self, name: &ExchangeName, force: bool) -> Result<()> {
+        match self.delete(name, !force).await? {
+            true => Ok(()),
+            false => Err(RoutingError::Unknown(name.clone()).into()),
+        }
+    }
+
+    /// Checks that the caller may publish to a named exchange, before the message's body is read.
+    pub fn prepare_publish(self, exchange: &ExchangeName) -> Result<()> {
+        self.require_publish(exchange)
+    }
+
+    /// Publishes a message, and returns the number of its queues.
+    ///
+    /// # Errors
+    /// `unroutable` if no queue matches, unless `may_drop` is set.
+    pub async fn publish_counted(self, publish: Publish, may_drop: bool) -> Result<u32> {
+        match self.publish(publish).await? {
+            Published::Routed { queues } => Ok(queues),
+            Published::Unroutable(_) if may_drop => Ok(0),
+            Published::Unroutable(publish) => {
+                let text = format!(
+                    "exchange \"{}\" routes the message with key \"{}\" to no queue, so it was \
+                     not stored; bind a queue, or allow unroutable messages",
+                    publish.exchange,
+                    cut_text(&publish.key)
+                );
+                Err(ApiError::new(Code::Unroutable, text))
+            }
+            Published::Rejected(_) | Published::Refused(_) => Err(internal()),
+        }
+    }
+}
