@@ -151,6 +151,7 @@ pub(crate) fn status_of(code: Code) -> StatusCode {
         | Code::CompileFailed
         | Code::NotSupported
         | Code::OverCapacity
+        | Code::Unroutable
         | Code::NoOrigin => StatusCode::UNPROCESSABLE_ENTITY,
         _ => match code.class() {
             Class::Absent => StatusCode::NOT_FOUND,

@@ -5,7 +5,7 @@ pub use crate::bulk::Client;
 pub use crate::credentials::{IDENTITY_HEADER, SESSION, cookie, session_cookie, session_id};
 pub use crate::error::{NotDone, Problem};
 pub use crate::extract::{
-    ChannelPath, DatabasePath, IdPath, Payload, PluginPath, ProcessPath, QueuePath, SenderPath,
+    ChannelPath, ConnectionPath, ConsumerPath, DatabasePath, IdPath, Payload, PluginPath, ProcessPath, QueuePath, SenderPath,
     TargetPath, TaskPath,
 };
 pub use crate::json_answer::{JsonAnswer, Shape};

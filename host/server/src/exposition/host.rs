@@ -14,7 +14,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 
 use super::machine::Machine;
-use super::{Labels, Membership, MetricsPage, seconds, unsigned};
+use super::{Clients, Labels, Membership, MetricsPage, seconds, unsigned};
 
 /// The values of the `state` label of `oncue_plugins`.
 const PLUGIN_STATES: [&str; 4] = ["ready", "compiling", "quarantined", "missing"];
@@ -39,6 +39,7 @@ pub(crate) struct HostPage {
     /// The channels, or `None` if the store cannot be read.
     pub(crate) channels: Option<ChannelsView>,
     pub(crate) alarms: Vec<AlarmCount>,
+    pub(crate) clients: Clients,
     pub(crate) membership: Membership,
     pub(crate) machine: Machine,
 }
@@ -54,6 +55,7 @@ impl Collector for HostPage {
         if let Some(channels) = &self.channels {
             super::channels::encode(&mut page, channels)?;
         }
+        self.clients.encode(&mut page)?;
         self.triggers(&mut page)?;
         self.tasks(&mut page)?;
         self.processes(&mut page)?;

@@ -16,6 +16,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 mod channels;
+mod clients;
 mod databases;
 mod host;
 mod hosts;
@@ -28,6 +29,7 @@ mod rollouts;
 mod tests;
 mod workers;
 
+pub(crate) use clients::Clients;
 pub(crate) use host::HostPage;
 pub(crate) use hosts::{Membership, of_member};
 pub(crate) use queues::{Family, QueuesPage};

@@ -5,12 +5,14 @@
 
 use std::fmt;
 
+use oncue_api_types::ExchangeView;
+use oncue_manager::contract::consumer::ConsumerView;
 use oncue_manager::contract::numbers::{QueueNumbers, QueuesView};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 
-use super::{Labels, MetricsPage, seconds, unsigned};
+use super::{Labels, MetricsPage, clients, seconds, unsigned};
 
 /// A group of per-queue metrics that a scraper can request separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,15 +25,21 @@ pub(crate) enum Family {
     Age,
     /// The inputs and state of the queue's trigger.
     Trigger,
+    /// The queue's consumers and their unacknowledged messages.
+    Consumers,
+    /// The bindings and published messages of each exchange.
+    Exchanges,
 }
 
 impl Family {
     /// All metric groups, with their names in the `family` parameter.
-    pub(crate) const ALL: [(Self, &str); 4] = [
+    pub(crate) const ALL: [(Self, &str); 6] = [
         (Self::Info, "info"),
         (Self::Messages, "messages"),
         (Self::Age, "age"),
         (Self::Trigger, "trigger"),
+        (Self::Consumers, "consumers"),
+        (Self::Exchanges, "exchanges"),
     ];
 }
 
@@ -43,6 +51,8 @@ type MetricSpec = (&'static str, &'static str, fn(&QueueNumbers) -> u64);
 pub(crate) struct QueuesPage {
     pub(crate) view: QueuesView,
     pub(crate) families: Vec<Family>,
+    pub(crate) consumers: Vec<ConsumerView>,
+    pub(crate) exchanges: Vec<ExchangeView>,
 }
 
 impl Collector for QueuesPage {
@@ -60,6 +70,8 @@ impl Collector for QueuesPage {
                 Family::Messages => self.messages(&mut page)?,
                 Family::Age => self.age(&mut page)?,
                 Family::Trigger => self.trigger(&mut page)?,
+                Family::Consumers => clients::of_queues(&mut page, &self.view.queues, &self.consumers)?,
+                Family::Exchanges => clients::of_exchanges(&mut page, &self.exchanges)?,
             }
         }
         Ok(())

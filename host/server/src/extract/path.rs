@@ -6,11 +6,13 @@ use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::request::Parts;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
 use oncue_core::names::{
     DatabaseName, ManagerName, PluginName, ProcessName, QueueName, TargetName,
 };
 use oncue_core::unit_of_work::LeaseToken;
+use oncue_manager::ApiError;
 use oncue_manager::contract::task::TaskId;
 use oncue_service::operations::Check;
 
@@ -81,6 +83,46 @@ name_path!(
 name_path!(
     /// The target name in the `{target}` path parameter.
     TargetPath(TargetName) = "target"
+);
+
+/// The exchange name in the `{exchange}` path parameter.
+#[derive(Debug)]
+pub(crate) struct ExchangePath(pub(crate) ExchangeName);
+
+impl<S: Send + Sync> FromRequestParts<S> for ExchangePath {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let text = parameter(parts, state, "exchange").await?;
+        Ok(Self(ExchangeName::new(&text).map_err(ApiError::from)?))
+    }
+}
+
+macro_rules! number_path {
+    ($(#[$doc:meta])* $path:ident = $parameter:literal) => {
+        $(#[$doc])*
+        #[derive(Debug)]
+        pub struct $path(pub u64);
+
+        impl<S: Send + Sync> FromRequestParts<S> for $path {
+            type Rejection = Problem;
+
+            async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+                let number = parameter(parts, state, $parameter).await?.parse().map(Self);
+                let message = "is not a whole number; copy it from the list";
+                number.map_err(|_not_a_number| invalid($parameter, message))
+            }
+        }
+    };
+}
+
+number_path!(
+    /// The connection id in the `{connection}` path parameter.
+    ConnectionPath = "connection"
+);
+number_path!(
+    /// The consumer id in the `{consumer}` path parameter.
+    ConsumerPath = "consumer"
 );
 
 /// The worker or host name in the `{machine}` path parameter. A host name may contain colons.

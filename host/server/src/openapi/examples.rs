@@ -13,6 +13,11 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "queue" => json!("orders"),
         "process" | "plugin" => json!("route-orders"),
         "channel" | "sender" => json!("berlin"),
+        "exchange" => json!("events"),
+        "key" if path.starts_with("/v1/exchanges") => json!("order.paid"),
+        "properties" => json!("region=eu"),
+        "allow-unroutable" => json!(true),
+        "connection" | "consumer" => json!(42),
         "key" => json!("total"),
         "prefix" => json!("customer-"),
         "if-revision" => json!(42),
@@ -67,6 +72,11 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
 fn of_body(method: &str, path: &str) -> Option<Value> {
     Some(match (method, path) {
         ("POST", "/v1/queues/{queue}/messages") => json!("any bytes"),
+        ("POST", "/v1/exchanges/{exchange}/messages") => json!("any bytes"),
+        ("PUT", "/v1/exchanges/{exchange}") => json!({ "type": "topic", "subscribers": ["bill*"] }),
+        ("POST", "/v1/bindings" | "/v1/bindings/remove") => {
+            json!({ "exchange": "events", "queue": "orders", "key": "order.*" })
+        }
         ("POST", "/v1/units") => json!({ "puts": [
             { "queue": "orders", "body": "{\"order\":4711}", "content-type": "application/json" },
             { "queue": "invoices", "body-base64": "AAEC", "priority": 7 },

@@ -48,6 +48,8 @@ use crate::wire::header::REQUEST_ID;
         (name = "queues", description = "Define, show, alter and delete queues"),
         (name = "messages", description = "Put, browse, show and remove messages"),
         (name = "leases", description = "Get messages under a lease, and settle them"),
+        (name = "exchanges", description = "Route one published message to many queues"),
+        (name = "clients", description = "The connections and consumers of AMQP clients"),
         (name = "channels", description = "Send messages to other queue managers"),
         (name = "databases", description = "PostgreSQL databases that handlers use"),
         (name = "processes",

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use oncue_api_types::{
-    Changes, ChannelAttributesJson, DatabaseAttributesJson, ProcessAttributesJson,
-    QueueAttributesJson,
+    BindingRequest, Changes, ChannelAttributesJson, DatabaseAttributesJson, ExchangeRequest, ProcessAttributesJson,
+    QueueAttributesJson, Topology,
 };
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
@@ -15,6 +15,7 @@ use oncue_core::definition::{
 use oncue_core::names::{DatabaseName, ManagerName, ProcessName, QueueName};
 use oncue_manager::contract::definition_set::{DefinitionSet, MAX_DEFINITIONS};
 use oncue_service::{Operation, Session};
+use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
@@ -24,6 +25,9 @@ use crate::openapi::{Common, Conflict, Unprocessable, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::wire::fields::{MAX_PATH, shown};
+
+/// The number of bindings that count as one definition towards the limit of a request.
+const BINDINGS_PER_DEFINITION: usize = 5;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -45,13 +49,21 @@ pub(super) struct DefinitionsSchema {
     channel: Option<BTreeMap<String, ChannelAttributesJson>>,
     /// The database definitions, by name. They need the right `admin`.
     database: Option<BTreeMap<String, DatabaseAttributesJson>>,
+    /// The exchanges, by name. They need the right `define-exchange`.
+    exchange: Option<BTreeMap<String, ExchangeRequest>>,
+    /// Durable queues to create as an AMQP client would declare them, by name. Each has `x-`
+    /// arguments such as `x-message-ttl`, and may have `auto-delete`.
+    declared: Option<BTreeMap<String, BTreeMap<String, Value>>>,
+    /// The bindings to add. They need the same rights as in `POST /v1/bindings`.
+    binding: Option<Vec<BindingRequest>>,
 }
 
 /// Applies a set of definitions atomically.
 ///
 /// Each named definition gets exactly the given attributes. Other attributes that an operator had
 /// set revert to the manifest's value or the default. Definitions that are not named are unchanged.
-/// The format is that of `oncue export -o json`, with up to 10 000 definitions.
+/// The format is that of `oncue export -o json`, with up to 10 000 definitions. Five bindings
+/// count as one.
 #[utoipa::path(
     post, path = "/v1/definitions", tag = "queues",
     request_body(content = Option<DefinitionsSchema>,
@@ -110,26 +122,12 @@ fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
         }
         match kind.as_str() {
             "process" => {
-                let name = |text: &str| ProcessName::new(text);
-                read(
-                    kind,
-                    table,
-                    name,
-                    ProcessPatch::parse,
-                    &mut set.processes,
-                    &mut faults,
-                );
+                let (name, parse) = (ProcessName::new, ProcessPatch::parse);
+                read(kind, table, name, parse, &mut set.processes, &mut faults);
             }
             "queue" => {
-                let name = |text: &str| QueueName::new(text);
-                read(
-                    kind,
-                    table,
-                    name,
-                    QueuePatch::parse,
-                    &mut set.queues,
-                    &mut faults,
-                );
+                let (name, parse) = (QueueName::new, QueuePatch::parse);
+                read(kind, table, name, parse, &mut set.queues, &mut faults);
             }
             "channel" => read(
                 kind,
@@ -143,10 +141,13 @@ fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
                 let (name, parse) = (DatabaseName::new, DatabasePatch::parse);
                 read(kind, table, name, parse, &mut set.databases, &mut faults);
             }
+            _ if Topology::TABLES.contains(&kind.as_str()) => {
+                set.topology.read(kind, table, &mut faults);
+            }
             other => faults.push(Fault::new(
                 &cut_text(other),
-                "is not a kind of definition; use \"process\", \"queue\", \"channel\" or \
-                 \"database\"",
+                "is not a kind of definition; use \"process\", \"queue\", \"channel\", \
+                 \"database\", \"exchange\", \"declared\" or \"binding\"",
             )),
         }
     }
@@ -165,6 +166,7 @@ fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
 fn check_count(tables: &[(String, Raw)]) -> RouteResult<()> {
     let sizes = tables.iter().map(|(_, table)| match table {
         Raw::Table(definitions) => definitions.len(),
+        Raw::List(bindings) => bindings.len().div_ceil(BINDINGS_PER_DEFINITION),
         _ => 0,
     });
     let count: usize = sizes.sum();

@@ -11,7 +11,7 @@ use utoipa_axum::routes;
 use crate::content::accepts;
 use crate::error::Problem;
 use crate::exposition::machine::Machine;
-use crate::exposition::{Family, Format, HostPage, Membership, QueuesPage};
+use crate::exposition::{Clients, Family, Format, HostPage, Membership, QueuesPage};
 use crate::extract::{NoQuery, Query};
 use crate::openapi::Common;
 use crate::reply::RouteResult;
@@ -48,12 +48,14 @@ pub(super) fn routes() -> Routes {
     )
 )]
 async fn metrics(session: Session, _: NoQuery, headers: HeaderMap) -> RouteResult<Response> {
+    let clients = Clients::read(&session)?;
     let page = session
         .host()
         .metrics(|view, channels, alarms, member| HostPage {
             view,
             channels,
             alarms,
+            clients,
             membership: Membership::of(member),
             machine: Machine::read(),
         });
@@ -69,8 +71,8 @@ async fn metrics(session: Session, _: NoQuery, headers: HeaderMap) -> RouteResul
         ("queue" = Option<String>, Query,
             description = "Comma-separated queue patterns, such as `orders,audit.*`; default all"),
         ("family" = Option<String>, Query,
-            description = "A comma-separated list of `info`, `messages`, `age`, `trigger`; \
-                           default all"),
+            description = "A comma-separated list of `info`, `messages`, `age`, `trigger`, \
+                           `consumers`, `exchanges`; default all"),
         ("busy" = Option<bool>, Query,
             description = "Only queues with a message, a task or a waiting get"),
         ("max" = Option<u32>, Query,
@@ -105,8 +107,20 @@ async fn metrics_detailed(
         Ok(())
     })?;
     let ages = families.contains(&Family::Age);
-    let view = session.host().queue_metrics(wanted, ages).await?;
-    write(&headers, QueuesPage { view, families })
+    let max = wanted.max;
+    let mut page = QueuesPage {
+        view: session.host().queue_metrics(wanted, ages).await?,
+        families,
+        consumers: Vec::new(),
+        exchanges: Vec::new(),
+    };
+    if page.families.contains(&Family::Consumers) {
+        page.consumers = session.consumers().list(None)?;
+    }
+    if page.families.contains(&Family::Exchanges) {
+        page.exchanges = session.exchanges().list(None, max)?;
+    }
+    write(&headers, page)
 }
 
 fn patterns(raw: &Raw) -> Result<Vec<Pattern>, String> {

@@ -13,12 +13,15 @@ use crate::routing::{Routes, Site};
 
 mod audit;
 mod backups;
+mod bindings;
 mod channels;
+mod clients;
 mod databases;
 mod dead_letters;
 mod definitions;
 pub(crate) mod doctor;
 mod events;
+mod exchanges;
 mod handover;
 mod health;
 mod homes;
@@ -63,6 +66,9 @@ fn all() -> Routes {
     .merge(search::routes())
     .merge(repairs::routes())
     .merge(units::routes())
+    .merge(exchanges::routes())
+    .merge(bindings::routes())
+    .merge(clients::routes())
     .merge(channels::routes())
     .merge(transfers::routes())
     .merge(databases::routes())

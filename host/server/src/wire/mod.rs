@@ -12,7 +12,7 @@ pub(crate) mod lease;
 pub(crate) mod message;
 mod message_fields;
 pub(crate) mod page;
-mod property_headers;
+pub(crate) mod property_headers;
 pub(crate) mod put;
 pub(crate) mod recording;
 pub(crate) mod resend;

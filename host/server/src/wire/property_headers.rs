@@ -81,7 +81,7 @@ fn own_header(name: &str, value: &str, is_event: bool) -> Option<(HeaderName, He
 ///
 /// # Errors
 /// Returns a message that states the problem and the fix.
-pub(super) fn unpack(packed: &HeaderValue) -> Result<Vec<(String, String)>, String> {
+pub(crate) fn unpack(packed: &HeaderValue) -> Result<Vec<(String, String)>, String> {
     let decode = |part: &str| {
         let part = part.replace('+', " ");
         Some(percent_decode_str(&part).decode_utf8().ok()?.into_owned())
