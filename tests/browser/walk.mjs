@@ -141,6 +141,7 @@ async function furnish(page) {
     ["message-hex", `/queues/invoices/messages/${orders.messages[0].id}?as=hex`],
     ["dead-letters", "/dead-letters"], ["dead-letter", `/queues/oncue.dead-letter/messages/${letters.messages[0].id}`],
     ["tasks", "/tasks"], ["task", `/tasks/${tasks[0].id}`], ["plugins", "/plugins"], ["plugin", "/plugins/orders"],
+    ["exchanges", "/exchanges"], ["clients", "/clients"],
     ["workers", "/workers"], ["channels", "/channels"], ["databases", "/databases"],
     ["ledger", "/ledger"], ["hosts", "/hosts"], ["not-found", "/queues/nowhere"],
   ];

@@ -18,6 +18,8 @@ pub(super) const NOTE: &str = "note";
 const SECTIONS: &[(&str, &str, Operation)] = &[
     ("/", "Overview", Operation::ListQueues),
     ("/queues", "Queues", Operation::ListQueues),
+    ("/exchanges", "Exchanges", Operation::ListExchanges),
+    ("/clients", "Clients", Operation::ListConnections),
     ("/tasks", "Tasks", Operation::ListTasks),
     ("/plugins", "Plugins", Operation::ListPlugins),
     (

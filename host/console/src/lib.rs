@@ -13,6 +13,8 @@
 //! | `channels` | lists channels and senders; stops, starts and pings a channel |
 //! | `databases` | lists, pings and deletes the databases that handlers use |
 //! | `database_form` | defines or alters a database |
+//! | `exchanges`, `exchange_forms`, `topology` | exchanges, their forms and their diagram |
+//! | `clients`, `queue_routing` | AMQP connections and consumers; those of one queue |
 //! | `targets` | probes or closes a circuit breaker |
 //! | `failures` | the failure summary that several pages show |
 //! | `editor`, `define`, `schedule_fields`, `token_form` | forms with a dry run |
@@ -35,6 +37,7 @@ mod assets;
 mod audit;
 mod body;
 mod channels;
+mod clients;
 mod control_characters;
 mod csrf;
 mod database_form;
@@ -43,6 +46,8 @@ mod dead_letters;
 mod define;
 mod editor;
 mod error_page;
+mod exchange_forms;
+mod exchanges;
 mod failures;
 mod find;
 mod flow;
@@ -65,6 +70,7 @@ mod plugins;
 mod put_form;
 mod queue;
 mod queue_actions;
+mod queue_routing;
 mod queues;
 mod rates;
 mod resend;
@@ -80,6 +86,7 @@ mod targets;
 mod tasks;
 mod token_form;
 mod tokens;
+mod topology;
 mod viewer;
 mod workers;
 

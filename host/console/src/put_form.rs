@@ -203,7 +203,7 @@ fn body_of(form: &Form) -> String {
 }
 
 /// Parses the form into put options and a body, or returns all its validation errors.
-fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
+pub(super) fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
     let mut options = PutOptions::default();
     let mut faults = Vec::new();
     let fields = LINES.iter().map(|line| line.0).chain(["persistence"]);

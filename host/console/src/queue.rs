@@ -20,6 +20,7 @@ use super::frame::Frame;
 use super::message::MessageRow;
 use super::page::{PageResult, page};
 use super::params::Params;
+use super::queue_routing::QueueRouting;
 use super::queues::{TriggerBadge, ago, tone_of};
 use super::rates::Window;
 use super::spark::Chart;
@@ -191,6 +192,7 @@ struct QueuePage {
     other_homes: Vec<String>,
     attributes: Attributes,
     tasks: Vec<TaskRow>,
+    routing: QueueRouting,
 }
 
 impl QueuePage {
@@ -213,7 +215,7 @@ pub(super) async fn show(
     if let Some(channel) = super::channels::redirect_for(&queue, &viewer) {
         return Ok(channel);
     }
-    let (explanation, _) = viewer.queues().explain(&queue, false, true).await?;
+    let (mut explanation, _) = viewer.queues().explain(&queue, false, true).await?;
     let view = viewer.queues().show(&queue).await?;
     let tasks = viewer.tasks().list(TaskFilter {
         queue: Some(queue.clone()),
@@ -223,7 +225,9 @@ pub(super) async fn show(
     let tasks = tasks.await?;
     let now = explanation.now;
     let frame = Frame::new(&viewer, "/queues", &params).await?;
+    let consumers = std::mem::take(&mut explanation.consumers);
     let mut page_of = about(frame, viewer.allowed(&queue), &view, explanation);
+    page_of.routing = QueueRouting::of(&viewer, &view, consumers)?;
     page_of.chart = Chart::of(Window::asked(&params), |window| {
         viewer.console.rates.of(&queue, window)
     });
@@ -323,6 +327,7 @@ fn about(
         has_retries: view.counts.retrying > 0,
         attributes: attributes(&view.attributes, QUEUE_ATTRIBUTES, &view.origins),
         tasks: Vec::new(),
+        routing: QueueRouting::default(),
     }
 }
 

@@ -121,6 +121,12 @@ pub(super) fn tone_of(reason: &str) -> &'static str {
 }
 
 impl QueueListRow {
+    /// Returns the name by which AMQP clients know the queue, if it differs from the queue's name.
+    fn amqp_name(&self) -> Option<String> {
+        let name = oncue_core::amqp::names::decode(&self.name);
+        (name != self.name).then(|| name.into_owned())
+    }
+
     pub(super) fn is_failing(&self) -> bool {
         self.failures.as_ref().is_some_and(|it| it.failing)
     }

@@ -11,7 +11,7 @@ use super::page::secured;
 use super::session::LOGIN;
 use super::state::ConsoleState;
 use super::{
-    assets, audit, channels, database_form, databases, dead_letters, define, find, hosts, ledger,
+    assets, audit, channels, clients, database_form, databases, dead_letters, define, exchange_forms, exchanges, find, hosts, ledger,
     lineage, live, login, message, messages, overview, plugins, put_form, queue, queue_actions,
     queues, resend, rollout, schedules, search, session, targets, tasks, token_form, tokens,
     workers,
@@ -21,6 +21,7 @@ pub(crate) fn all(state: Arc<ConsoleState>) -> Routes {
     let headers = map_response(|response| async { secured(response) });
     of_queues()
         .merge(of_messages())
+        .merge(of_routing())
         .merge(of_host())
         .merge(of_databases())
         .merge(of_access())
@@ -95,6 +96,21 @@ fn of_messages() -> Routes {
             DiscardMessages,
             dead_letters::discard,
         )
+}
+
+/// Returns the routes for exchanges and AMQP clients.
+fn of_routing() -> Routes {
+    Routes::default()
+        .page("/exchanges", ListExchanges, exchanges::list)
+        .page("/exchanges/show", ShowExchange, exchanges::show)
+        .form("/exchanges/define", DefineExchange, exchange_forms::define)
+        .form("/exchanges/delete", DeleteExchange, exchange_forms::delete)
+        .form("/exchanges/bind", AddBinding, exchange_forms::bind)
+        .form("/exchanges/unbind", RemoveBinding, exchange_forms::unbind)
+        .form("/exchanges/publish", PublishMessage, exchange_forms::publish)
+        .page("/clients", ListConnections, clients::show)
+        .form("/connections/{connection}/close", CloseConnection, clients::close)
+        .form("/consumers/{consumer}/cancel", CancelConsumer, clients::cancel)
 }
 
 /// Returns the routes for the host, its plugins and its channels.

@@ -1,0 +1,116 @@
+//! The clients page, which lists and ends the connections and consumers of AMQP clients.
+
+use askama::Template;
+use oncue_access::identity::Right;
+use oncue_api_types::{ConnectionView, ConsumerJson};
+use oncue_core::time::Timestamp;
+use oncue_manager::contract::consumer::ConsumerId;
+use oncue_server::web::{ConnectionPath, ConsumerPath, Problem};
+
+use super::form::{Form, back, return_path};
+use super::format;
+use super::frame::Frame;
+use super::page::{PageResult, page};
+use super::params::Params;
+use super::viewer::Viewer;
+
+const PATH: &str = "/clients";
+
+/// The maximum number of rows in each table.
+const ROWS: usize = 200;
+
+/// A consumer, formatted for a table.
+pub(super) struct ConsumerRow {
+    pub(super) view: ConsumerJson,
+    pub(super) prefetch: String,
+    /// The CSS class that colours the state.
+    pub(super) tone: &'static str,
+    pub(super) may_cancel: bool,
+}
+
+impl ConsumerRow {
+    pub(super) fn of(view: ConsumerJson, viewer: &Viewer) -> Self {
+        Self {
+            prefetch: match view.prefetch {
+                _ if view.auto_ack => "auto-ack".to_owned(),
+                0 => "unlimited".to_owned(),
+                limit => format::number(limit.into()),
+            },
+            tone: match view.state {
+                "ready" => "good",
+                "standby" | "at-prefetch" => "calm",
+                _ => "warn",
+            },
+            may_cancel: viewer.may_on(Right::Operate, &view.queue),
+            view,
+        }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "clients.html")]
+struct ClientsPage {
+    frame: Frame,
+    now: Timestamp,
+    search: String,
+    connections: Vec<ConnectionView>,
+    more_connections: usize,
+    consumers: Vec<ConsumerRow>,
+    more_consumers: usize,
+    operates: bool,
+}
+
+impl ClientsPage {
+    fn age(&self, connection: &ConnectionView) -> String {
+        format::age(self.now.since(connection.since))
+    }
+}
+
+/// Shows the clients that match the search, those with the most unacknowledged messages first.
+pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
+    let search = params.text("search").trim();
+    let mut connections = viewer.connections().list()?;
+    connections.retain(|it| {
+        let texts = [Some(&it.identity), Some(&it.address), it.name.as_ref(), it.library.as_ref()];
+        it.id.to_string() == search || texts.iter().flatten().any(|it| it.contains(search))
+    });
+    let mut consumers = viewer.consumers().list(None)?;
+    consumers.retain(|it| {
+        let connection = connections.binary_search_by_key(&it.client.connection, |it| it.id);
+        connection.is_ok() || it.queue.to_amqp().contains(search)
+    });
+    connections.sort_by_key(|it| std::cmp::Reverse(it.unacked));
+    consumers.sort_by_key(|it| std::cmp::Reverse(it.unacked));
+    page(&ClientsPage {
+        now: viewer.now(),
+        search: search.to_owned(),
+        more_connections: connections.len().saturating_sub(ROWS),
+        connections: connections.into_iter().take(ROWS).collect(),
+        more_consumers: consumers.len().saturating_sub(ROWS),
+        consumers: (consumers.into_iter().take(ROWS)).map(|it| ConsumerRow::of(it.into(), &viewer)).collect(),
+        operates: viewer.may(Right::Operate),
+        frame: Frame::new(&viewer, PATH, &params).await?,
+    })
+}
+
+pub(super) async fn close(
+    viewer: Viewer,
+    id: Result<ConnectionPath, Problem>,
+    _form: Form,
+) -> PageResult {
+    let ConnectionPath(id) = id?;
+    let done = viewer.connections().close(id).await;
+    let done = done.map(|()| format!("Connection {id} is closing. Its messages are requeued."));
+    Ok(back(&viewer, PATH, done.map_err(Into::into)))
+}
+
+pub(super) async fn cancel(
+    viewer: Viewer,
+    id: Result<ConsumerPath, Problem>,
+    form: Form,
+) -> PageResult {
+    let ConsumerPath(id) = id?;
+    let done = viewer.consumers().cancel(ConsumerId(id)).await;
+    let done = done.map(|()| format!("Consumer {id} is cancelled. It keeps its messages."));
+    Ok(back(&viewer, return_path(&form, PATH), done.map_err(Into::into)))
+}

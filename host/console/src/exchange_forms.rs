@@ -1,0 +1,142 @@
+//! The forms that define, delete, bind and publish to exchanges. Each names its exchange in the
+//! field `name`.
+
+use oncue_api_types::{argument_of_text, parse_binding};
+use oncue_core::code::Code;
+use oncue_core::definition::{Fault, Raw};
+use oncue_core::exchange::{Arguments, Binding, Destination, ExchangeName};
+use oncue_core::names::QueueName;
+use oncue_manager::ApiError;
+use oncue_manager::contract::routing::Publish;
+use oncue_server::web::Problem;
+
+use super::exchanges::{PATH, named};
+use super::form::{Form, back, confirmed};
+use super::page::{PageError, PageResult};
+use super::topology::address_of;
+use super::viewer::Viewer;
+use super::{format, put_form};
+
+/// The maximum number of lines in a list of properties or arguments.
+const MAX_PAIRS: usize = 256;
+
+/// The maximum size of the JSON that identifies a binding, in bytes.
+const MAX_BINDING: usize = 256 << 10;
+
+/// Reads one `name=value` pair from each line.
+pub(super) fn pairs(text: &str) -> Result<Vec<(String, String)>, PageError> {
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    let pairs = lines.take(MAX_PAIRS + 1).map(|line| {
+        let (name, value) = line.split_once('=')?;
+        Some((name.trim().to_owned(), value.trim().to_owned()))
+    });
+    let pairs: Option<Vec<_>> = pairs.collect();
+    pairs.filter(|it| it.len() <= MAX_PAIRS).ok_or_else(|| {
+        let detail = format!("a list cannot be read; write up to {MAX_PAIRS} lines of name=value");
+        Problem::new(Code::InvalidParameter, detail).into()
+    })
+}
+
+/// Returns the form's exchange, and records it for the audit log.
+fn exchange(viewer: &Viewer, form: &Form) -> Result<ExchangeName, PageError> {
+    viewer.name_object(form.text("name"));
+    Ok(named(form)?)
+}
+
+/// Defines an exchange, or replaces its attributes with the form's.
+pub(super) async fn define(viewer: Viewer, form: Form) -> PageResult {
+    let name = exchange(&viewer, &form)?;
+    let subscribers = form.text("subscribers").split([',', ' ']);
+    let subscribers = subscribers.filter(|it| !it.is_empty()).map(Raw::text);
+    let fields = [
+        ("type", Raw::text(form.text("type"))),
+        ("alternate", form.get("alternate").map_or(Raw::Null, Raw::text)),
+        ("subscribers", Raw::List(subscribers.take(MAX_PAIRS).collect())),
+        ("internal", Raw::Boolean(form.is_on("internal"))),
+        ("auto-delete", Raw::Boolean(form.is_on("auto-delete"))),
+    ];
+    let patch = Raw::Table(fields.map(|(name, raw)| (name.to_owned(), raw)).into());
+    let exists = viewer.exchanges().show(&name).is_ok();
+    let done = if exists && form.is_on("new") {
+        let detail = format!("exchange \"{name}\" already exists; alter it here");
+        Err(ApiError::new(Code::ExchangeMismatch, detail))
+    } else {
+        viewer.exchanges().patch(&name, &patch).await
+    };
+    let path = match exists || done.is_ok() {
+        true => address_of(&name),
+        false => PATH.to_owned(),
+    };
+    let done = done.map(|(_, is_new)| match is_new {
+        true => format!("Exchange \"{name}\" is defined."),
+        false => format!("Exchange \"{name}\" is altered."),
+    });
+    Ok(back(&viewer, &path, done.map_err(Into::into)))
+}
+
+/// Deletes an exchange with its bindings, if the user typed the word that confirms it.
+pub(super) async fn delete(viewer: Viewer, form: Form) -> PageResult {
+    let name = exchange(&viewer, &form)?;
+    let done = async {
+        confirmed(&form, "delete")?;
+        viewer.exchanges().delete_existing(&name, true).await?;
+        Ok::<_, PageError>(format!("Exchange \"{name}\" is deleted."))
+    };
+    let done = done.await;
+    Ok(back(&viewer, PATH, done))
+}
+
+pub(super) async fn bind(viewer: Viewer, form: Form) -> PageResult {
+    let name = named(&form)?;
+    let done = async {
+        let to = form.text("destination");
+        let destination = match form.text("kind") {
+            "exchange" => Destination::Exchange(ExchangeName::new(to).map_err(ApiError::from)?),
+            _ => Destination::Queue(QueueName::new(to.trim()).map_err(Problem::from)?),
+        };
+        let arguments = pairs(form.text("arguments"))?.into_iter();
+        let arguments = arguments.map(|(name, value)| (name, argument_of_text(&value)));
+        let binding = Binding {
+            arguments: Arguments(arguments.collect()),
+            ..Binding::new(name.clone(), destination, form.text("key"))
+        };
+        Ok::<_, PageError>(match viewer.exchanges().bind(binding.clone()).await? {
+            true => format!("The binding from {binding} is added."),
+            false => format!("The binding from {binding} already existed."),
+        })
+    };
+    let done = done.await;
+    Ok(back(&viewer, &address_of(&name), done))
+}
+
+/// Removes the binding that the field `binding` holds as JSON.
+pub(super) async fn unbind(viewer: Viewer, form: Form) -> PageResult {
+    let json = Some(form.text("binding")).filter(|it| it.len() <= MAX_BINDING);
+    let raw: Option<Raw> = json.and_then(|json| serde_json::from_str(json).ok());
+    let unreadable = || vec![Fault::new("binding", "cannot be read; reload the page")];
+    let binding = raw.ok_or_else(unreadable).and_then(|raw| parse_binding(&raw));
+    let binding = binding.map_err(|it| Problem::with_faults(Code::InvalidDefinition, it))?;
+    let done = viewer.exchanges().unbind(binding.clone()).await;
+    // An auto-delete exchange goes with its last binding.
+    let path = match viewer.exchanges().show(&binding.source) {
+        Ok(_) => address_of(&binding.source),
+        Err(_) => PATH.to_owned(),
+    };
+    let done = done.map(|_| format!("The binding from {binding} is removed."));
+    Ok(back(&viewer, &path, done.map_err(Into::into)))
+}
+
+pub(super) async fn publish(viewer: Viewer, form: Form) -> PageResult {
+    let name = exchange(&viewer, &form)?;
+    let done = async {
+        viewer.exchanges().prepare_publish(&name)?;
+        let message = put_form::read(&form);
+        let (options, body) = message.map_err(|it| Problem::with_faults(Code::InvalidMessage, it))?;
+        let (exchange, key) = (name.clone(), form.text("key").to_owned());
+        let publish = Publish { exchange, key, body, options };
+        let queues = viewer.exchanges().publish_counted(publish, false).await?;
+        Ok::<_, PageError>(format!("The message is on {}.", format::of(queues.into(), "queue")))
+    };
+    let done = done.await;
+    Ok(back(&viewer, &address_of(&name), done))
+}
