@@ -19,6 +19,7 @@ Examples:
   oncue apply -f definitions.toml --dry-run
   oncue apply -f definitions.toml
   oncue export --url http://old:7373 | oncue apply --url http://new:7373 -f -
+  oncue apply -f rabbitmq.json --vhost shop
 
 For each queue and process in the file, the operator-set values are replaced by those in the \
 file. An attribute that the file omits reverts to the manifest's value or the default. Queues and \
@@ -27,7 +28,10 @@ processes that are not in the file are left unchanged.
 The file is applied atomically: if the host rejects any definition, nothing changes. Each change \
 is printed on a line marked + (added), ~ (changed) or - (removed). With --dry-run, the host \
 reports the same changes and errors without applying them. Applying the same file again has no \
-effect.";
+effect. Bindings are only added, never removed.
+
+A file from \"rabbitmqctl export_definitions\" is recognised. Its durable queues, exchanges and \
+bindings are applied, and everything that cannot be imported is listed with the reason.";
 
 /// Arguments of `export`.
 #[derive(Args, Debug)]
@@ -48,4 +52,7 @@ pub(crate) struct ApplyArgs {
     /// Show what would change without applying it
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Virtual host to import, if RabbitMQ's definitions have several
+    #[arg(long, value_name = "NAME")]
+    pub(crate) vhost: Option<String>,
 }

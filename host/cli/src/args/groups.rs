@@ -7,15 +7,15 @@ use clap::Command;
 /// The command groups in the top-level help, in display order. Each entry is a heading and a
 /// space-separated list of commands.
 const GROUPS: [(&str, &str); 6] = [
-    ("Messages", "put get browse message lease dlq redrive"),
+    ("Messages", "put publish get browse message lease dlq redrive"),
     (
         "Queues and plugins",
-        "queue process plugin state schedule channel database target trigger pause resume export \
-         apply mqsc",
+        "queue exchange process plugin state schedule channel database target trigger pause \
+         resume export apply mqsc",
     ),
     (
         "Monitoring",
-        "status top explain alarms hosts workers tasks task logs ledger check",
+        "status top explain alarms connection consumer hosts workers tasks task logs ledger check",
     ),
     ("Handler development", "new dev run test replay wit"),
     (

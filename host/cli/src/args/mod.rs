@@ -8,6 +8,7 @@ pub(crate) mod attributes;
 pub(crate) mod backup;
 pub(crate) mod channel;
 pub(crate) mod check;
+pub(crate) mod clients;
 pub(crate) mod database;
 pub(crate) mod dead_letters;
 pub(crate) mod definitions;
@@ -15,6 +16,7 @@ pub(crate) mod definitions;
 pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod drain;
+pub(crate) mod exchange;
 pub(crate) mod files;
 mod groups;
 pub(crate) mod home;
@@ -196,6 +198,8 @@ pub(crate) enum Command {
     Dev(dev::DevArgs),
     /// Put messages on a queue
     Put(messages::PutArgs),
+    /// Publish a message to an exchange, which routes it to all matching queues
+    Publish(exchange::PublishArgs),
     /// Get messages from a queue, print them and acknowledge them
     Get(messages::GetArgs),
     /// List the messages on a queue without removing them
@@ -214,6 +218,15 @@ pub(crate) enum Command {
     /// Define, show and change queues
     #[command(subcommand)]
     Queue(definitions::QueueCommand),
+    /// Define exchanges and bindings, and show where a message would go
+    #[command(subcommand, after_long_help = exchange::EXAMPLES)]
+    Exchange(exchange::ExchangeCommand),
+    /// List or close the connections of AMQP clients
+    #[command(subcommand)]
+    Connection(clients::ConnectionCommand),
+    /// List or cancel the consumers of AMQP clients
+    #[command(subcommand)]
+    Consumer(clients::ConsumerCommand),
     /// List queue schedules, or run a schedule now
     #[command(subcommand)]
     Schedule(definitions::ScheduleCommand),
@@ -226,9 +239,9 @@ pub(crate) enum Command {
     /// Define, test and monitor the PostgreSQL databases that handlers use
     #[command(subcommand, after_long_help = database::EXAMPLES)]
     Database(database::DatabaseCommand),
-    /// Export queue, process, channel and database definitions
+    /// Export the definitions of queues, exchanges, processes, channels and databases
     Export(files::ExportArgs),
-    /// Apply a definitions file and show what changed
+    /// Apply a definitions file, oncue's or RabbitMQ's, and show what changed
     Apply(files::ApplyArgs),
     /// Run an IBM MQ MQSC script
     Mqsc(mqsc::MqscArgs),

@@ -19,7 +19,7 @@ const VERBS: [&str; 8] = [
 /// Maps each oncue command to the names that other tools use for it, so that the CLI can suggest
 /// the right command. An upper-case word such as `QUEUE` is replaced by the user's remaining
 /// arguments.
-const COMMANDS: [(&str, &[&str]); 23] = [
+const COMMANDS: [(&str, &[&str]); 27] = [
     (
         "browse QUEUE",
         &[
@@ -35,7 +35,6 @@ const COMMANDS: [(&str, &[&str]); 23] = [
         "put QUEUE",
         &[
             "send",
-            "publish",
             "push",
             "enqueue",
             "produce",
@@ -58,6 +57,10 @@ const COMMANDS: [(&str, &[&str]); 23] = [
     ("explain QUEUE", &["why", "queue explain"]),
     ("queue list", &["queues"]),
     ("queue show QUEUE", &["depth", "count"]),
+    ("exchange list", &["exchanges"]),
+    ("exchange bindings", &["bindings", "binding", "binding list"]),
+    ("connection list", &["connections"]),
+    ("consumer list", &["consumers"]),
     ("plugin list", &["plugins", "handlers"]),
     ("process list", &["processes"]),
     ("channel list", &["channels", "channel status"]),

@@ -7,8 +7,8 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
 
 use super::{
-    Context, alarms, audit, backup, browse, channel, check, config, database, dead_letters,
-    definitions, doctor, drain, explain, get, handover, hosts, lease, logs, message, mqsc, plugin,
+    Context, alarms, audit, backup, browse, channel, check, clients, config, database, dead_letters,
+    definitions, doctor, drain, exchange, explain, get, handover, hosts, lease, logs, message, mqsc, plugin,
     process, put, queue, replay, schedule, shell, state, status, target, task, token, top, trigger,
     verify, workers,
 };
@@ -36,6 +36,7 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
 fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
     match &cli.command {
         Command::Put(args) => put::run(context, args),
+        Command::Publish(args) => exchange::publish(context, args),
         Command::Get(args) => get::run(context, args),
         Command::Browse(args) => browse::run(context, args),
         Command::Message(command) => message::run(context, command),
@@ -43,6 +44,9 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Redrive(args) => dead_letters::redrive_top_level(context, args),
         Command::Dlq(command) => dead_letters::run(context, command),
         Command::Queue(command) => queue::run(context, command),
+        Command::Exchange(command) => exchange::run(context, command),
+        Command::Connection(command) => clients::connection(context, command),
+        Command::Consumer(command) => clients::consumer(context, command),
         Command::Schedule(command) => schedule::run(context, command),
         Command::Process(command) => process::run(context, command),
         Command::Channel(command) => channel::run(context, command),

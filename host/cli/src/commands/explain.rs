@@ -23,6 +23,10 @@ pub(super) fn run(context: &Context, args: &ExplainArgs) -> Result<(), Failure> 
         context.screen.line("")?;
         context.screen.table(&conditions(&explanation), "")?;
         context.screen.line("")?;
+        if !explanation.consumers.is_empty() {
+            context.screen.table(&super::clients::consumers(&explanation.consumers), "")?;
+            context.screen.line("")?;
+        }
         context.screen.text(&footer(&explanation))
     })
 }

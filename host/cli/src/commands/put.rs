@@ -49,7 +49,7 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
         putter.lines(args)?;
         return putter.finish();
     }
-    let body = read_body(args)?;
+    let body = read_body(args.body.as_deref(), args.file.as_deref())?;
     if looks_like_json_lines(&body) {
         context.screen.say(
             "these JSON lines are put as a single message; use --lines to put one message \
@@ -84,6 +84,11 @@ pub(super) fn fields_json(args: &FieldArgs) -> Result<Map<String, Value>, Failur
         .filter(|(name, _)| name == IDEMPOTENCY_KEY);
     json.extend(keys.map(|(name, key)| (name, key.into())));
     Ok(json)
+}
+
+/// Adds the command-line options that set message fields to the request for a single message.
+pub(super) fn with_fields(request: Request, args: &FieldArgs) -> Request {
+    Fields::new(args).add_to(request)
 }
 
 /// A message's fields as HTTP headers, collected from the dedicated options and from `-H`.
@@ -147,6 +152,23 @@ impl Fields {
 }
 
 impl Fields {
+    /// Adds the fields to the request for a single message.
+    fn add_to(&self, mut request: Request) -> Request {
+        let mut packed = Vec::new();
+        for (name, text) in &self.0 {
+            match name.strip_prefix(PROPERTY_PREFIX) {
+                Some(property) if self.0.len() > MAX_HEADERS => {
+                    packed.push((decode_header(property.as_bytes()), text.as_str()))
+                }
+                _ => request = request.header(name, text),
+            }
+        }
+        if !packed.is_empty() {
+            request = request.properties(&packed);
+        }
+        request
+    }
+
     /// Returns the error text for a put of `count` messages whose outcome is unknown. Retrying is
     /// safe with an idempotency key, and may create duplicates without one.
     fn when_unknown(&self, queue: &str, count: u64) -> String {
@@ -200,22 +222,10 @@ impl Putter<'_> {
     /// Puts a single message. The body is sent raw instead of inside JSON, so that it can be as
     /// large as the host allows.
     fn one(&mut self, body: Vec<u8>) -> Result<(), Failure> {
-        let mut request = Request::post(&["queues", self.queue, "messages"])
+        let request = Request::post(&["queues", self.queue, "messages"])
             .body(body)
             .when_unknown(self.fields.when_unknown(self.queue, 1));
-        let mut packed = Vec::new();
-        for (name, text) in &self.fields.0 {
-            match name.strip_prefix(PROPERTY_PREFIX) {
-                Some(property) if self.fields.0.len() > MAX_HEADERS => {
-                    packed.push((decode_header(property.as_bytes()), text.as_str()))
-                }
-                _ => request = request.header(name, text),
-            }
-        }
-        if !packed.is_empty() {
-            request = request.properties(&packed);
-        }
-        let answer = self.context.client.ask(request)?;
+        let answer = self.context.client.ask(self.fields.add_to(request))?;
         self.put += 1;
         if self.context.screen.is_json() {
             return self.context.screen.json(&answer);
@@ -340,9 +350,9 @@ fn open(path: &Path) -> Result<File, Failure> {
 }
 
 /// Reads the message body from the argument, a file or stdin.
-fn read_body(args: &PutArgs) -> Result<Vec<u8>, Failure> {
-    match (&args.body, &args.file) {
-        (Some(body), _) if body != "-" => Ok(body.clone().into_bytes()),
+pub(super) fn read_body(body: Option<&str>, file: Option<&Path>) -> Result<Vec<u8>, Failure> {
+    match (body, file) {
+        (Some(body), _) if body != "-" => Ok(body.as_bytes().to_vec()),
         (Some(_), _) => read_whole("stdin", io::stdin().lock()),
         (None, Some(path)) => read_whole(&path.display().to_string(), open(path)?),
         (None, None) => {

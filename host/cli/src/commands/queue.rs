@@ -1,6 +1,7 @@
 //! The `queue` commands.
 
-use oncue_api_types::client::{Cleared, QueueView, QueuesPage, Retried};
+use oncue_api_types::client::{Cleared, DeclarationView, QueueView, QueuesPage, Retried};
+use oncue_core::amqp;
 use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
@@ -128,9 +129,29 @@ fn show(context: &Context, args: &QueueArg) -> Result<(), Failure> {
             screen.text(&failures::line(failures))?;
         }
         screen.table(&counts(&view), "")?;
+        if let Some(declaration) = &view.declaration {
+            screen.line("")?;
+            screen.table(&declared(&view.name, declaration), "")?;
+        }
         screen.line("")?;
         screen.table(&attributes(&view.attributes, &view.origins), "")
     })
+}
+
+/// Builds a table of the flags and arguments with which a client declared a queue.
+fn declared(name: &str, declaration: &DeclarationView) -> Table {
+    let mut table = Table::new(&["DECLARATION", "VALUE"]);
+    table.row(cells!["amqp-name", amqp::names::decode(name).into_owned()]);
+    table.row(cells!["declared-by", declaration.declared_by]);
+    table.row(cells!["durable", declaration.durable]);
+    table.row(cells!["exclusive", declaration.exclusive]);
+    table.row(cells!["auto-delete", declaration.auto_delete]);
+    for (argument, value) in &declaration.arguments {
+        table.row(cells![*argument, *value]);
+    }
+    table.row(cells!["dead-lettered", declaration.dead_lettered]);
+    table.row(cells!["dropped", declaration.dropped]);
+    table
 }
 
 fn headline(view: &QueueView) -> String {

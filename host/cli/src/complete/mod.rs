@@ -96,6 +96,7 @@ fn list_of(command: &Command, matches: &ArgMatches) -> Option<&'static str> {
         _ if marked.get_value_hint() == ValueHint::AnyPath => None,
         ("QUEUE", _) | (_, Some("backout-queue")) => Some("queues"),
         ("PROCESS", _) | (_, Some("process")) => Some("processes"),
+        ("EXCHANGE", _) => Some("exchanges"),
         ("CHANNEL", _) => Some("channels"),
         ("DATABASE", _) | (_, Some("grants.database")) => Some("databases"),
         ("PLUGIN", _) => Some("plugins"),

@@ -12,19 +12,23 @@ use oncue_terminal::render::values::items;
 use serde_json::{Value, json};
 
 use super::writing::toml_of;
-use super::{Context, ObjectKind, document, nested, reading};
+use super::{Context, ObjectKind, document, nested, reading, topology};
 use crate::args::files::ApplyArgs;
 use crate::client::{Request, decode};
 
 /// Applies a definitions file to the host and prints the changes.
 pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<(), Failure> {
-    let wanted = reading::file(&args.file)?;
+    let mut file = reading::file(&args.file, args.vhost.as_deref())?;
+    if file.skipped.is_some() {
+        topology::keep_subscribers(context, &mut file.topology)?;
+    }
+    let wanted = &file.objects;
     let tables = ObjectKind::ALL.map(|what| {
         let of_kind = wanted.iter().filter(|one| one.what == what);
         let named = of_kind.map(|one| (one.name.clone(), nested(one.entries.iter())));
         (what.word().to_owned(), Value::Object(named.collect()))
     });
-    let body = document(tables.into_iter().collect());
+    let body = document(tables.into_iter().chain(topology::tables(&file.topology)).collect());
     let path: &[&str] = if args.dry_run {
         &["definitions", "changes"]
     } else {
@@ -35,7 +39,11 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     let screen = &context.screen;
     if screen.is_json() {
         let changes = items(&answer["changes"]);
-        return screen.json(&json!({ "changes": changes, "dry-run": args.dry_run }));
+        let mut report = json!({ "changes": changes, "dry-run": args.dry_run });
+        if let Some(skipped) = &file.skipped {
+            report["not-imported"] = json!(skipped);
+        }
+        return screen.json(&report);
     }
     let Changes { changes } = decode(&answer)?;
     for change in &changes {
@@ -43,7 +51,16 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     }
     let changed: BTreeSet<(String, String)> =
         changes.into_iter().map(|it| (it.what, it.name)).collect();
-    screen.say(&summary(wanted.len(), changed.len(), args.dry_run));
+    let skipped = file.skipped.unwrap_or_default();
+    for it in &skipped {
+        let line = format!("! {} \"{}\" is not imported: {}", it.what, it.name, it.reason);
+        screen.line(&escape_line(&line))?;
+    }
+    let mut summary = summary(wanted.len() + file.topology.count(), changed.len(), args.dry_run);
+    if !skipped.is_empty() {
+        summary.push_str(&format!("; {} not imported (marked !)", skipped.len()));
+    }
+    screen.say(&summary);
     if !args.dry_run && !changed.is_empty() {
         warn_of_queues(context, &changed);
     }

@@ -5,7 +5,7 @@ use super::{HostDefinition, writing};
 
 /// Parses a definitions file as `apply` does, and writes it back as `export` does.
 pub fn rewrite_definitions(text: &str) -> Result<String, String> {
-    let definitions = reading::definitions(text).map_err(|faults| faults.join("\n"))?;
+    let file = reading::definitions(text, None).map_err(|faults| faults.join("\n"))?;
     let table = |FileDefinition {
                      what,
                      name,
@@ -17,10 +17,12 @@ pub fn rewrite_definitions(text: &str) -> Result<String, String> {
                 name,
                 effective: Vec::new(),
                 has_plugin: false,
+                declaration: None,
             },
             &entries,
             false,
         )
     };
-    Ok(definitions.into_iter().map(table).collect())
+    let objects: String = file.objects.into_iter().map(table).collect();
+    Ok(objects + &writing::topology(&file.topology))
 }

@@ -6,7 +6,9 @@
 mod apply;
 mod export;
 pub(crate) mod fuzzing;
+mod rabbitmq;
 mod reading;
+mod topology;
 mod writing;
 
 use oncue_core::definition::{
@@ -79,6 +81,8 @@ pub(super) struct HostDefinition {
     pub(super) effective: Vec<(AttributeEntry, String)>,
     /// Whether this definition is a process that has a plugin file, with or without a manifest.
     has_plugin: bool,
+    /// The queue's entry in the table `declared`, if a client declared the queue.
+    declaration: Option<Value>,
 }
 
 impl HostDefinition {
@@ -95,6 +99,7 @@ impl HostDefinition {
             name: plain(at(view, "name")),
             effective: effective.collect(),
             has_plugin: what == ObjectKind::Process && at(view, "component") != "missing",
+            declaration: topology::declaration_of(view),
         }
     }
 
@@ -115,7 +120,8 @@ impl HostDefinition {
     }
 }
 
-/// Fetches all definitions from the host, sorted by kind and then by name.
+/// Fetches all definitions from the host, sorted by kind and then by name. Temporary queues are
+/// left out.
 fn defined(context: &Context) -> Result<Vec<HostDefinition>, Failure> {
     let mut all = Vec::new();
     for what in ObjectKind::ALL {
@@ -127,6 +133,7 @@ fn defined(context: &Context) -> Result<Vec<HostDefinition>, Failure> {
         };
         let mut of_kind: Vec<HostDefinition> = items(&views)
             .iter()
+            .filter(|view| !topology::is_temporary(view))
             .map(|view| HostDefinition::of(what, view))
             .collect();
         of_kind.sort_by(|one, other| one.name.cmp(&other.name));

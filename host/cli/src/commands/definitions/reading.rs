@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use oncue_api_types::Topology;
 use oncue_core::code::Code;
 use oncue_core::definition::{
     ChannelPatch, DatabasePatch, Fault, Patch, ProcessPatch, QueueDefinition, QueuePatch, Raw,
@@ -13,13 +14,15 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::input;
 use oncue_terminal::render::values::at;
 
+use super::rabbitmq::{self, Skipped};
 use super::{AttributeEntry, ObjectKind};
 
 /// The maximum size of a definitions file, in bytes.
 const MAX_FILE: u64 = 64 << 20;
 
 /// The hint that lists the tables of a definitions file.
-const TABLES: &str = "write [queue.NAME], [process.NAME], [channel.NAME] or [database.NAME]";
+const TABLES: &str = "write [queue.NAME], [process.NAME], [channel.NAME], [database.NAME], \
+                      [exchange.NAME], [declared.NAME] or [[binding]]";
 
 /// One definition from a definitions file.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,33 +33,57 @@ pub(super) struct FileDefinition {
     pub(super) entries: Vec<AttributeEntry>,
 }
 
+/// The content of a definitions file.
+#[derive(Debug)]
+pub(super) struct DefinitionsFile {
+    /// The definitions that consist of attributes, sorted by kind (processes first) and name.
+    pub(super) objects: Vec<FileDefinition>,
+    pub(super) topology: Topology,
+    /// What cannot be imported, if the file is an export of RabbitMQ.
+    pub(super) skipped: Option<Vec<Skipped>>,
+}
+
 /// Reads and parses the definitions file at `path`, or stdin if `path` is `-`.
-pub(super) fn file(path: &Path) -> Result<Vec<FileDefinition>, Failure> {
+pub(super) fn file(path: &Path, vhost: Option<&str>) -> Result<DefinitionsFile, Failure> {
     let bytes = input::read(path, MAX_FILE)?;
     let text = decode(&bytes).map_err(|error| input::unreadable(path, error))?;
     let shown = path.display();
-    definitions(&text).map_err(|faults| {
+    definitions(&text, vhost).map_err(|faults| {
         let message = format!("file \"{shown}\" has errors; nothing was changed");
         Failure::coded(Code::InvalidDefinition, message).with_faults(faults)
     })
 }
 
-/// Parses TOML or JSON definitions and returns them sorted by kind (processes first) and name.
-pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>> {
+/// Parses TOML or JSON definitions. `vhost` selects a virtual host in an export of RabbitMQ.
+pub(super) fn definitions(text: &str, vhost: Option<&str>) -> Result<DefinitionsFile, Vec<String>> {
     let raw = if text.trim_start().starts_with('{') {
         serde_json::from_str::<Raw>(text).map_err(|error| format!("it is not valid JSON: {error}"))
     } else {
         input::parse_toml(text).map_err(|error| format!("it is not valid TOML: {error}"))
     };
     let raw = raw.map_err(|fault| vec![fault.trim_end().to_owned()])?;
+    if rabbitmq::is_export(&raw) {
+        let import = rabbitmq::convert(&raw, vhost).map_err(|fault| vec![fault])?;
+        return Ok(DefinitionsFile {
+            objects: Vec::new(),
+            topology: import.topology,
+            skipped: Some(import.skipped),
+        });
+    }
+    if vhost.is_some() {
+        return Err(vec!["it is not an export of RabbitMQ; remove --vhost".to_owned()]);
+    }
     let Raw::Table(tables) = raw else {
         return Err(vec![format!("the file has no tables; {TABLES}")]);
     };
-    let mut wanted = Vec::new();
+    let (mut wanted, mut topology) = (Vec::new(), Topology::default());
     let mut faults = Vec::new();
     for (word, table) in &tables {
         match ObjectKind::ALL.into_iter().find(|what| what.word() == word) {
             Some(what) => read_tables(what, table, &mut wanted, &mut faults),
+            None if Topology::TABLES.contains(&word.as_str()) => {
+                topology.read(word, table, &mut faults);
+            }
             None => faults.push(unknown(word)),
         }
     }
@@ -78,7 +105,11 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
         shown.push(format!("and at least {more} more; correct these first"));
     }
     if shown.is_empty() {
-        Ok(wanted)
+        Ok(DefinitionsFile {
+            objects: wanted,
+            topology,
+            skipped: None,
+        })
     } else {
         Err(shown)
     }
@@ -86,7 +117,7 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
 
 fn unknown(word: &str) -> Fault {
     let known = ObjectKind::ALL.map(ObjectKind::word);
-    let cure = match nearest(word, known) {
+    let cure = match nearest(word, known.into_iter().chain(Topology::TABLES)) {
         Some(meant) => format!("did you mean \"{meant}\"?"),
         None => TABLES.to_owned(),
     };
@@ -192,6 +223,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>> {
+        super::definitions(text, None).map(|file| file.objects)
+    }
 
     #[test]
     fn a_file_is_read_in_the_words_of_manifests() {

@@ -1,5 +1,6 @@
 //! Formats definitions as TOML in a stable order and format.
 
+use oncue_api_types::Topology;
 use oncue_core::printable::escape_json;
 use serde_json::{Map, Value};
 
@@ -39,6 +40,26 @@ pub(super) fn table(
     text
 }
 
+/// Formats exchanges, declared queues and bindings as TOML tables.
+pub(super) fn topology(topology: &Topology) -> String {
+    let mut text = String::new();
+    let mut write = |header: String, fields: &Value| {
+        text.push_str(&format!("\n{header}\n"));
+        for (name, value) in fields.as_object().into_iter().flatten() {
+            text.push_str(&format!("{name} = {}\n", toml_of(value)));
+        }
+    };
+    for (word, table) in super::topology::tables(topology) {
+        for (name, fields) in table.as_object().into_iter().flatten() {
+            write(format!("[{word}.{}]", key(name)), fields);
+        }
+        for fields in table.as_array().into_iter().flatten() {
+            write(format!("[[{word}]]"), fields);
+        }
+    }
+    text
+}
+
 /// Formats a name as a TOML key, quoting it if it contains a dot or another special character.
 fn key(name: &str) -> String {
     let is_bare = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
@@ -58,7 +79,7 @@ pub(super) fn toml_of(value: &Value) -> String {
             format!("[{}]", values.join(", "))
         }
         Value::String(written) => text(written),
-        // Only integers and booleans get here; a host never sends null.
+        // Only numbers and booleans get here; a host never sends null.
         other => other.to_string(),
     }
 }

@@ -1,0 +1,102 @@
+//! The `connection` and `consumer` commands, which list and disconnect AMQP clients.
+
+use oncue_api_types::client::{ConnectionView, ConnectionsPage, ConsumerJson, ConsumersPage};
+use oncue_core::names::QueueName;
+use oncue_terminal::cells;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::time::{format_number, format_timestamp};
+
+use super::Context;
+use crate::args::clients::{ConnectionCommand, ConsumerCommand};
+use crate::client::Request;
+
+pub(super) fn connection(context: &Context, command: &ConnectionCommand) -> Result<(), Failure> {
+    match command {
+        ConnectionCommand::List => {
+            let answer = context.client.list("connections", &[], None)?;
+            context.present(&answer, |page: ConnectionsPage| {
+                let table = connections(&page.connections);
+                context.screen.table(&table, "no AMQP client is connected")
+            })
+        }
+        ConnectionCommand::Close { connection: id } => context.perform(
+            Request::delete(&["connections", &id.to_string()]),
+            &format!("connection {id} is closing; its unacknowledged messages are requeued"),
+        ),
+    }
+}
+
+pub(super) fn consumer(context: &Context, command: &ConsumerCommand) -> Result<(), Failure> {
+    match command {
+        ConsumerCommand::List { queue } => {
+            let query = [("queue", queue.as_ref().map(QueueName::as_str))];
+            let answer = context.client.list("consumers", &query, None)?;
+            context.present(&answer, |page: ConsumersPage| {
+                let table = consumers(&page.consumers);
+                context.screen.table(&table, "no consumer is subscribed")
+            })
+        }
+        ConsumerCommand::Cancel { consumer: id } => context.perform(
+            Request::delete(&["consumers", &id.to_string()]),
+            &format!("consumer {id} is cancelled; close its connection to requeue its messages"),
+        ),
+    }
+}
+
+fn connections(connections: &[ConnectionView]) -> Table {
+    let mut table = Table::new(&[
+        ">CONNECTION",
+        "ADDRESS",
+        "IDENTITY",
+        "STATE",
+        ">CHANNELS",
+        ">CONSUMERS",
+        ">UNACKED",
+        "SINCE",
+        "CLIENT",
+    ]);
+    table.set_minor(&["SINCE"]);
+    for it in connections {
+        let state = match it.blocked {
+            true => Cell::new("blocked").tone(Tone::Warn),
+            false => Cell::new("open"),
+        };
+        let mut row = cells![it.id.to_string(), it.address, it.identity, state, it.channels];
+        let client = it.name.clone().or_else(|| it.library.clone());
+        row.extend(cells![it.consumers, it.unacked, format_timestamp(it.since), client]);
+        table.row(row);
+    }
+    table
+}
+
+/// Builds the table of consumers.
+pub(super) fn consumers(consumers: &[ConsumerJson]) -> Table {
+    let mut table = Table::new(&[
+        ">CONSUMER",
+        "QUEUE",
+        "STATE",
+        ">PREFETCH",
+        ">UNACKED",
+        ">DELIVERED",
+        ">CONNECTION",
+        "IDENTITY",
+        "TAG",
+    ]);
+    table.set_minor(&["TAG"]);
+    for it in consumers {
+        let state = match it.state.as_str() {
+            "ready" | "standby" => Cell::new(&it.state),
+            _ => Cell::new(&it.state).tone(Tone::Warn),
+        };
+        let prefetch = match it.prefetch {
+            _ if it.auto_ack => "auto-ack".to_owned(),
+            0 => "unlimited".to_owned(),
+            limit => format_number(limit.into()),
+        };
+        let mut row = cells![it.id.to_string(), it.queue, state, prefetch, it.unacked];
+        row.extend(cells![it.delivered, it.connection.to_string(), it.identity, it.tag]);
+        table.row(row);
+    }
+    table
+}

@@ -1,0 +1,244 @@
+//! Converts the definitions that RabbitMQ exports, and lists those that cannot be converted.
+//!
+//! Queues become declared queues, so that their clients can go on declaring them unchanged. For the
+//! same reason a policy is not turned into arguments: every redeclaration would then be refused.
+
+use std::collections::BTreeSet;
+
+use oncue_api_types::{ExchangeAttributes, Topology, declaration_argument};
+use oncue_core::declared::{ArgumentValue, Declaration, SERVER_PREFIX};
+use oncue_core::definition::Raw;
+use oncue_core::exchange::{
+    Argument, Arguments, Binding, Destination, ExchangeDefinition, ExchangeKind, ExchangeName,
+    ExchangeTable,
+};
+use oncue_core::names::QueueName;
+use serde::Serialize;
+
+/// The lists that hold the definitions that can be converted.
+const CONVERTED: [&str; 3] = ["exchanges", "queues", "bindings"];
+
+/// The lists that have no equivalent, with the kind of their entries and what to do instead.
+const FOREIGN: [(&str, &str, &str); 5] = [
+    ("users", "user", "clients log in with a token; see \"oncue token create --help\""),
+    ("permissions", "permissions of user", "give the user's token the same grants"),
+    ("topic_permissions", "topic permissions of user", "a grant covers a whole exchange"),
+    ("parameters", "parameter", "shovels, federation, limits and operator policies do not exist"),
+    ("global_parameters", "global parameter", "oncue has no such parameter"),
+];
+
+/// The global parameters that only identify the cluster.
+const IDENTIFIERS: [&str; 3] = ["internal_cluster_id", "cluster_name", "cluster_tags"];
+
+const NOT_DURABLE: &str = "it is not durable; its client declares it again when it connects";
+
+/// A definition that was left out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Skipped {
+    pub(super) what: String,
+    pub(super) name: String,
+    pub(super) reason: String,
+}
+
+/// The result of a conversion.
+#[derive(Debug, Default)]
+pub(super) struct Import {
+    pub(super) topology: Topology,
+    pub(super) skipped: Vec<Skipped>,
+}
+
+/// Returns whether a file has RabbitMQ's format. No table of oncue's own has any of these names.
+pub(super) fn is_export(file: &Raw) -> bool {
+    let has_list = |name: &&str| matches!(file.get(name), Some(Raw::List(_)));
+    file.get("rabbit_version").is_some() || CONVERTED.iter().chain(&["vhosts"]).any(has_list)
+}
+
+fn list<'a>(file: &'a Raw, name: &str) -> &'a [Raw] {
+    match file.get(name) {
+        Some(Raw::List(entries)) => entries,
+        _ => &[],
+    }
+}
+
+fn text<'a>(entry: &'a Raw, name: &str) -> Option<&'a str> {
+    match entry.get(name)? {
+        Raw::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
+fn flag(entry: &Raw, name: &str) -> Option<bool> {
+    match entry.get(name)? {
+        Raw::Boolean(value) => Some(*value),
+        _ => None,
+    }
+}
+
+fn fields<'a>(entry: &'a Raw, name: &str) -> &'a [(String, Raw)] {
+    match entry.get(name) {
+        Some(Raw::Table(fields)) => fields,
+        _ => &[],
+    }
+}
+
+/// Returns the virtual host to import. The export of a single virtual host names none.
+fn choose_vhost<'a>(file: &'a Raw, wanted: Option<&'a str>) -> Result<Option<&'a str>, String> {
+    let entries = CONVERTED.iter().flat_map(|name| list(file, name));
+    let used = BTreeSet::from_iter(entries.filter_map(|entry| text(entry, "vhost")));
+    let names = Vec::from_iter(used.iter().map(|name| format!("{name:?}"))).join(", ");
+    match wanted {
+        _ if used.is_empty() => Ok(None),
+        Some(wanted) if used.contains(wanted) => Ok(Some(wanted)),
+        Some(wanted) => Err(format!(
+            "it has no definitions for virtual host {wanted:?}; choose one of {names}"
+        )),
+        None if used.len() == 1 => Ok(used.first().copied()),
+        None => Err(format!(
+            "it has the virtual hosts {names}, and an oncue host has one; choose it with --vhost"
+        )),
+    }
+}
+
+/// Converts the definitions of one virtual host.
+///
+/// # Errors
+/// Fails if the file has several virtual hosts and `vhost` selects none of them.
+pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String> {
+    let vhost = choose_vhost(file, vhost)?;
+    let is_ours = |entry: &&Raw| vhost.is_none() || text(entry, "vhost").is_none_or(|it| Some(it) == vhost);
+    let ours = |name: &str| list(file, name).iter().filter(is_ours);
+    let name_of = |entry: &Raw| {
+        let name = text(entry, "name").or_else(|| text(entry, "user"));
+        name.unwrap_or_default().to_owned()
+    };
+    let mut import = Import::default();
+    let built_in = ExchangeTable::default();
+    for entry in ours("exchanges") {
+        let added = add_exchange(&mut import.topology, &built_in, entry);
+        import.note("exchange", name_of(entry), added);
+    }
+    for entry in ours("queues") {
+        let added = add_queue(&mut import.topology, entry);
+        import.note("queue", name_of(entry), added);
+    }
+    for entry in ours("bindings") {
+        let [source, destination] = ["source", "destination"].map(|it| text(entry, it).unwrap_or_default());
+        let added = import.add_binding(&built_in, entry);
+        import.note("binding", format!("{source} -> {destination}"), added);
+    }
+    for entry in ours("policies") {
+        import.note("policy", name_of(entry), Err(policy_reason(entry)));
+    }
+    for (table, what, reason) in FOREIGN {
+        let names = ours(table).map(name_of);
+        for name in names.filter(|it| table != "global_parameters" || !IDENTIFIERS.contains(&it.as_str())) {
+            import.note(what, name, Err(reason.to_owned()));
+        }
+    }
+    for name in list(file, "vhosts").iter().map(name_of) {
+        if vhost.is_some_and(|chosen| chosen != name) {
+            let reason = "an oncue host has one; import this one into another host";
+            import.note("virtual host", name, Err(reason.to_owned()));
+        }
+    }
+    Ok(import)
+}
+
+fn policy_reason(policy: &Raw) -> String {
+    let keys = fields(policy, "definition").iter().map(|(key, _)| key.as_str());
+    format!(
+        "what matches {:?} does NOT get its {}; set the same in the clients' arguments or as \
+         queue attributes",
+        text(policy, "pattern").unwrap_or_default(),
+        Vec::from_iter(keys).join(", ")
+    )
+}
+
+fn exchange_name(text: &str) -> Result<ExchangeName, String> {
+    ExchangeName::new(text).map_err(|error| error.to_string())
+}
+
+fn add_exchange(topology: &mut Topology, built_in: &ExchangeTable, entry: &Raw) -> Result<(), String> {
+    let name = exchange_name(text(entry, "name").ok_or("it has no name")?)?;
+    if built_in.get(&name).is_some() {
+        return Ok(());
+    }
+    if name.is_reserved() {
+        return Err("it is one of RabbitMQ's own exchanges".to_owned());
+    }
+    if flag(entry, "durable") == Some(false) {
+        return Err(NOT_DURABLE.to_owned());
+    }
+    let kind = text(entry, "type").unwrap_or("direct").parse::<ExchangeKind>();
+    let alternate = entry.get("arguments").and_then(|it| text(it, "alternate-exchange"));
+    let definition = ExchangeDefinition {
+        auto_delete: flag(entry, "auto_delete").unwrap_or(false),
+        internal: flag(entry, "internal").unwrap_or(false),
+        alternate: alternate.map(exchange_name).transpose()?,
+        ..ExchangeDefinition::new(kind.map_err(|error| error.to_string())?)
+    };
+    let subscribers = Vec::new();
+    topology.exchanges.insert(name, ExchangeAttributes { definition, subscribers });
+    Ok(())
+}
+
+fn add_queue(topology: &mut Topology, entry: &Raw) -> Result<(), String> {
+    let name = text(entry, "name").ok_or("it has no name")?;
+    let name = QueueName::from_amqp(name).map_err(|error| error.to_string())?;
+    if name.is_reserved() || name.as_str().starts_with(SERVER_PREFIX) {
+        return Err("names that start with \"amq.\" or \"oncue.\" are reserved".to_owned());
+    }
+    if flag(entry, "durable") == Some(false) {
+        return Err(NOT_DURABLE.to_owned());
+    }
+    let arguments = fields(entry, "arguments").iter();
+    let arguments = arguments.map(|(name, value)| (name.as_str(), declaration_argument(value)));
+    // The type can come from the virtual host's default. An argument takes precedence.
+    let kind = text(entry, "type").map(|kind| ("x-queue-type", ArgumentValue::Text(kind)));
+    let auto_delete = flag(entry, "auto_delete").unwrap_or(false);
+    let declaration = Declaration::new(true, false, auto_delete, arguments.chain(kind));
+    topology.declared.insert(name, declaration.map_err(|error| error.to_string())?);
+    Ok(())
+}
+
+impl Import {
+    fn note(&mut self, what: &str, name: String, result: Result<(), String>) {
+        if let Err(reason) = result {
+            let what = what.to_owned();
+            self.skipped.push(Skipped { what, name, reason });
+        }
+    }
+
+    fn add_binding(&mut self, built_in: &ExchangeTable, entry: &Raw) -> Result<(), String> {
+        let topology = &mut self.topology;
+        let exchange = |field: &str| {
+            let name = exchange_name(text(entry, field).unwrap_or_default())?;
+            match topology.exchanges.contains_key(&name) || built_in.get(&name).is_some() {
+                true => Ok(name),
+                false => Err(format!("exchange \"{name}\" is not imported")),
+            }
+        };
+        let source = exchange("source")?;
+        if source.is_default() {
+            // The default exchange reaches every queue without bindings.
+            return Ok(());
+        }
+        let destination = match text(entry, "destination_type") {
+            Some("exchange") => Destination::Exchange(exchange("destination")?),
+            _ => {
+                let queue = QueueName::from_amqp(text(entry, "destination").unwrap_or_default());
+                let queue = queue.ok().filter(|it| topology.declared.contains_key(it));
+                Destination::Queue(queue.ok_or("its queue is not imported")?)
+            }
+        };
+        let arguments = fields(entry, "arguments").iter();
+        let arguments = arguments.map(|(name, value)| Some((name.clone(), Argument::of_raw(value)?)));
+        let nested = "an argument is a list or a table; let its client bind it when it connects";
+        let key = text(entry, "routing_key").unwrap_or_default();
+        topology.bindings.insert(Binding {
+            arguments: Arguments(arguments.collect::<Option<_>>().ok_or(nested)?),
+            ..Binding::new(source, destination, key)
+        });
+        Ok(())
+    }
+}

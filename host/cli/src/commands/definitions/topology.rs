@@ -1,0 +1,93 @@
+//! Fetches a host's exchanges, declared queues and bindings for `export` and `apply`.
+
+use std::collections::BTreeSet;
+
+use oncue_api_types::{Topology, declaration_to_raw};
+use oncue_core::definition::{Pattern, Raw, list_faults};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::{items, plain};
+use serde_json::{Map, Value, json};
+
+use super::{Context, HostDefinition, ObjectKind, is_unknown_route};
+
+/// Fetches a list that older hosts do not have.
+fn list(context: &Context, name: &str) -> Result<Vec<Value>, Failure> {
+    match context.client.list(name, &[], None) {
+        Err(failure) if is_unknown_route(&failure) => Ok(Vec::new()),
+        page => Ok(items(&page?[name]).to_vec()),
+    }
+}
+
+/// Copies the named fields of an object.
+fn pick(view: &Value, fields: &[&str]) -> Value {
+    let found = fields.iter().filter_map(|it| Some(((*it).to_owned(), view.get(it)?.clone())));
+    Value::Object(found.collect())
+}
+
+/// Returns whether a client declared a queue as transient, or let the host name it.
+pub(super) fn is_temporary(queue: &Value) -> bool {
+    let declaration = &queue["declaration"];
+    declaration["durable"] == false || (declaration.is_object() && plain(&queue["name"]).starts_with("amq."))
+}
+
+/// Returns a declared queue's entry for the table `declared`.
+pub(super) fn declaration_of(queue: &Value) -> Option<Value> {
+    let declaration = &queue["declaration"];
+    let arguments = declaration["arguments"].as_object()?.iter();
+    let arguments = arguments.map(|(name, it)| (name.as_str(), it.as_str().map(str::to_owned)));
+    let raw = declaration_to_raw(declaration["auto-delete"] == true, arguments.collect());
+    Some(json!(raw))
+}
+
+/// Returns the part of the topology that is meant to last. `defined` has all lasting queues.
+pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Topology, Failure> {
+    let mut exchanges = Map::new();
+    for view in list(context, "exchanges")? {
+        let name = view["name"].as_str().unwrap_or_default();
+        let is_built_in = name.is_empty() || name.starts_with("amq.");
+        if view["durable"] == true && (!is_built_in || !items(&view["subscribers"]).is_empty()) {
+            let fields = ["type", "auto-delete", "internal", "alternate", "subscribers"];
+            exchanges.insert(name.to_owned(), pick(&view, &fields));
+        }
+    }
+    let queues = || defined.iter().filter(|it| it.what == ObjectKind::Queue);
+    let declared = queues().filter_map(|it| Some((it.name.clone(), it.declaration.clone()?)));
+    let lasting = BTreeSet::from_iter(queues().map(|it| it.name.clone()));
+    let mut bindings = list(context, "bindings")?;
+    bindings.retain(|it| {
+        let has_queue = it["queue"].is_null() || lasting.contains(&plain(&it["queue"]));
+        it["durable"] == true && it["plugin"].is_null() && has_queue
+    });
+    let fields = ["exchange", "queue", "to-exchange", "key", "arguments"];
+    let bindings = Vec::from_iter(bindings.iter().map(|it| pick(it, &fields)));
+    let tables = [exchanges.into(), Value::Object(declared.collect()), json!(bindings)];
+    let (mut topology, mut faults) = (Topology::default(), Vec::new());
+    for (name, table) in Topology::TABLES.into_iter().zip(tables) {
+        let raw: Raw = serde_json::from_value(table).unwrap_or_default();
+        topology.read(name, &raw, &mut faults);
+    }
+    if faults.is_empty() {
+        return Ok(topology);
+    }
+    let faults = list_faults(&faults);
+    let message = format!("the host has definitions that this version cannot export: {faults}");
+    Err(Failure::new(Exit::Failed, message))
+}
+
+/// Gives each exchange the subscribers that it has on the host. An export of RabbitMQ has none, so
+/// importing it a second time would otherwise remove the bindings of plugins.
+pub(super) fn keep_subscribers(context: &Context, topology: &mut Topology) -> Result<(), Failure> {
+    for view in list(context, "exchanges")? {
+        if let Some(exchange) = topology.exchanges.get_mut(view["name"].as_str().unwrap_or_default()) {
+            let patterns = items(&view["subscribers"]).iter().filter_map(Value::as_str);
+            exchange.subscribers = patterns.filter_map(|it| Pattern::new(it).ok()).collect();
+        }
+    }
+    Ok(())
+}
+
+/// Returns the tables of a topology as JSON.
+pub(super) fn tables(topology: &Topology) -> impl Iterator<Item = (String, Value)> + use<> {
+    let tables = topology.to_tables().into_iter();
+    tables.map(|(name, raw)| (name.to_owned(), json!(raw)))
+}

@@ -1,0 +1,262 @@
+//! The `exchange` commands, which manage exchanges and bindings, and the `publish` command.
+
+use oncue_api_types::client::{
+    BindingChanged, BindingRule, BindingView, BindingsPage, ExchangeView, ExchangesPage,
+    PublishAnswer, RouteTrace,
+};
+use oncue_api_types::{argument_of_text, binding_to_raw};
+use oncue_core::escape::encode_url_part;
+use oncue_core::exchange::{Arguments, Binding, Destination, ExchangeName};
+use oncue_core::names::QueueName;
+use oncue_terminal::cells;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::table::Table;
+use oncue_terminal::render::text::escape_line;
+use oncue_terminal::render::time::{format_number, number_of};
+use serde_json::{Map, Value, json};
+
+use super::{Context, done, put};
+use crate::args::exchange::{
+    BindArgs, BindingsArgs, DefineArgs, DeleteArgs, ExchangeCommand, PublishArgs, RouteArgs,
+};
+use crate::client::{Request, decode};
+
+/// The number of bindings that `exchange show` lists.
+const SHOWN_BINDINGS: usize = 100;
+
+pub(super) fn run(context: &Context, command: &ExchangeCommand) -> Result<(), Failure> {
+    match command {
+        ExchangeCommand::List => {
+            let answer = context.client.list("exchanges", &[], None)?;
+            context.present(&answer, |page: ExchangesPage| {
+                let empty = "the token has no right on any exchange";
+                context.screen.table(&exchanges(&page.exchanges), empty)
+            })
+        }
+        ExchangeCommand::Show(args) => show(context, &args.exchange),
+        ExchangeCommand::Define(args) => define(context, args),
+        ExchangeCommand::Delete(args) => delete(context, args),
+        ExchangeCommand::Bind(args) => bind(context, args),
+        ExchangeCommand::Unbind(args) => unbind(context, args),
+        ExchangeCommand::Bindings(args) => list_bindings(context, args),
+        ExchangeCommand::Route(args) => route(context, args),
+    }
+}
+
+/// Returns an exchange's name for a table.
+fn shown(name: &str) -> &str {
+    if name.is_empty() { "(default)" } else { name }
+}
+
+fn exchanges(exchanges: &[ExchangeView]) -> Table {
+    let titles = ["EXCHANGE", "TYPE", ">BINDINGS", ">PUBLISHED", ">UNROUTABLE", "ATTRIBUTES"];
+    let mut table = Table::new(&titles);
+    for it in exchanges {
+        let flags = [
+            (!it.durable, "transient"),
+            (it.auto_delete, "auto-delete"),
+            (it.internal, "internal"),
+        ];
+        let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
+        let mut attributes = Vec::from_iter(flags.map(|(_, word)| word.to_owned()));
+        attributes.extend((it.alternate.iter()).map(|name| format!("alternate={}", shown(name))));
+        let name = shown(&it.name);
+        table.row(cells![name, it.kind, it.bindings, it.published, it.unroutable, attributes]);
+    }
+    table
+}
+
+fn destination(rule: &BindingRule) -> String {
+    match (&rule.queue, &rule.to_exchange) {
+        (Some(queue), _) => format!("queue {queue}"),
+        (None, to) => format!("exchange {}", shown(to.as_deref().unwrap_or_default())),
+    }
+}
+
+/// Describes what a binding matches: its key, followed by its arguments.
+fn condition(rule: &BindingRule) -> String {
+    let key = Some(rule.key.clone()).filter(|key| !key.is_empty());
+    let arguments = rule.arguments.iter();
+    let arguments = arguments.map(|(name, value)| format!("{name}={value}"));
+    Vec::from_iter(key.into_iter().chain(arguments)).join(" ")
+}
+
+fn bindings(bindings: &[BindingView]) -> Table {
+    let mut table = Table::new(&["EXCHANGE", "MATCHES", "DESTINATION", "LIFETIME"]);
+    for it in bindings {
+        let lifetime = match &it.plugin {
+            Some(plugin) => format!("manifest of {plugin}"),
+            None if it.durable => "durable".to_owned(),
+            None => "transient".to_owned(),
+        };
+        let rule = &it.rule;
+        table.row(cells![rule.exchange, condition(rule), destination(rule), lifetime]);
+    }
+    table
+}
+
+fn list_bindings(context: &Context, args: &BindingsArgs) -> Result<(), Failure> {
+    let query = [
+        ("exchange", args.exchange.as_ref().map(ExchangeName::as_str)),
+        ("queue", args.queue.as_ref().map(QueueName::as_str)),
+    ];
+    let answer = context.client.list("bindings", &query, None)?;
+    context.present(&answer, |page: BindingsPage| {
+        context.screen.table(&bindings(&page.bindings), "no binding was found")
+    })
+}
+
+fn show(context: &Context, name: &ExchangeName) -> Result<(), Failure> {
+    let screen = &context.screen;
+    context.show(Request::get(&["exchanges", name.as_str()]), |view: ExchangeView| {
+        screen.headline(&format!("exchange \"{name}\""))?;
+        let mut facts = Table::new(&["", ""]);
+        facts.row(cells!["type", view.kind]);
+        facts.row(cells!["durable", view.durable]);
+        facts.row(cells!["auto-delete", view.auto_delete]);
+        facts.row(cells!["internal", view.internal]);
+        facts.row(cells!["alternate", view.alternate.as_deref().map(shown)]);
+        facts.row(cells!["subscribers", view.subscribers]);
+        facts.row(cells!["published", view.published]);
+        facts.row(cells!["unroutable", view.unroutable]);
+        screen.table(&facts, "")?;
+        screen.line("")?;
+        let query = [("exchange", Some(name.as_str()))];
+        let page = context.client.list("bindings", &query, Some(SHOWN_BINDINGS))?;
+        let page: BindingsPage = decode(&page)?;
+        screen.table(&bindings(&page.bindings), "no binding was found")?;
+        if page.next.is_some() {
+            let all = format_number(view.bindings);
+            screen.say(&format!("\"oncue exchange bindings\" lists all {all} bindings"));
+        }
+        Ok(())
+    })
+}
+
+fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
+    let name = &args.name.exchange;
+    let alternate = |name: &str| json!(Some(name).filter(|name| !name.is_empty()));
+    let patterns = |list: &str| {
+        let patterns = list.split(',').map(str::trim).filter(|it| !it.is_empty());
+        json!(Vec::from_iter(patterns))
+    };
+    let fields = [
+        ("type", args.kind.map(|kind| json!(kind.as_str()))),
+        ("alternate", args.alternate.as_deref().map(alternate)),
+        ("subscribers", args.subscribers.as_deref().map(patterns)),
+        ("internal", args.internal.map(Value::Bool)),
+        ("auto-delete", args.auto_delete.map(Value::Bool)),
+    ];
+    let given = fields.into_iter();
+    let given = Map::from_iter(given.filter_map(|(name, value)| Some((name.to_owned(), value?))));
+    let request = Request::put(&["exchanges", name.as_str()], &Value::Object(given));
+    let answer = context.client.send(request)?;
+    let what = match answer.status {
+        201 => "is defined",
+        _ => "already existed and now has the given attributes",
+    };
+    done(context, &answer.json()?, &format!("exchange \"{name}\" {what}"))
+}
+
+fn delete(context: &Context, args: &DeleteArgs) -> Result<(), Failure> {
+    let name = &args.name.exchange;
+    if args.force {
+        let what = format!("deleting exchange \"{name}\" with its bindings");
+        context.screen.confirm(&what, name.as_str(), args.yes)?;
+    }
+    let request = Request::delete(&["exchanges", name.as_str()]);
+    let request = request.query("force", args.force.then_some(true));
+    context.perform(request, &format!("exchange \"{name}\" is deleted"))
+}
+
+fn binding_of(args: &BindArgs) -> Result<Binding, Failure> {
+    let queue = args.queue.clone().map(Destination::Queue);
+    let destination = queue.or_else(|| args.to_exchange.clone().map(Destination::Exchange));
+    let missing = || Failure::new(Exit::Usage, "no destination is given; name a queue");
+    let given = args.argument.iter();
+    let given = given.map(|(name, value)| (name.clone(), argument_of_text(value)));
+    Ok(Binding {
+        source: args.source.exchange.clone(),
+        destination: destination.ok_or_else(missing)?,
+        key: args.key.clone().unwrap_or_default(),
+        arguments: Arguments(given.collect()),
+    })
+}
+
+fn bind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
+    let binding = binding_of(args)?;
+    let request = Request::post(&["bindings"]).json(&binding_to_raw(&binding));
+    let answer = context.client.ask(request)?;
+    let what = match decode::<BindingChanged>(&answer)?.changed {
+        true => "is added",
+        false => "already existed",
+    };
+    done(context, &answer, &format!("the binding from {binding} {what}"))
+}
+
+fn unbind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
+    let binding = binding_of(args)?;
+    let request = Request::post(&["bindings", "remove"]).json(&binding_to_raw(&binding));
+    let answer = context.client.ask(request)?;
+    if !decode::<BindingChanged>(&answer)?.changed {
+        let message = format!(
+            "there is no binding from {binding}; see \"oncue exchange bindings\" for the exact \
+             key and arguments"
+        );
+        return Err(Failure::new(Exit::NotFound, message));
+    }
+    done(context, &answer, &format!("the binding from {binding} is removed"))
+}
+
+fn route(context: &Context, args: &RouteArgs) -> Result<(), Failure> {
+    let pairs = args.property.iter();
+    let pairs = pairs.map(|(name, value)| [encode_url_part(name), encode_url_part(value)].join("="));
+    let properties = Some(Vec::from_iter(pairs).join("&")).filter(|it| !it.is_empty());
+    let request = Request::get(&["exchanges", args.name.exchange.as_str(), "route"]);
+    let request = request.query("key", args.key.as_ref()).query("properties", properties);
+    context.show(request, |trace: RouteTrace| {
+        context.screen.headline(&escape_line(&verdict(&trace)))?;
+        if trace.steps.is_empty() {
+            return Ok(());
+        }
+        let mut table = Table::new(&["EXCHANGE", "MATCHES", "DESTINATION"]);
+        for step in &trace.steps {
+            let matches = match step.alternate {
+                true => "(no binding: alternate exchange)".to_owned(),
+                false => condition(&step.rule),
+            };
+            table.row(cells![step.rule.exchange, matches, destination(&step.rule)]);
+        }
+        context.screen.line("")?;
+        context.screen.table(&table, "")
+    })
+}
+
+fn verdict(trace: &RouteTrace) -> String {
+    let count = trace.queues.len() as u64 + trace.unlisted;
+    let mut names = trace.queues.clone();
+    names.extend((trace.unlisted > 0).then(|| format!("{} not listed", trace.unlisted)));
+    match count {
+        0 => "the message would reach no queue".to_owned(),
+        _ => format!("the message would reach {}: {}", number_of(count, "queue"), names.join(", ")),
+    }
+}
+
+/// Publishes one message.
+pub(super) fn publish(context: &Context, args: &PublishArgs) -> Result<(), Failure> {
+    let name = &args.name.exchange;
+    let request = Request::post(&["exchanges", name.as_str(), "messages"])
+        .query("key", Some(&args.key))
+        .query("allow-unroutable", args.allow_unroutable.then_some(true))
+        .body(put::read_body(args.body.as_deref(), args.file.as_deref())?)
+        .when_unknown(
+            "whether the message was published is not known; with --idempotency-key a publish \
+             can be repeated safely",
+        );
+    let answer = context.client.ask(put::with_fields(request, &args.fields))?;
+    let sentence = match decode::<PublishAnswer>(&answer)?.queues {
+        0 => format!("exchange \"{name}\": no queue matched, so the message was dropped"),
+        queues => format!("exchange \"{name}\": published to {}", number_of(queues.into(), "queue")),
+    };
+    done(context, &answer, &sentence)
+}
