@@ -39,13 +39,25 @@ impl DefinitionChange {
     /// Returns the change that adds a definition.
     #[must_use]
     pub fn addition(what: Defined, name: String) -> Self {
-        Self { change: "+", what, name, attribute: None, from: None, to: None }
+        Self {
+            change: "+",
+            what,
+            name,
+            attribute: None,
+            from: None,
+            to: None,
+        }
     }
 
     /// Returns the changes to the named `attributes` of the definition that `self` adds. They begin
     /// with `self` if `before` is `None`, which stands for a new definition.
     #[must_use]
-    pub fn compare(self, attributes: &[&'static str], before: Option<Raw>, after: &Raw) -> Vec<Self> {
+    pub fn compare(
+        self,
+        attributes: &[&'static str],
+        before: Option<Raw>,
+        after: &Raw,
+    ) -> Vec<Self> {
         let mut changes = Vec::from_iter(before.is_none().then(|| self.clone()));
         for name in attributes {
             let from = before.as_ref().and_then(|layer| value_of(layer, name));

@@ -94,7 +94,10 @@ fn queue_name(text: &str) -> Result<QueueName, String> {
 fn kind(raw: &Raw) -> Result<ExchangeKind, String> {
     let word = text(raw)?;
     word.parse().map_err(|_unknown| {
-        format!("is \"{}\"; use direct, fanout, topic or headers", cut_text(word))
+        format!(
+            "is \"{}\"; use direct, fanout, topic or headers",
+            cut_text(word)
+        )
     })
 }
 
@@ -121,7 +124,14 @@ pub struct ExchangeAttributes {
 
 impl ExchangeAttributes {
     /// The names of all attributes.
-    pub const NAMES: [&str; 6] = ["type", "durable", "auto-delete", "internal", "alternate", "subscribers"];
+    pub const NAMES: [&str; 6] = [
+        "type",
+        "durable",
+        "auto-delete",
+        "internal",
+        "alternate",
+        "subscribers",
+    ];
 
     /// Reads the attributes in `raw`. Those that it omits are taken from `current`, or have their
     /// defaults if the exchange is new.
@@ -167,7 +177,10 @@ impl ExchangeAttributes {
             ("auto-delete", it.auto_delete.then_some(Raw::Boolean(true))),
             ("internal", it.internal.then_some(Raw::Boolean(true))),
             ("alternate", alternate),
-            ("subscribers", subscribers.filter(|_| !self.subscribers.is_empty())),
+            (
+                "subscribers",
+                subscribers.filter(|_| !self.subscribers.is_empty()),
+            ),
         ])
     }
 }
@@ -204,7 +217,11 @@ fn argument(raw: &Raw) -> Option<Argument> {
     };
     match raw {
         Raw::Table(entries) if entries.is_empty() => Some(Argument::Void),
-        Raw::List(list) => list.iter().map(byte).collect::<Option<_>>().map(Argument::Encoded),
+        Raw::List(list) => list
+            .iter()
+            .map(byte)
+            .collect::<Option<_>>()
+            .map(Argument::Encoded),
         scalar => Argument::of_raw(scalar),
     }
 }
@@ -262,7 +279,10 @@ pub fn parse_binding(raw: &Raw) -> Parsed<Binding> {
         }
         (None, _) => ("exchange", "is missing; name the exchange to bind to"),
         (_, None) => ("queue", "is missing; give it or \"to-exchange\""),
-        _ => ("queue", "is given together with \"to-exchange\"; remove one"),
+        _ => (
+            "queue",
+            "is given together with \"to-exchange\"; remove one",
+        ),
     };
     Err(vec![Fault::new(field, message)])
 }
@@ -282,8 +302,14 @@ pub fn binding_to_raw(binding: &Binding) -> Raw {
     table([
         ("exchange", Some(Raw::text(binding.source.as_str()))),
         destination,
-        ("key", (!binding.key.is_empty()).then(|| Raw::text(&binding.key))),
-        ("arguments", arguments.filter(|_| !binding.arguments.is_empty())),
+        (
+            "key",
+            (!binding.key.is_empty()).then(|| Raw::text(&binding.key)),
+        ),
+        (
+            "arguments",
+            arguments.filter(|_| !binding.arguments.is_empty()),
+        ),
     ])
 }
 
@@ -300,7 +326,10 @@ pub fn declaration_argument(raw: &Raw) -> ArgumentValue<'_> {
 
 /// Reads the declaration of a durable queue. Unlike a client's, it may have no unknown arguments.
 fn parse_declaration(raw: &Raw) -> Parsed<Declaration> {
-    let names = Declaration::default().arguments.shown().map(|(name, _)| name);
+    let names = Declaration::default()
+        .arguments
+        .shown()
+        .map(|(name, _)| name);
     let known = Vec::from_iter(names.into_iter().chain(["auto-delete"]));
     let (mut auto_delete, mut given) = (false, Vec::new());
     read_fields(raw, &known, &mut |name, value| {
@@ -320,7 +349,9 @@ pub fn declaration_to_raw(auto_delete: bool, arguments: Vec<(&str, Option<String
     let arguments = arguments.into_iter().map(|(name, value)| {
         let typed = |text: String| match TEXT_ARGUMENTS.contains(&name) {
             true => Raw::Text(text),
-            false => text.parse().map_or(Raw::Boolean(text == "true"), Raw::Integer),
+            false => text
+                .parse()
+                .map_or(Raw::Boolean(text == "true"), Raw::Integer),
         };
         (name, value.map(typed))
     });
@@ -378,7 +409,10 @@ impl Topology {
 
     fn read_exchange(&mut self, name: &str, raw: &Raw) -> Parsed<()> {
         let name = exchange_name(name).map_err(|message| vec![whole(message)])?;
-        match self.exchanges.insert(name, ExchangeAttributes::parse(raw, None)?) {
+        match self
+            .exchanges
+            .insert(name, ExchangeAttributes::parse(raw, None)?)
+        {
             None => Ok(()),
             Some(_) => Err(vec![whole("is given twice; remove one")]),
         }
@@ -408,7 +442,9 @@ impl Topology {
             (name.as_str(), Some(raw))
         });
         let bindings = Raw::List(self.bindings.iter().map(binding_to_raw).collect());
-        let tables = Self::TABLES.into_iter().zip([exchanges, table(declared), bindings]);
+        let tables = Self::TABLES
+            .into_iter()
+            .zip([exchanges, table(declared), bindings]);
         let empty = [Raw::Table(Vec::new()), Raw::List(Vec::new())];
         tables.filter(|(_, raw)| !empty.contains(raw)).collect()
     }

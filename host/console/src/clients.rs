@@ -71,7 +71,12 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let search = params.text("search").trim();
     let mut connections = viewer.connections().list()?;
     connections.retain(|it| {
-        let texts = [Some(&it.identity), Some(&it.address), it.name.as_ref(), it.library.as_ref()];
+        let texts = [
+            Some(&it.identity),
+            Some(&it.address),
+            it.name.as_ref(),
+            it.library.as_ref(),
+        ];
         it.id.to_string() == search || texts.iter().flatten().any(|it| it.contains(search))
     });
     let mut consumers = viewer.consumers().list(None)?;
@@ -87,7 +92,9 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         more_connections: connections.len().saturating_sub(ROWS),
         connections: connections.into_iter().take(ROWS).collect(),
         more_consumers: consumers.len().saturating_sub(ROWS),
-        consumers: (consumers.into_iter().take(ROWS)).map(|it| ConsumerRow::of(it.into(), &viewer)).collect(),
+        consumers: (consumers.into_iter().take(ROWS))
+            .map(|it| ConsumerRow::of(it.into(), &viewer))
+            .collect(),
         operates: viewer.may(Right::Operate),
         frame: Frame::new(&viewer, PATH, &params).await?,
     })
@@ -112,5 +119,9 @@ pub(super) async fn cancel(
     let ConsumerPath(id) = id?;
     let done = viewer.consumers().cancel(ConsumerId(id)).await;
     let done = done.map(|()| format!("Consumer {id} is cancelled. It keeps its messages."));
-    Ok(back(&viewer, return_path(&form, PATH), done.map_err(Into::into)))
+    Ok(back(
+        &viewer,
+        return_path(&form, PATH),
+        done.map_err(Into::into),
+    ))
 }

@@ -50,8 +50,14 @@ pub(super) async fn define(viewer: Viewer, form: Form) -> PageResult {
     let subscribers = subscribers.filter(|it| !it.is_empty()).map(Raw::text);
     let fields = [
         ("type", Raw::text(form.text("type"))),
-        ("alternate", form.get("alternate").map_or(Raw::Null, Raw::text)),
-        ("subscribers", Raw::List(subscribers.take(MAX_PAIRS).collect())),
+        (
+            "alternate",
+            form.get("alternate").map_or(Raw::Null, Raw::text),
+        ),
+        (
+            "subscribers",
+            Raw::List(subscribers.take(MAX_PAIRS).collect()),
+        ),
         ("internal", Raw::Boolean(form.is_on("internal"))),
         ("auto-delete", Raw::Boolean(form.is_on("auto-delete"))),
     ];
@@ -114,7 +120,9 @@ pub(super) async fn unbind(viewer: Viewer, form: Form) -> PageResult {
     let json = Some(form.text("binding")).filter(|it| it.len() <= MAX_BINDING);
     let raw: Option<Raw> = json.and_then(|json| serde_json::from_str(json).ok());
     let unreadable = || vec![Fault::new("binding", "cannot be read; reload the page")];
-    let binding = raw.ok_or_else(unreadable).and_then(|raw| parse_binding(&raw));
+    let binding = raw
+        .ok_or_else(unreadable)
+        .and_then(|raw| parse_binding(&raw));
     let binding = binding.map_err(|it| Problem::with_faults(Code::InvalidDefinition, it))?;
     let done = viewer.exchanges().unbind(binding.clone()).await;
     // An auto-delete exchange goes with its last binding.
@@ -131,11 +139,20 @@ pub(super) async fn publish(viewer: Viewer, form: Form) -> PageResult {
     let done = async {
         viewer.exchanges().prepare_publish(&name)?;
         let message = put_form::read(&form);
-        let (options, body) = message.map_err(|it| Problem::with_faults(Code::InvalidMessage, it))?;
+        let (options, body) =
+            message.map_err(|it| Problem::with_faults(Code::InvalidMessage, it))?;
         let (exchange, key) = (name.clone(), form.text("key").to_owned());
-        let publish = Publish { exchange, key, body, options };
+        let publish = Publish {
+            exchange,
+            key,
+            body,
+            options,
+        };
         let queues = viewer.exchanges().publish_counted(publish, false).await?;
-        Ok::<_, PageError>(format!("The message is on {}.", format::of(queues.into(), "queue")))
+        Ok::<_, PageError>(format!(
+            "The message is on {}.",
+            format::of(queues.into(), "queue")
+        ))
     };
     let done = done.await;
     Ok(back(&viewer, &address_of(&name), done))

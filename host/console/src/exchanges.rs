@@ -86,7 +86,10 @@ struct ExchangePage {
 }
 
 fn step(rule: BindingRule) -> RouteStep {
-    RouteStep { rule, alternate: false }
+    RouteStep {
+        rule,
+        alternate: false,
+    }
 }
 
 fn alternate_of(view: &ExchangeView) -> Option<RouteStep> {
@@ -100,12 +103,16 @@ pub(super) fn named(params: &Params) -> Result<ExchangeName, ApiError> {
 }
 
 pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
-    let after = params.get("after").and_then(|it| ExchangeName::new(it).ok());
+    let after = params
+        .get("after")
+        .and_then(|it| ExchangeName::new(it).ok());
     let mut views = viewer.exchanges().list(after.as_ref(), PAGE + 1)?;
     let has_more = views.len() > PAGE;
     views.truncate(PAGE);
     let last = views.last().filter(|_| has_more);
-    let bindings = viewer.exchanges().bindings(&BindingFilter::default(), 0, DRAWN + 1)?;
+    let bindings = viewer
+        .exchanges()
+        .bindings(&BindingFilter::default(), 0, DRAWN + 1)?;
     let mut steps = Vec::from_iter(bindings.into_iter().map(|it| step(it.rule)));
     steps.extend(views.iter().filter_map(alternate_of));
     steps.sort_by(|one, other| one.rule.exchange.cmp(&other.rule.exchange));
@@ -117,7 +124,9 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
             node: Node::exchange(&view.name),
             view,
         })),
-        defines: viewer.identity().may_on_some_exchange(ExchangeRight::Define),
+        defines: viewer
+            .identity()
+            .may_on_some_exchange(ExchangeRight::Define),
         kinds: ExchangeKind::ALL,
         frame: Frame::new(&viewer, PATH, &params).await?,
     })
@@ -127,7 +136,10 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
 /// there are more than a diagram shows.
 fn surroundings(viewer: &Viewer, name: &ExchangeName) -> Result<Vec<RouteStep>, PageError> {
     let find = |source, destination| {
-        let filter = BindingFilter { source, destination };
+        let filter = BindingFilter {
+            source,
+            destination,
+        };
         let found = viewer.exchanges().bindings(&filter, 0, DRAWN + 1)?;
         Ok::<_, ApiError>(found.into_iter().map(|it| step(it.rule)))
     };
@@ -135,9 +147,17 @@ fn surroundings(viewer: &Viewer, name: &ExchangeName) -> Result<Vec<RouteStep>, 
     let (mut reached, mut index) = (vec![name.clone()], 0);
     while let Some(source) = reached.get(index).filter(|_| steps.len() <= DRAWN).cloned() {
         index += 1;
-        let alternate = viewer.exchanges().show(&source).ok().and_then(|it| alternate_of(&it));
+        let alternate = viewer
+            .exchanges()
+            .show(&source)
+            .ok()
+            .and_then(|it| alternate_of(&it));
         for step in find(Some(source), None)?.chain(alternate) {
-            let next = step.rule.to_exchange.clone().filter(|it| !reached.contains(it));
+            let next = step
+                .rule
+                .to_exchange
+                .clone()
+                .filter(|it| !reached.contains(it));
             reached.extend(next);
             if !steps.contains(&step) {
                 steps.push(step);
@@ -154,7 +174,11 @@ fn verdict(trace: &RouteTrace) -> String {
     names.extend((others > 0).then(|| format!("{} not listed", format::number(others))));
     match count {
         0 => "The message would reach no queue.".to_owned(),
-        _ => format!("The message would reach {}: {}.", format::of(count, "queue"), names.join(", ")),
+        _ => format!(
+            "The message would reach {}: {}.",
+            format::of(count, "queue"),
+            names.join(", ")
+        ),
     }
 }
 
@@ -162,10 +186,16 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let name = named(&params)?;
     let view = viewer.exchanges().show(&name)?;
     let skip: usize = params.number("skip").unwrap_or(0);
-    let filter = BindingFilter { source: Some(name.clone()), destination: None };
+    let filter = BindingFilter {
+        source: Some(name.clone()),
+        destination: None,
+    };
     let bindings = viewer.exchanges().bindings(&filter, skip, PAGE + 1)?;
     let next = skip.saturating_add(PAGE).to_string();
-    let next = address("/exchanges/show", &[("name", name.as_str()), ("skip", &next)]);
+    let next = address(
+        "/exchanges/show",
+        &[("name", name.as_str()), ("skip", &next)],
+    );
     let (key, properties) = (params.text("key"), params.text("properties"));
     let trace = match params.is_on("try") {
         true => Some(viewer.exchanges().trace(&name, key, &pairs(properties)?)?),

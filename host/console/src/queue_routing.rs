@@ -41,7 +41,10 @@ impl QueueRouting {
         Ok(Self {
             amqp_name: name.is_encoded().then(|| name.to_amqp().into_owned()),
             path: format!("/queues/{name}"),
-            consumers: consumers.into_iter().map(|it| ConsumerRow::of(it, viewer)).collect(),
+            consumers: consumers
+                .into_iter()
+                .map(|it| ConsumerRow::of(it, viewer))
+                .collect(),
             has_more_bindings: bindings.len() > BINDINGS,
             bindings: bindings.iter().take(BINDINGS).map(BindingRow::of).collect(),
             declaration: queue.declaration.as_ref().map(facts).unwrap_or_default(),
@@ -53,11 +56,16 @@ fn facts(declaration: &DeclarationView) -> Vec<(String, String)> {
     let facts = [
         ("declared by", declaration.declared_by.clone()),
         ("dropped", format::of(declaration.dropped, "message")),
-        ("dead-lettered", format::of(declaration.dead_lettered, "message")),
+        (
+            "dead-lettered",
+            format::of(declaration.dead_lettered, "message"),
+        ),
         ("durable", declaration.durable.to_string()),
         ("exclusive", declaration.exclusive.to_string()),
         ("auto-delete", declaration.auto_delete.to_string()),
     ];
-    let facts = facts.into_iter().map(|(name, value)| (name.to_owned(), value));
+    let facts = facts
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), value));
     facts.chain(declaration.arguments.clone()).collect()
 }

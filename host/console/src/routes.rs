@@ -11,10 +11,10 @@ use super::page::secured;
 use super::session::LOGIN;
 use super::state::ConsoleState;
 use super::{
-    assets, audit, channels, clients, database_form, databases, dead_letters, define, exchange_forms, exchanges, find, hosts, ledger,
-    lineage, live, login, message, messages, overview, plugins, put_form, queue, queue_actions,
-    queues, resend, rollout, schedules, search, session, targets, tasks, token_form, tokens,
-    workers,
+    assets, audit, channels, clients, database_form, databases, dead_letters, define,
+    exchange_forms, exchanges, find, hosts, ledger, lineage, live, login, message, messages,
+    overview, plugins, put_form, queue, queue_actions, queues, resend, rollout, schedules, search,
+    session, targets, tasks, token_form, tokens, workers,
 };
 
 pub(crate) fn all(state: Arc<ConsoleState>) -> Routes {
@@ -107,10 +107,22 @@ fn of_routing() -> Routes {
         .form("/exchanges/delete", DeleteExchange, exchange_forms::delete)
         .form("/exchanges/bind", AddBinding, exchange_forms::bind)
         .form("/exchanges/unbind", RemoveBinding, exchange_forms::unbind)
-        .form("/exchanges/publish", PublishMessage, exchange_forms::publish)
+        .form(
+            "/exchanges/publish",
+            PublishMessage,
+            exchange_forms::publish,
+        )
         .page("/clients", ListConnections, clients::show)
-        .form("/connections/{connection}/close", CloseConnection, clients::close)
-        .form("/consumers/{consumer}/cancel", CancelConsumer, clients::cancel)
+        .form(
+            "/connections/{connection}/close",
+            CloseConnection,
+            clients::close,
+        )
+        .form(
+            "/consumers/{consumer}/cancel",
+            CancelConsumer,
+            clients::cancel,
+        )
 }
 
 /// Returns the routes for the host, its plugins and its channels.

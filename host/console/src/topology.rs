@@ -47,7 +47,14 @@ pub(super) struct Node {
 
 impl Node {
     fn new(kind: &'static str, name: String, address: Option<String>) -> Self {
-        Self { kind, name, address, x: 0, y: 0, lit: false }
+        Self {
+            kind,
+            name,
+            address,
+            x: 0,
+            y: 0,
+            lit: false,
+        }
     }
 
     pub(super) fn exchange(name: &ExchangeName) -> Self {
@@ -60,7 +67,11 @@ impl Node {
     pub(super) fn destination(rule: &BindingRule) -> Self {
         match &rule.queue {
             Some(queue) if queue.is_remote() => Self::new("queue", queue.to_string(), None),
-            Some(queue) => Self::new("queue", queue.to_amqp().into_owned(), Some(format!("/queues/{queue}"))),
+            Some(queue) => Self::new(
+                "queue",
+                queue.to_amqp().into_owned(),
+                Some(format!("/queues/{queue}")),
+            ),
             None => Self::exchange(&rule.to_exchange.clone().unwrap_or_default()),
         }
     }
@@ -106,14 +117,33 @@ impl Diagram {
             };
             let lit = lit.contains(step);
             let node = Node::new("binding", name, None);
-            diagram.nodes.push(Node { x: COLUMN + 2, y, lit, ..node });
+            diagram.nodes.push(Node {
+                x: COLUMN + 2,
+                y,
+                lit,
+                ..node
+            });
             y += ROW;
         }
-        diagram.add_column(2, steps.iter().map(|it| Node::exchange(&it.rule.exchange)).collect());
-        diagram.add_column(2 * COLUMN + 2, steps.iter().map(|it| Node::destination(&it.rule)).collect());
+        diagram.add_column(
+            2,
+            steps
+                .iter()
+                .map(|it| Node::exchange(&it.rule.exchange))
+                .collect(),
+        );
+        diagram.add_column(
+            2 * COLUMN + 2,
+            steps.iter().map(|it| Node::destination(&it.rule)).collect(),
+        );
         // Highlighted arrows are drawn last, so that they appear on top.
         diagram.edges.sort_by_key(|(_, lit)| *lit);
-        diagram.height = diagram.nodes.iter().map(|it| it.y + ROW / 2).max().unwrap_or(0);
+        diagram.height = diagram
+            .nodes
+            .iter()
+            .map(|it| it.y + ROW / 2)
+            .max()
+            .unwrap_or(0);
         diagram
     }
 
@@ -127,16 +157,18 @@ impl Diagram {
                 None => groups.push((end, vec![(binding.y, binding.lit)])),
             }
         }
-        let middle = |rows: &[(i32, bool)]| (rows[(rows.len() - 1) / 2].0 + rows[rows.len() / 2].0) / 2;
+        let middle =
+            |rows: &[(i32, bool)]| (rows[(rows.len() - 1) / 2].0 + rows[rows.len() / 2].0) / 2;
         groups.sort_by_key(|(_, rows)| middle(rows));
         let mut free = 0;
         for (node, rows) in groups {
             let y = middle(&rows).max(free);
             free = y + ROW;
-            self.edges.extend(rows.iter().map(|&(row, lit)| match x < COLUMN {
-                true => (curve((x + WIDTH, y), (COLUMN + 2, row)), lit),
-                false => (curve((COLUMN + 2 + WIDTH, row), (x, y)), lit),
-            }));
+            self.edges
+                .extend(rows.iter().map(|&(row, lit)| match x < COLUMN {
+                    true => (curve((x + WIDTH, y), (COLUMN + 2, row)), lit),
+                    false => (curve((COLUMN + 2 + WIDTH, row), (x, y)), lit),
+                }));
             let lit = rows.iter().any(|(_, lit)| *lit);
             self.nodes.push(Node { x, y, lit, ..node });
         }

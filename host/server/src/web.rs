@@ -5,8 +5,8 @@ pub use crate::bulk::Client;
 pub use crate::credentials::{IDENTITY_HEADER, SESSION, cookie, session_cookie, session_id};
 pub use crate::error::{NotDone, Problem};
 pub use crate::extract::{
-    ChannelPath, ConnectionPath, ConsumerPath, DatabasePath, IdPath, Payload, PluginPath, ProcessPath, QueuePath, SenderPath,
-    TargetPath, TaskPath,
+    ChannelPath, ConnectionPath, ConsumerPath, DatabasePath, IdPath, Payload, PluginPath,
+    ProcessPath, QueuePath, SenderPath, TargetPath, TaskPath,
 };
 pub use crate::json_answer::{JsonAnswer, Shape};
 pub use crate::origin::is_own as is_own_origin;

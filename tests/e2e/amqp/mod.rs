@@ -9,6 +9,7 @@ mod exchange_rights;
 mod failover;
 mod frames;
 mod limits;
+mod operating;
 mod publishing;
 mod raw;
 mod routing;

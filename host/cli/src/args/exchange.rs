@@ -72,9 +72,11 @@ pub(crate) struct ExchangeArg {
 /// Parses the name of an exchange other than the default exchange.
 fn exchange_name(text: &str) -> Result<ExchangeName, String> {
     if text.is_empty() {
-        return Err("the default exchange routes to the queue that a key names; name another \
+        return Err(
+            "the default exchange routes to the queue that a key names; name another \
                     exchange, or use \"oncue put\""
-            .to_owned());
+                .to_owned(),
+        );
     }
     ExchangeName::new(text).map_err(|error| error.to_string())
 }
@@ -170,7 +172,11 @@ pub(crate) struct PublishArgs {
     #[arg(value_name = "KEY")]
     pub(crate) key: String,
     /// Message body, or - to read it from stdin
-    #[arg(value_name = "BODY", allow_hyphen_values = true, conflicts_with = "file")]
+    #[arg(
+        value_name = "BODY",
+        allow_hyphen_values = true,
+        conflicts_with = "file"
+    )]
     pub(crate) body: Option<String>,
     /// Read the body from this file
     #[arg(long, short, value_name = "FILE")]

@@ -7,7 +7,10 @@ use clap::Command;
 /// The command groups in the top-level help, in display order. Each entry is a heading and a
 /// space-separated list of commands.
 const GROUPS: [(&str, &str); 6] = [
-    ("Messages", "put publish get browse message lease dlq redrive"),
+    (
+        "Messages",
+        "put publish get browse message lease dlq redrive",
+    ),
     (
         "Queues and plugins",
         "queue exchange process plugin state schedule channel database target trigger pause \

@@ -58,7 +58,10 @@ const COMMANDS: [(&str, &[&str]); 27] = [
     ("queue list", &["queues"]),
     ("queue show QUEUE", &["depth", "count"]),
     ("exchange list", &["exchanges"]),
-    ("exchange bindings", &["bindings", "binding", "binding list"]),
+    (
+        "exchange bindings",
+        &["bindings", "binding", "binding list"],
+    ),
     ("connection list", &["connections"]),
     ("consumer list", &["consumers"]),
     ("plugin list", &["plugins", "handlers"]),

@@ -62,9 +62,20 @@ fn connections(connections: &[ConnectionView]) -> Table {
             true => Cell::new("blocked").tone(Tone::Warn),
             false => Cell::new("open"),
         };
-        let mut row = cells![it.id.to_string(), it.address, it.identity, state, it.channels];
+        let mut row = cells![
+            it.id.to_string(),
+            it.address,
+            it.identity,
+            state,
+            it.channels
+        ];
         let client = it.name.clone().or_else(|| it.library.clone());
-        row.extend(cells![it.consumers, it.unacked, format_timestamp(it.since), client]);
+        row.extend(cells![
+            it.consumers,
+            it.unacked,
+            format_timestamp(it.since),
+            client
+        ]);
         table.row(row);
     }
     table
@@ -95,7 +106,12 @@ pub(super) fn consumers(consumers: &[ConsumerJson]) -> Table {
             limit => format_number(limit.into()),
         };
         let mut row = cells![it.id.to_string(), it.queue, state, prefetch, it.unacked];
-        row.extend(cells![it.delivered, it.connection.to_string(), it.identity, it.tag]);
+        row.extend(cells![
+            it.delivered,
+            it.connection.to_string(),
+            it.identity,
+            it.tag
+        ]);
         table.row(row);
     }
     table

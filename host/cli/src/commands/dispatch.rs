@@ -7,10 +7,10 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
 
 use super::{
-    Context, alarms, audit, backup, browse, channel, check, clients, config, database, dead_letters,
-    definitions, doctor, drain, exchange, explain, get, handover, hosts, lease, logs, message, mqsc, plugin,
-    process, put, queue, replay, schedule, shell, state, status, target, task, token, top, trigger,
-    verify, workers,
+    Context, alarms, audit, backup, browse, channel, check, clients, config, database,
+    dead_letters, definitions, doctor, drain, exchange, explain, get, handover, hosts, lease, logs,
+    message, mqsc, plugin, process, put, queue, replay, schedule, shell, state, status, target,
+    task, token, top, trigger, verify, workers,
 };
 use crate::args::{Cli, Command};
 use crate::client::Client;

@@ -49,7 +49,14 @@ fn shown(name: &str) -> &str {
 }
 
 fn exchanges(exchanges: &[ExchangeView]) -> Table {
-    let titles = ["EXCHANGE", "TYPE", ">BINDINGS", ">PUBLISHED", ">UNROUTABLE", "ATTRIBUTES"];
+    let titles = [
+        "EXCHANGE",
+        "TYPE",
+        ">BINDINGS",
+        ">PUBLISHED",
+        ">UNROUTABLE",
+        "ATTRIBUTES",
+    ];
     let mut table = Table::new(&titles);
     for it in exchanges {
         let flags = [
@@ -61,7 +68,14 @@ fn exchanges(exchanges: &[ExchangeView]) -> Table {
         let mut attributes = Vec::from_iter(flags.map(|(_, word)| word.to_owned()));
         attributes.extend((it.alternate.iter()).map(|name| format!("alternate={}", shown(name))));
         let name = shown(&it.name);
-        table.row(cells![name, it.kind, it.bindings, it.published, it.unroutable, attributes]);
+        table.row(cells![
+            name,
+            it.kind,
+            it.bindings,
+            it.published,
+            it.unroutable,
+            attributes
+        ]);
     }
     table
 }
@@ -90,7 +104,12 @@ fn bindings(bindings: &[BindingView]) -> Table {
             None => "transient".to_owned(),
         };
         let rule = &it.rule;
-        table.row(cells![rule.exchange, condition(rule), destination(rule), lifetime]);
+        table.row(cells![
+            rule.exchange,
+            condition(rule),
+            destination(rule),
+            lifetime
+        ]);
     }
     table
 }
@@ -102,35 +121,44 @@ fn list_bindings(context: &Context, args: &BindingsArgs) -> Result<(), Failure> 
     ];
     let answer = context.client.list("bindings", &query, None)?;
     context.present(&answer, |page: BindingsPage| {
-        context.screen.table(&bindings(&page.bindings), "no binding was found")
+        context
+            .screen
+            .table(&bindings(&page.bindings), "no binding was found")
     })
 }
 
 fn show(context: &Context, name: &ExchangeName) -> Result<(), Failure> {
     let screen = &context.screen;
-    context.show(Request::get(&["exchanges", name.as_str()]), |view: ExchangeView| {
-        screen.headline(&format!("exchange \"{name}\""))?;
-        let mut facts = Table::new(&["", ""]);
-        facts.row(cells!["type", view.kind]);
-        facts.row(cells!["durable", view.durable]);
-        facts.row(cells!["auto-delete", view.auto_delete]);
-        facts.row(cells!["internal", view.internal]);
-        facts.row(cells!["alternate", view.alternate.as_deref().map(shown)]);
-        facts.row(cells!["subscribers", view.subscribers]);
-        facts.row(cells!["published", view.published]);
-        facts.row(cells!["unroutable", view.unroutable]);
-        screen.table(&facts, "")?;
-        screen.line("")?;
-        let query = [("exchange", Some(name.as_str()))];
-        let page = context.client.list("bindings", &query, Some(SHOWN_BINDINGS))?;
-        let page: BindingsPage = decode(&page)?;
-        screen.table(&bindings(&page.bindings), "no binding was found")?;
-        if page.next.is_some() {
-            let all = format_number(view.bindings);
-            screen.say(&format!("\"oncue exchange bindings\" lists all {all} bindings"));
-        }
-        Ok(())
-    })
+    context.show(
+        Request::get(&["exchanges", name.as_str()]),
+        |view: ExchangeView| {
+            screen.headline(&format!("exchange \"{name}\""))?;
+            let mut facts = Table::new(&["", ""]);
+            facts.row(cells!["type", view.kind]);
+            facts.row(cells!["durable", view.durable]);
+            facts.row(cells!["auto-delete", view.auto_delete]);
+            facts.row(cells!["internal", view.internal]);
+            facts.row(cells!["alternate", view.alternate.as_deref().map(shown)]);
+            facts.row(cells!["subscribers", view.subscribers]);
+            facts.row(cells!["published", view.published]);
+            facts.row(cells!["unroutable", view.unroutable]);
+            screen.table(&facts, "")?;
+            screen.line("")?;
+            let query = [("exchange", Some(name.as_str()))];
+            let page = context
+                .client
+                .list("bindings", &query, Some(SHOWN_BINDINGS))?;
+            let page: BindingsPage = decode(&page)?;
+            screen.table(&bindings(&page.bindings), "no binding was found")?;
+            if page.next.is_some() {
+                let all = format_number(view.bindings);
+                screen.say(&format!(
+                    "\"oncue exchange bindings\" lists all {all} bindings"
+                ));
+            }
+            Ok(())
+        },
+    )
 }
 
 fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
@@ -155,7 +183,11 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
         201 => "is defined",
         _ => "already existed and now has the given attributes",
     };
-    done(context, &answer.json()?, &format!("exchange \"{name}\" {what}"))
+    done(
+        context,
+        &answer.json()?,
+        &format!("exchange \"{name}\" {what}"),
+    )
 }
 
 fn delete(context: &Context, args: &DeleteArgs) -> Result<(), Failure> {
@@ -191,7 +223,11 @@ fn bind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
         true => "is added",
         false => "already existed",
     };
-    done(context, &answer, &format!("the binding from {binding} {what}"))
+    done(
+        context,
+        &answer,
+        &format!("the binding from {binding} {what}"),
+    )
 }
 
 fn unbind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
@@ -205,15 +241,22 @@ fn unbind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
         );
         return Err(Failure::new(Exit::NotFound, message));
     }
-    done(context, &answer, &format!("the binding from {binding} is removed"))
+    done(
+        context,
+        &answer,
+        &format!("the binding from {binding} is removed"),
+    )
 }
 
 fn route(context: &Context, args: &RouteArgs) -> Result<(), Failure> {
     let pairs = args.property.iter();
-    let pairs = pairs.map(|(name, value)| [encode_url_part(name), encode_url_part(value)].join("="));
+    let pairs =
+        pairs.map(|(name, value)| [encode_url_part(name), encode_url_part(value)].join("="));
     let properties = Some(Vec::from_iter(pairs).join("&")).filter(|it| !it.is_empty());
     let request = Request::get(&["exchanges", args.name.exchange.as_str(), "route"]);
-    let request = request.query("key", args.key.as_ref()).query("properties", properties);
+    let request = request
+        .query("key", args.key.as_ref())
+        .query("properties", properties);
     context.show(request, |trace: RouteTrace| {
         context.screen.headline(&escape_line(&verdict(&trace)))?;
         if trace.steps.is_empty() {
@@ -238,7 +281,11 @@ fn verdict(trace: &RouteTrace) -> String {
     names.extend((trace.unlisted > 0).then(|| format!("{} not listed", trace.unlisted)));
     match count {
         0 => "the message would reach no queue".to_owned(),
-        _ => format!("the message would reach {}: {}", number_of(count, "queue"), names.join(", ")),
+        _ => format!(
+            "the message would reach {}: {}",
+            number_of(count, "queue"),
+            names.join(", ")
+        ),
     }
 }
 
@@ -253,10 +300,15 @@ pub(super) fn publish(context: &Context, args: &PublishArgs) -> Result<(), Failu
             "whether the message was published is not known; with --idempotency-key a publish \
              can be repeated safely",
         );
-    let answer = context.client.ask(put::with_fields(request, &args.fields))?;
+    let answer = context
+        .client
+        .ask(put::with_fields(request, &args.fields))?;
     let sentence = match decode::<PublishAnswer>(&answer)?.queues {
         0 => format!("exchange \"{name}\": no queue matched, so the message was dropped"),
-        queues => format!("exchange \"{name}\": published to {}", number_of(queues.into(), "queue")),
+        queues => format!(
+            "exchange \"{name}\": published to {}",
+            number_of(queues.into(), "queue")
+        ),
     };
     done(context, &answer, &sentence)
 }

@@ -24,7 +24,9 @@ pub(super) fn run(context: &Context, args: &ExplainArgs) -> Result<(), Failure> 
         context.screen.table(&conditions(&explanation), "")?;
         context.screen.line("")?;
         if !explanation.consumers.is_empty() {
-            context.screen.table(&super::clients::consumers(&explanation.consumers), "")?;
+            context
+                .screen
+                .table(&super::clients::consumers(&explanation.consumers), "")?;
             context.screen.line("")?;
         }
         context.screen.text(&footer(&explanation))

@@ -137,18 +137,18 @@ impl ManagerState {
 
     /// Checks that a queue can be bound, and returns whether it survives a restart.
     pub(crate) fn is_durable_target(&self, queue: &QueueName) -> Result<bool, ApiError> {
-            if !self.may_exist(queue) {
-                return Err(self.unknown_queue(queue));
-            }
-            if self.localized(queue) != *queue {
-                let text = format!(
-                    "queue \"{queue}\" is local; bind it without \"@{}\"",
-                    self.name
-                );
-                return Err(ApiError::new(Code::InvalidDefinition, text));
-            }
-            let route = self.route(queue).map_err(|error| *error)?;
-            Ok(route.queue.declaration().is_none_or(|it| it.durable))
+        if !self.may_exist(queue) {
+            return Err(self.unknown_queue(queue));
+        }
+        if self.localized(queue) != *queue {
+            let text = format!(
+                "queue \"{queue}\" is local; bind it without \"@{}\"",
+                self.name
+            );
+            return Err(ApiError::new(Code::InvalidDefinition, text));
+        }
+        let route = self.route(queue).map_err(|error| *error)?;
+        Ok(route.queue.declaration().is_none_or(|it| it.durable))
     }
 }
 

@@ -52,7 +52,8 @@ impl Manager {
         agreed: Option<Vec<DefinitionChange>>,
         now: Timestamp,
     ) -> Result<Staged<Vec<DefinitionChange>>, ApiError> {
-        let (shared, catalog, mut faults) = (Arc::clone(&self.shared), &self.cx.catalog, Vec::new());
+        let (shared, catalog, mut faults) =
+            (Arc::clone(&self.shared), &self.cx.catalog, Vec::new());
         let declarations = NewDeclarations::add_to(catalog, &mut set, &mut faults);
         let (topology, creator) = (std::mem::take(&mut set.topology), set.creator.clone());
         if topology.count() > 0 {

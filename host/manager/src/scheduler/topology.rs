@@ -32,7 +32,11 @@ pub(super) struct NewDeclarations {
 impl NewDeclarations {
     /// Adds the set's new declared queues to its queue definitions. Every declared queue among those
     /// gets the attributes that follow from its declaration, unless the set overrides them.
-    pub(super) fn add_to(catalog: &Catalog, set: &mut DefinitionSet, faults: &mut Vec<Fault>) -> Self {
+    pub(super) fn add_to(
+        catalog: &Catalog,
+        set: &mut DefinitionSet,
+        faults: &mut Vec<Fault>,
+    ) -> Self {
         let mut new = Self::default();
         for (name, wanted) in &set.topology.declared {
             let Some(queue) = catalog.shared.queue_state(name) else {
@@ -42,7 +46,11 @@ impl NewDeclarations {
             };
             let checked = match queue.declaration() {
                 _ if queue.is_deleting() => {
-                    faults.push(fault("declared", name.as_str(), "it is being deleted; try again"));
+                    faults.push(fault(
+                        "declared",
+                        name.as_str(),
+                        "it is being deleted; try again",
+                    ));
                     continue;
                 }
                 Some(current) => current.check_equivalent(wanted),
@@ -63,8 +71,12 @@ impl NewDeclarations {
                 *layer = merged;
             }
         }
-        let implied = new.queues.iter().filter(|(name, _)| new.implied.contains(name.as_str()));
-        set.queues.extend(implied.map(|(name, it)| (name.clone(), it.attributes())));
+        let implied = new
+            .queues
+            .iter()
+            .filter(|(name, _)| new.implied.contains(name.as_str()));
+        set.queues
+            .extend(implied.map(|(name, it)| (name.clone(), it.attributes())));
         new
     }
 
@@ -110,7 +122,9 @@ pub(super) fn plan_routing(
         match plan.define(name, &wanted.definition, &wanted.subscribers, creator) {
             Ok(false) => {}
             Ok(true) => {
-                let before = known.as_ref().map(|it| ExchangeAttributes::from(it).to_raw());
+                let before = known
+                    .as_ref()
+                    .map(|it| ExchangeAttributes::from(it).to_raw());
                 let added = DefinitionChange::addition(Defined::Exchange, name.as_str().to_owned());
                 changes.extend(added.compare(&ExchangeAttributes::NAMES, before, &wanted.to_raw()));
             }
@@ -122,10 +136,16 @@ pub(super) fn plan_routing(
             Destination::Queue(it) if !new_queues.contains(it) => shared.is_durable_target(it),
             _ => Ok(true),
         };
-        let bind = |is_durable| plan.bind(binding, is_durable, creator).map_err(ApiError::from);
+        let bind = |is_durable| {
+            plan.bind(binding, is_durable, creator)
+                .map_err(ApiError::from)
+        };
         match is_durable.and_then(bind) {
             Ok(false) => {}
-            Ok(true) => changes.push(DefinitionChange::addition(Defined::Binding, binding.to_string())),
+            Ok(true) => changes.push(DefinitionChange::addition(
+                Defined::Binding,
+                binding.to_string(),
+            )),
             Err(error) => faults.push(fault("binding", &binding.summary(), error.message)),
         }
     }

@@ -38,20 +38,48 @@ impl Clients {
         let blocked = all.iter().filter(|it| it.blocked).count() as u64;
         let channels = all.iter().map(|it| u64::from(it.channels)).sum();
         for (name, help, value) in [
-            ("amqp_connections", "Open AMQP connections", all.len() as u64),
-            ("amqp_connections_blocked", "Connections that may not publish now", blocked),
+            (
+                "amqp_connections",
+                "Open AMQP connections",
+                all.len() as u64,
+            ),
+            (
+                "amqp_connections_blocked",
+                "Connections that may not publish now",
+                blocked,
+            ),
             ("amqp_channels", "Open AMQP channels", channels),
             ("consumers", "Subscriptions to queues", totals.consumers),
-            ("consumer_messages_unacked", "Unacknowledged messages", totals.unacked),
-            ("consumer_memory_bytes", "Memory charged to consumers", totals.bytes),
+            (
+                "consumer_messages_unacked",
+                "Unacknowledged messages",
+                totals.unacked,
+            ),
+            (
+                "consumer_memory_bytes",
+                "Memory charged to consumers",
+                totals.bytes,
+            ),
         ] {
             page.gauge(&format!("oncue_{name}"), help, value)?;
         }
         for (name, help, value) in [
             ("delivered", "Deliveries to AMQP clients", totals.delivered),
-            ("redelivered", "Deliveries marked as redelivered", totals.redelivered),
-            ("returned", "Messages that clients requeued", totals.returned),
-            ("rejected", "Messages that clients rejected", totals.rejected),
+            (
+                "redelivered",
+                "Deliveries marked as redelivered",
+                totals.redelivered,
+            ),
+            (
+                "returned",
+                "Messages that clients requeued",
+                totals.returned,
+            ),
+            (
+                "rejected",
+                "Messages that clients rejected",
+                totals.rejected,
+            ),
         ] {
             page.counter(&format!("oncue_consumer_messages_{name}"), help, value)?;
         }
@@ -65,7 +93,12 @@ impl Clients {
         page.counters("oncue_declared_messages_dropped", help, "reason", dropped)?;
         let help = "Messages that declared queues passed to a dead-letter exchange";
         let passed = by_reason(|it| it.dead_lettered);
-        page.counters("oncue_declared_messages_dead_lettered", help, "reason", passed)
+        page.counters(
+            "oncue_declared_messages_dead_lettered",
+            help,
+            "reason",
+            passed,
+        )
     }
 }
 
@@ -85,12 +118,20 @@ pub(super) fn of_queues(
     let metrics = [
         ("consumers", "Subscriptions to the queue"),
         ("consumer_prefetch", "Sum of the consumers' prefetch limits"),
-        ("messages_unacked", "Messages that consumers have not acknowledged"),
+        (
+            "messages_unacked",
+            "Messages that consumers have not acknowledged",
+        ),
     ];
     for (index, (name, help)) in metrics.into_iter().enumerate() {
         let value = |queue: &QueueName| sums.get(queue).map_or(0, |sums| sums[index]);
         let values = queues.iter().map(|it| (it.name.as_str(), value(&it.name)));
-        page.gauges(&format!("oncue_detailed_queue_{name}"), help, "queue", values)?;
+        page.gauges(
+            &format!("oncue_detailed_queue_{name}"),
+            help,
+            "queue",
+            values,
+        )?;
     }
     Ok(())
 }
@@ -103,10 +144,16 @@ pub(super) fn of_exchanges(page: &mut MetricsPage<'_>, exchanges: &[ExchangeView
         let names = names.iter().map(|name| &**name);
         names.zip(exchanges.iter().map(value))
     };
-    let (name, help) = ("oncue_detailed_exchange_bindings", "Bindings from the exchange");
+    let (name, help) = (
+        "oncue_detailed_exchange_bindings",
+        "Bindings from the exchange",
+    );
     page.gauges(name, help, "exchange", each(|it| it.bindings))?;
     let (name, help) = ("oncue_detailed_exchange_published", "Published messages");
     page.counters(name, help, "exchange", each(|it| it.published))?;
-    let (name, help) = ("oncue_detailed_exchange_unroutable", "Messages that reached no queue");
+    let (name, help) = (
+        "oncue_detailed_exchange_unroutable",
+        "Messages that reached no queue",
+    );
     page.counters(name, help, "exchange", each(|it| it.unroutable))
 }

@@ -70,7 +70,9 @@ impl Collector for QueuesPage {
                 Family::Messages => self.messages(&mut page)?,
                 Family::Age => self.age(&mut page)?,
                 Family::Trigger => self.trigger(&mut page)?,
-                Family::Consumers => clients::of_queues(&mut page, &self.view.queues, &self.consumers)?,
+                Family::Consumers => {
+                    clients::of_queues(&mut page, &self.view.queues, &self.consumers)?
+                }
                 Family::Exchanges => clients::of_exchanges(&mut page, &self.exchanges)?,
             }
         }

@@ -13,9 +13,11 @@ pub use body::Payload;
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use large::{ExchangeBodies, LargeBatches};
 pub(crate) use misplaced::{NoBody, refuse_headers};
-pub(crate) use path::{BackupPath, CheckPath, DigestPath, ExchangePath, KeyPath, MachinePath, TokenPath};
+pub(crate) use path::{
+    BackupPath, CheckPath, DigestPath, ExchangePath, KeyPath, MachinePath, TokenPath,
+};
 pub use path::{
-    ChannelPath, ConnectionPath, ConsumerPath, DatabasePath, IdPath, PluginPath, ProcessPath, QueuePath, SenderPath, TargetPath,
-    TaskPath,
+    ChannelPath, ConnectionPath, ConsumerPath, DatabasePath, IdPath, PluginPath, ProcessPath,
+    QueuePath, SenderPath, TargetPath, TaskPath,
 };
 pub(crate) use query::{NoQuery, Query};

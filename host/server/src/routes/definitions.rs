@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use oncue_api_types::{
-    BindingRequest, Changes, ChannelAttributesJson, DatabaseAttributesJson, ExchangeRequest, ProcessAttributesJson,
-    QueueAttributesJson, Topology,
+    BindingRequest, Changes, ChannelAttributesJson, DatabaseAttributesJson, ExchangeRequest,
+    ProcessAttributesJson, QueueAttributesJson, Topology,
 };
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;

@@ -47,7 +47,9 @@ async fn list_exchanges(session: Session, query: Query) -> RouteResult<Json<Exch
     query.read(&["cursor", "max"], |name, value| page.read(name, value))?;
     let after = page.after(&list, |name| ExchangeName::new(name).ok())?;
     let mut exchanges = session.exchanges().list(after.as_ref(), page.max + 1)?;
-    let next = cut(&mut exchanges, page.max, &list, |it| it.name.as_str().to_owned());
+    let next = cut(&mut exchanges, page.max, &list, |it| {
+        it.name.as_str().to_owned()
+    });
     Ok(Json(ExchangesPage { exchanges, next }))
 }
 
@@ -115,7 +117,10 @@ async fn delete_exchange(
 fn routing_key(raw: &Raw) -> Result<String, String> {
     match text(raw)? {
         key if key.len() <= MAX_KEY_LENGTH => Ok(key.to_owned()),
-        key => Err(format!("has {} bytes; use at most {MAX_KEY_LENGTH}", key.len())),
+        key => Err(format!(
+            "has {} bytes; use at most {MAX_KEY_LENGTH}",
+            key.len()
+        )),
     }
 }
 
@@ -171,8 +176,16 @@ async fn publish_message(
         true => parsing::run(session.limits(), &payload, read).await??,
         false => read()?,
     };
-    let publish = Publish { exchange, key, body, options };
-    let queues = session.exchanges().publish_counted(publish, may_drop).await?;
+    let publish = Publish {
+        exchange,
+        key,
+        body,
+        options,
+    };
+    let queues = session
+        .exchanges()
+        .publish_counted(publish, may_drop)
+        .await?;
     let status = match queues {
         0 => StatusCode::OK,
         _ => StatusCode::CREATED,

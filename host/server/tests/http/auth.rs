@@ -114,7 +114,11 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
     }
     assert_eq!(refused["admin"], 0);
     // Puts, gets and leases, units; binding; the audit log; backups; channels; databases; work.
-    assert_eq!(refused["operator"], 2 + 3 + 1 + 3 + 1 + 4 + 5 + 3 + 3);
+    let (settlements, exchanges) = (3, 5);
+    assert_eq!(
+        refused["operator"],
+        2 + 3 + 1 + 3 + 1 + 4 + 5 + 3 + 3 + settlements + exchanges
+    );
     // What is left are looks: at the host, at queues, tasks, processes and plugins.
     let (backups, components, state) = (2, 2, 2);
     let looks = ROUTES
@@ -129,6 +133,8 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
     // Its own lists are empty, and a task that is not there is not there.
     let own_lists = [
         "/v1/schedules",
+        "/v1/exchanges",
+        "/v1/bindings",
         "/v1/queues",
         "/v1/tasks",
         "/v1/tasks/{task}",

@@ -98,7 +98,10 @@ pub(crate) async fn act(server: &Server, path: &str, form: &str) -> HtmlPage {
 }
 
 /// Every page that needs no object.
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 17] = [
+    "/exchanges",
+    "/exchanges/show?name=amq.topic",
+    "/clients",
     "/schedules",
     "/tokens",
     "/define",
@@ -115,7 +118,14 @@ const PAGES: [&str; 14] = [
     "/hosts",
 ];
 
-const ACTIONS: [&str; 21] = [
+const ACTIONS: [&str; 28] = [
+    "/exchanges/define",
+    "/exchanges/delete",
+    "/exchanges/bind",
+    "/exchanges/unbind",
+    "/exchanges/publish",
+    "/connections/1/close",
+    "/consumers/1/cancel",
     "/define",
     "/define/preview",
     "/tokens/define",

@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 101] = [
+pub(crate) const ROUTES: [&str; 117] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -41,6 +41,19 @@ pub(crate) const ROUTES: [&str; 101] = [
     "POST /v1/leases/{token}/return",
     "POST /v1/leases/{token}/reject",
     "POST /v1/leases/settle",
+    "GET /v1/exchanges",
+    "PUT /v1/exchanges/{exchange}",
+    "GET /v1/exchanges/{exchange}",
+    "DELETE /v1/exchanges/{exchange}",
+    "POST /v1/exchanges/{exchange}/messages",
+    "GET /v1/exchanges/{exchange}/route",
+    "GET /v1/bindings",
+    "POST /v1/bindings",
+    "POST /v1/bindings/remove",
+    "GET /v1/connections",
+    "DELETE /v1/connections/{connection}",
+    "GET /v1/consumers",
+    "DELETE /v1/consumers/{consumer}",
     "POST /v1/transfers",
     "GET /v1/channels",
     "PUT /v1/channels/{channel}",
@@ -119,6 +132,9 @@ pub(crate) fn filled(template: &str) -> String {
         .replace("{queue}", "nowhere")
         .replace("{channel}", "nowhere")
         .replace("{database}", "nowhere")
+        .replace("{exchange}", "nowhere")
+        .replace("{connection}", "nowhere")
+        .replace("{consumer}", "nowhere")
         .replace("{sender}", "nowhere")
         .replace("{process}", "nowhere")
         .replace("{plugin}", "nowhere")

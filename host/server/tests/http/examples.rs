@@ -51,6 +51,12 @@ async fn server() -> Server {
     let database = json!({"url": "postgres://app@127.0.0.1:1/ledger"});
     let defined = server.json("PUT", "/v1/databases/ledger", database);
     defined.await.is(201);
+    let topology = json!({
+        "exchange": {"events": {"type": "topic"}},
+        "binding": [{"exchange": "events", "queue": "invoices", "key": "#"}],
+    });
+    let applied = server.json("POST", "/v1/definitions", topology);
+    applied.await.is(200);
     // Whoever waits for a message has one.
     server.put("orders", &[], "an order").await;
     server

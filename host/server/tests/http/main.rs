@@ -18,6 +18,7 @@ mod definitions;
 mod document;
 mod events;
 mod examples;
+mod exchanges;
 mod failing;
 mod guarded;
 mod harness;

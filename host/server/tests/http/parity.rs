@@ -3,7 +3,8 @@
 
 use axum::body::Body;
 use axum::http::Request;
-use oncue_access::identity::{Grants, Identity, Right, Role};
+use oncue_access::identity::{ExchangeRight, Grants, Identity, Right, Role};
+use oncue_core::exchange::ExchangeName;
 use oncue_core::names::QueueName;
 use oncue_service::{Need, Operation};
 use serde_json::{Value, json};
@@ -29,8 +30,10 @@ fn requests(operation: Operation) -> [&'static str; 2] {
         RejectLease => ["POST /v1/leases/LEASE/reject", ""],
         SettleLeases => [r#"POST /v1/leases/settle {"ack":["LEASE"]}"#, ""],
         ExtendLease => ["POST /v1/leases/LEASE/extend", ""],
-        ListConsumers | CancelConsumer => ["", ""],
-        ListConnections | CloseConnection => ["", ""],
+        ListConsumers => ["GET /v1/consumers", ""],
+        CancelConsumer => ["DELETE /v1/consumers/1", "POST /consumers/1/cancel"],
+        ListConnections => ["GET /v1/connections", "GET /clients"],
+        CloseConnection => ["DELETE /v1/connections/1", "POST /connections/1/close"],
         BrowseMessages => ["GET /v1/queues/a/messages", "GET /queues/a/messages"],
         ShowMessage => ["GET /v1/queues/a/messages/ID", "GET /queues/a/messages/ID"],
         RemoveMessage => [
@@ -93,8 +96,33 @@ fn requests(operation: Operation) -> [&'static str; 2] {
             "POST /define/preview name=a",
         ],
         ApplyDefinitions => ["POST /v1/definitions", ""],
-        PublishMessage | ListExchanges | ShowExchange | ListBindings | TraceRoute => ["", ""],
-        DefineExchange | DeleteExchange | AddBinding | RemoveBinding => ["", ""],
+        PublishMessage => [
+            "POST /v1/exchanges/a/messages x",
+            "POST /exchanges/publish name=a&body=x",
+        ],
+        ListExchanges => ["GET /v1/exchanges", "GET /exchanges"],
+        ShowExchange => ["GET /v1/exchanges/a", "GET /exchanges/show?name=a"],
+        ListBindings => ["GET /v1/bindings", "GET /exchanges"],
+        TraceRoute => [
+            "GET /v1/exchanges/a/route",
+            "GET /exchanges/show?name=a&try=1",
+        ],
+        DefineExchange => [
+            r#"PUT /v1/exchanges/a {"subscribers":["WHO"]}"#,
+            "POST /exchanges/define name=a&type=fanout&subscribers=WHO",
+        ],
+        DeleteExchange => [
+            "DELETE /v1/exchanges/a-old?force=true",
+            "POST /exchanges/delete name=a-old&confirm=delete",
+        ],
+        AddBinding => [
+            r#"POST /v1/bindings {"exchange":"a","queue":"a","key":"WHO"}"#,
+            "POST /exchanges/bind name=a&destination=a&key=WHO",
+        ],
+        RemoveBinding => [
+            r#"POST /v1/bindings/remove {"exchange":"a","queue":"a"}"#,
+            r#"POST /exchanges/unbind binding={"exchange":"a","queue":"a"}"#,
+        ],
         ListProcesses => ["GET /v1/processes", "GET /plugins"],
         ShowProcess => ["GET /v1/processes/n", "GET /plugins/n"],
         DefineProcess => ["PUT /v1/processes/p", ""],
@@ -200,6 +228,9 @@ fn callers() -> Vec<(&'static str, Role, Grants)> {
             bind: all(),
             work: all(),
             transfer: all(),
+            publish: all(),
+            subscribe: all(),
+            define_exchange: patterns(&[&format!("{queue}*")]),
             ..Grants::default()
         }
     };
@@ -222,12 +253,19 @@ fn callers() -> Vec<(&'static str, Role, Grants)> {
 fn is_permitted(operation: Operation, caller: &Identity) -> bool {
     let queue = QueueName::new("a").expect("a name");
     let names_the_queue = matches!(operation, Operation::PutUnit | Operation::LookAtDefinitions);
+    let exchange = ExchangeName::new("a").expect("a name");
     match operation.need() {
+        _ if operation == Operation::PublishMessage => {
+            caller.may_on_exchange(ExchangeRight::Publish, &exchange)
+        }
+        _ if matches!(operation, Operation::ShowExchange | Operation::TraceRoute) => {
+            caller.sees_exchange(&exchange)
+        }
         Need::Nothing | Need::Identity => true,
         Need::Everywhere(right) => caller.may(right),
         Need::Somewhere(right) if !names_the_queue => caller.may_somewhere(right),
         Need::Somewhere(right) | Need::OnQueue(right) => caller.may_on(right, &queue),
-        Need::SomeExchange(right) => caller.may_on_some_exchange(right),
+        Need::SomeExchange(right) => caller.may_on_exchange(right, &exchange),
         Need::SeesQueue => Right::ALL.iter().any(|it| caller.may_on(*it, &queue)),
     }
 }
@@ -257,6 +295,12 @@ impl Host {
         let database = json!({"url": "postgres://app@127.0.0.1:1/d"});
         let defined = guarded.json(&admin, "PUT", "/v1/databases/d", database);
         defined.await.is(201);
+        let topology = json!({
+            "exchange": {"a": {"type": "fanout"}, "a-old": {"type": "fanout"}},
+            "binding": [{"exchange": "a", "queue": "a"}],
+        });
+        let applied = guarded.json(&admin, "POST", "/v1/definitions", topology);
+        applied.await.is(200);
         let csrf = field(&guarded.page(&admin, "/queues/a").await.text, "csrf");
         Self {
             guarded,

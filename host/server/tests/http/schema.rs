@@ -173,6 +173,8 @@ fn check_client_type(schema: &str, value: &Value) -> serde_json::Result<()> {
         ProcessesPage Promoted PutAnswerJson QueueView QueuesPage Redriven Resent ResetView Retried
         RolledBack SchedulesPage SenderView StatusView TargetView TargetsView TaskRecord
         UnitAnswerJson WorkersView StateEntry StatePage DatabasePing DatabaseView DatabasesView
+        ExchangeView ExchangesPage BindingsPage BindingChanged RouteTrace PublishAnswer
+        ConnectionsPage ConsumersPage
     }
     Ok(())
 }

@@ -135,7 +135,10 @@ impl Definitions<'_> {
             // The manager makes only the changes that were checked, so nothing slips in between.
             let agreed = self.preview(set.clone()).await?;
             let queues = set.queues.iter().map(|(queue, _)| queue);
-            let queues = queues.chain(set.topology.declared.keys()).cloned().collect();
+            let queues = queues
+                .chain(set.topology.declared.keys())
+                .cloned()
+                .collect();
             let _reserved = self.reserve(queues).await?;
             self.handle().apply_definitions(set, agreed).await
         };
@@ -194,7 +197,8 @@ impl Definitions<'_> {
         }
         for (queue, declaration) in &topology.declared {
             self.require(Right::Define, queue)?;
-            self.declared().check_dead_lettering(&declaration.arguments)?;
+            self.declared()
+                .check_dead_lettering(&declaration.arguments)?;
         }
         (topology.bindings.iter()).try_for_each(|binding| self.check_binding(binding))
     }

@@ -88,7 +88,11 @@ impl Queues<'_> {
         view.cause = view.cause.filter(|_| with_cause);
         // A caller that may not list consumers still gets the rest of the explanation.
         let consumers = self.consumers().list(Some(&view.queue)).unwrap_or_default();
-        view.consumers = consumers.into_iter().take(EXPLAINED_CONSUMERS).map(Into::into).collect();
+        view.consumers = consumers
+            .into_iter()
+            .take(EXPLAINED_CONSUMERS)
+            .map(Into::into)
+            .collect();
         let home = self.home_of(&view.queue);
         Ok((redaction::explanation(self.identity(), view), home))
     }

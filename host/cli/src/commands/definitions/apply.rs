@@ -28,7 +28,12 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         let named = of_kind.map(|one| (one.name.clone(), nested(one.entries.iter())));
         (what.word().to_owned(), Value::Object(named.collect()))
     });
-    let body = document(tables.into_iter().chain(topology::tables(&file.topology)).collect());
+    let body = document(
+        tables
+            .into_iter()
+            .chain(topology::tables(&file.topology))
+            .collect(),
+    );
     let path: &[&str] = if args.dry_run {
         &["definitions", "changes"]
     } else {
@@ -53,10 +58,17 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         changes.into_iter().map(|it| (it.what, it.name)).collect();
     let skipped = file.skipped.unwrap_or_default();
     for it in &skipped {
-        let line = format!("! {} \"{}\" is not imported: {}", it.what, it.name, it.reason);
+        let line = format!(
+            "! {} \"{}\" is not imported: {}",
+            it.what, it.name, it.reason
+        );
         screen.line(&escape_line(&line))?;
     }
-    let mut summary = summary(wanted.len() + file.topology.count(), changed.len(), args.dry_run);
+    let mut summary = summary(
+        wanted.len() + file.topology.count(),
+        changed.len(),
+        args.dry_run,
+    );
     if !skipped.is_empty() {
         summary.push_str(&format!("; {} not imported (marked !)", skipped.len()));
     }

@@ -4,7 +4,9 @@ use oncue_terminal::exit::Failure;
 use serde_json::{Map, Value};
 
 use super::writing::{self, HEAD, HEAD_ALL, table};
-use super::{AttributeEntry, Context, HostDefinition, ObjectKind, defined, document, nested, topology};
+use super::{
+    AttributeEntry, Context, HostDefinition, ObjectKind, defined, document, nested, topology,
+};
 use crate::args::files::ExportArgs;
 
 /// Writes the host's definitions to stdout as TOML or JSON.

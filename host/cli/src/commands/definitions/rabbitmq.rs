@@ -20,11 +20,31 @@ const CONVERTED: [&str; 3] = ["exchanges", "queues", "bindings"];
 
 /// The lists that have no equivalent, with the kind of their entries and what to do instead.
 const FOREIGN: [(&str, &str, &str); 5] = [
-    ("users", "user", "clients log in with a token; see \"oncue token create --help\""),
-    ("permissions", "permissions of user", "give the user's token the same grants"),
-    ("topic_permissions", "topic permissions of user", "a grant covers a whole exchange"),
-    ("parameters", "parameter", "shovels, federation, limits and operator policies do not exist"),
-    ("global_parameters", "global parameter", "oncue has no such parameter"),
+    (
+        "users",
+        "user",
+        "clients log in with a token; see \"oncue token create --help\"",
+    ),
+    (
+        "permissions",
+        "permissions of user",
+        "give the user's token the same grants",
+    ),
+    (
+        "topic_permissions",
+        "topic permissions of user",
+        "a grant covers a whole exchange",
+    ),
+    (
+        "parameters",
+        "parameter",
+        "shovels, federation, limits and operator policies do not exist",
+    ),
+    (
+        "global_parameters",
+        "global parameter",
+        "oncue has no such parameter",
+    ),
 ];
 
 /// The global parameters that only identify the cluster.
@@ -105,7 +125,8 @@ fn choose_vhost<'a>(file: &'a Raw, wanted: Option<&'a str>) -> Result<Option<&'a
 /// Fails if the file has several virtual hosts and `vhost` selects none of them.
 pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String> {
     let vhost = choose_vhost(file, vhost)?;
-    let is_ours = |entry: &&Raw| vhost.is_none() || text(entry, "vhost").is_none_or(|it| Some(it) == vhost);
+    let is_ours =
+        |entry: &&Raw| vhost.is_none() || text(entry, "vhost").is_none_or(|it| Some(it) == vhost);
     let ours = |name: &str| list(file, name).iter().filter(is_ours);
     let name_of = |entry: &Raw| {
         let name = text(entry, "name").or_else(|| text(entry, "user"));
@@ -122,7 +143,8 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         import.note("queue", name_of(entry), added);
     }
     for entry in ours("bindings") {
-        let [source, destination] = ["source", "destination"].map(|it| text(entry, it).unwrap_or_default());
+        let [source, destination] =
+            ["source", "destination"].map(|it| text(entry, it).unwrap_or_default());
         let added = import.add_binding(&built_in, entry);
         import.note("binding", format!("{source} -> {destination}"), added);
     }
@@ -131,7 +153,9 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
     }
     for (table, what, reason) in FOREIGN {
         let names = ours(table).map(name_of);
-        for name in names.filter(|it| table != "global_parameters" || !IDENTIFIERS.contains(&it.as_str())) {
+        for name in
+            names.filter(|it| table != "global_parameters" || !IDENTIFIERS.contains(&it.as_str()))
+        {
             import.note(what, name, Err(reason.to_owned()));
         }
     }
@@ -145,7 +169,9 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
 }
 
 fn policy_reason(policy: &Raw) -> String {
-    let keys = fields(policy, "definition").iter().map(|(key, _)| key.as_str());
+    let keys = fields(policy, "definition")
+        .iter()
+        .map(|(key, _)| key.as_str());
     format!(
         "what matches {:?} does NOT get its {}; set the same in the clients' arguments or as \
          queue attributes",
@@ -158,7 +184,11 @@ fn exchange_name(text: &str) -> Result<ExchangeName, String> {
     ExchangeName::new(text).map_err(|error| error.to_string())
 }
 
-fn add_exchange(topology: &mut Topology, built_in: &ExchangeTable, entry: &Raw) -> Result<(), String> {
+fn add_exchange(
+    topology: &mut Topology,
+    built_in: &ExchangeTable,
+    entry: &Raw,
+) -> Result<(), String> {
     let name = exchange_name(text(entry, "name").ok_or("it has no name")?)?;
     if built_in.get(&name).is_some() {
         return Ok(());
@@ -169,8 +199,12 @@ fn add_exchange(topology: &mut Topology, built_in: &ExchangeTable, entry: &Raw) 
     if flag(entry, "durable") == Some(false) {
         return Err(NOT_DURABLE.to_owned());
     }
-    let kind = text(entry, "type").unwrap_or("direct").parse::<ExchangeKind>();
-    let alternate = entry.get("arguments").and_then(|it| text(it, "alternate-exchange"));
+    let kind = text(entry, "type")
+        .unwrap_or("direct")
+        .parse::<ExchangeKind>();
+    let alternate = entry
+        .get("arguments")
+        .and_then(|it| text(it, "alternate-exchange"));
     let definition = ExchangeDefinition {
         auto_delete: flag(entry, "auto_delete").unwrap_or(false),
         internal: flag(entry, "internal").unwrap_or(false),
@@ -178,7 +212,13 @@ fn add_exchange(topology: &mut Topology, built_in: &ExchangeTable, entry: &Raw) 
         ..ExchangeDefinition::new(kind.map_err(|error| error.to_string())?)
     };
     let subscribers = Vec::new();
-    topology.exchanges.insert(name, ExchangeAttributes { definition, subscribers });
+    topology.exchanges.insert(
+        name,
+        ExchangeAttributes {
+            definition,
+            subscribers,
+        },
+    );
     Ok(())
 }
 
@@ -197,7 +237,9 @@ fn add_queue(topology: &mut Topology, entry: &Raw) -> Result<(), String> {
     let kind = text(entry, "type").map(|kind| ("x-queue-type", ArgumentValue::Text(kind)));
     let auto_delete = flag(entry, "auto_delete").unwrap_or(false);
     let declaration = Declaration::new(true, false, auto_delete, arguments.chain(kind));
-    topology.declared.insert(name, declaration.map_err(|error| error.to_string())?);
+    topology
+        .declared
+        .insert(name, declaration.map_err(|error| error.to_string())?);
     Ok(())
 }
 
@@ -232,7 +274,8 @@ impl Import {
             }
         };
         let arguments = fields(entry, "arguments").iter();
-        let arguments = arguments.map(|(name, value)| Some((name.clone(), Argument::of_raw(value)?)));
+        let arguments =
+            arguments.map(|(name, value)| Some((name.clone(), Argument::of_raw(value)?)));
         let nested = "an argument is a list or a table; let its client bind it when it connects";
         let key = text(entry, "routing_key").unwrap_or_default();
         topology.bindings.insert(Binding {

@@ -71,7 +71,9 @@ pub(super) fn definitions(text: &str, vhost: Option<&str>) -> Result<Definitions
         });
     }
     if vhost.is_some() {
-        return Err(vec!["it is not an export of RabbitMQ; remove --vhost".to_owned()]);
+        return Err(vec![
+            "it is not an export of RabbitMQ; remove --vhost".to_owned(),
+        ]);
     }
     let Raw::Table(tables) = raw else {
         return Err(vec![format!("the file has no tables; {TABLES}")]);

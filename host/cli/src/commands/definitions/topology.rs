@@ -20,14 +20,17 @@ fn list(context: &Context, name: &str) -> Result<Vec<Value>, Failure> {
 
 /// Copies the named fields of an object.
 fn pick(view: &Value, fields: &[&str]) -> Value {
-    let found = fields.iter().filter_map(|it| Some(((*it).to_owned(), view.get(it)?.clone())));
+    let found = fields
+        .iter()
+        .filter_map(|it| Some(((*it).to_owned(), view.get(it)?.clone())));
     Value::Object(found.collect())
 }
 
 /// Returns whether a client declared a queue as transient, or let the host name it.
 pub(super) fn is_temporary(queue: &Value) -> bool {
     let declaration = &queue["declaration"];
-    declaration["durable"] == false || (declaration.is_object() && plain(&queue["name"]).starts_with("amq."))
+    declaration["durable"] == false
+        || (declaration.is_object() && plain(&queue["name"]).starts_with("amq."))
 }
 
 /// Returns a declared queue's entry for the table `declared`.
@@ -46,7 +49,13 @@ pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Top
         let name = view["name"].as_str().unwrap_or_default();
         let is_built_in = name.is_empty() || name.starts_with("amq.");
         if view["durable"] == true && (!is_built_in || !items(&view["subscribers"]).is_empty()) {
-            let fields = ["type", "auto-delete", "internal", "alternate", "subscribers"];
+            let fields = [
+                "type",
+                "auto-delete",
+                "internal",
+                "alternate",
+                "subscribers",
+            ];
             exchanges.insert(name.to_owned(), pick(&view, &fields));
         }
     }
@@ -60,7 +69,11 @@ pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Top
     });
     let fields = ["exchange", "queue", "to-exchange", "key", "arguments"];
     let bindings = Vec::from_iter(bindings.iter().map(|it| pick(it, &fields)));
-    let tables = [exchanges.into(), Value::Object(declared.collect()), json!(bindings)];
+    let tables = [
+        exchanges.into(),
+        Value::Object(declared.collect()),
+        json!(bindings),
+    ];
     let (mut topology, mut faults) = (Topology::default(), Vec::new());
     for (name, table) in Topology::TABLES.into_iter().zip(tables) {
         let raw: Raw = serde_json::from_value(table).unwrap_or_default();
@@ -78,7 +91,10 @@ pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Top
 /// importing it a second time would otherwise remove the bindings of plugins.
 pub(super) fn keep_subscribers(context: &Context, topology: &mut Topology) -> Result<(), Failure> {
     for view in list(context, "exchanges")? {
-        if let Some(exchange) = topology.exchanges.get_mut(view["name"].as_str().unwrap_or_default()) {
+        if let Some(exchange) = topology
+            .exchanges
+            .get_mut(view["name"].as_str().unwrap_or_default())
+        {
             let patterns = items(&view["subscribers"]).iter().filter_map(Value::as_str);
             exchange.subscribers = patterns.filter_map(|it| Pattern::new(it).ok()).collect();
         }

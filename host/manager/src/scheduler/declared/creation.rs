@@ -159,26 +159,26 @@ impl Manager {
 
 /// Adds a batch's rows to a write, and installs its queues once the write is durable.
 fn with_batch(mut staged: Staged<()>, batch: Batch) -> Staged<()> {
-        let (queues, answers) = (batch.queues, batch.answers);
-        staged.unit.records.extend(batch.rows);
-        staged.finally(move |manager, written, now| {
-            let states = Vec::from_iter(queues.iter().map(|(_, state)| Arc::clone(state)));
-            if written.is_ok() && !queues.is_empty() {
-                manager.install_new_queues(queues, now);
+    let (queues, answers) = (batch.queues, batch.answers);
+    staged.unit.records.extend(batch.rows);
+    staged.finally(move |manager, written, now| {
+        let states = Vec::from_iter(queues.iter().map(|(_, state)| Arc::clone(state)));
+        if written.is_ok() && !queues.is_empty() {
+            manager.install_new_queues(queues, now);
+        }
+        for state in states {
+            if written.is_err() {
+                manager.shared.remove_queue_state(&state.name);
+                continue;
             }
-            for state in states {
-                if written.is_err() {
-                    manager.shared.remove_queue_state(&state.name);
-                    continue;
-                }
-                manager.declared.install(&manager.shared, &state, now);
-                if !is_temporary(&state) {
-                    manager.cx.announce("queue", state.name.as_str(), now);
-                }
+            manager.declared.install(&manager.shared, &state, now);
+            if !is_temporary(&state) {
+                manager.cx.announce("queue", state.name.as_str(), now);
             }
-            for answer in answers.into_values() {
-                let _ = answer.send(written.clone().map(|()| true));
-            }
-            written
-        })
-    }
+        }
+        for answer in answers.into_values() {
+            let _ = answer.send(written.clone().map(|()| true));
+        }
+        written
+    })
+}

@@ -1,0 +1,256 @@
+//! Exchanges and bindings through `/v1` and the console.
+
+use oncue_access::identity::{Grants, Role};
+use serde_json::{Value, json};
+
+use crate::console::{act, get};
+use crate::guarded::{Guarded, patterns};
+use crate::harness::Server;
+
+/// Starts a server on which `events` routes orders to `billing`, and everything through `all` to
+/// `archive`.
+async fn server() -> Server {
+    let server = Server::start().await;
+    let definitions = json!({
+        "queue": {"billing": {"max-depth": 2}, "archive": {}},
+        "exchange": {"events": {"type": "topic"}, "all": {"type": "fanout", "internal": true}},
+        "binding": [
+            {"exchange": "events", "queue": "billing", "key": "order.*"},
+            {"exchange": "events", "to-exchange": "all", "key": "*.paid"},
+            {"exchange": "all", "queue": "archive"},
+        ],
+    });
+    server
+        .json("POST", "/v1/definitions", definitions)
+        .await
+        .is(200);
+    server
+}
+
+async fn publish(server: &Server, query: &str, key: &str) -> crate::harness::Answered {
+    let path = format!("/v1/exchanges/events/messages?{query}");
+    server
+        .call("POST", &path, &[("idempotency-key", key)], "body")
+        .await
+}
+
+#[tokio::test]
+async fn a_publish_reaches_all_its_queues_or_none() {
+    let server = server().await;
+    let trace = server
+        .get("/v1/exchanges/events/route?key=order.paid")
+        .await
+        .is(200)
+        .json();
+    assert_eq!(trace["queues"], json!(["archive", "billing"]));
+    assert_eq!(trace["steps"].as_array().map(Vec::len), Some(3));
+    for key in ["first", "first", "second"] {
+        let answer = publish(&server, "key=order.paid", key).await.is(201).json();
+        assert_eq!(answer, json!({"queues": 2}));
+    }
+    publish(&server, "key=order.paid", "third")
+        .await
+        .problem(429, "queue-full");
+    assert_eq!(server.ids("billing").await.len(), 2);
+    assert_eq!(server.ids("archive").await.len(), 2);
+
+    publish(&server, "key=other", "x")
+        .await
+        .problem(422, "unroutable");
+    let dropped = publish(&server, "key=other&allow-unroutable=true", "x").await;
+    assert_eq!(dropped.is(200).json(), json!({"queues": 0}));
+    assert_eq!(
+        server.get("/v1/exchanges/events").await.json()["unroutable"],
+        2
+    );
+    let metrics = server.get("/metrics").await.is(200).body;
+    assert!(String::from_utf8_lossy(&metrics).contains("\noncue_messages_unroutable_total 2\n"));
+    server
+        .post("/v1/exchanges/all/messages")
+        .await
+        .problem(403, "internal-exchange");
+    server
+        .post("/v1/exchanges/none/messages")
+        .await
+        .problem(404, "unknown-exchange");
+}
+
+#[tokio::test]
+async fn an_exchange_is_patched_bound_and_deleted() {
+    let server = server().await;
+    let path = "/v1/exchanges/a%2f%22b%22";
+    server
+        .json("PUT", path, json!({}))
+        .await
+        .problem(422, "invalid-definition");
+    let created = server
+        .json("PUT", path, json!({"type": "headers", "alternate": "all"}))
+        .await;
+    assert_eq!(created.is(201).header("location"), path);
+    let patched = server
+        .json("PUT", path, json!({"subscribers": ["p*"]}))
+        .await
+        .is(200)
+        .json();
+    assert_eq!(
+        (&patched["type"], &patched["alternate"]),
+        (&json!("headers"), &json!("all"))
+    );
+    server
+        .json("PUT", path, json!({"type": "topic"}))
+        .await
+        .problem(409, "exchange-mismatch");
+
+    let binding = json!({"exchange": "a/\"b\"", "queue": "billing", "arguments": {"n": 5}});
+    for changed in [true, false] {
+        let answer = server.json("POST", "/v1/bindings", binding.clone()).await;
+        assert_eq!(answer.is(200).json()["changed"], changed);
+    }
+    for (properties, queue) in [("n%3D5", "billing"), ("n%3D6", "archive")] {
+        let trace = server
+            .get(&format!("{path}/route?properties={properties}"))
+            .await;
+        assert_eq!(trace.is(200).json()["queues"], json!([queue]));
+    }
+    let metrics = server
+        .get("/metrics/detailed?family=exchanges")
+        .await
+        .is(200)
+        .body;
+    assert!(String::from_utf8_lossy(&metrics).contains("bindings{exchange=\"a~2f~22b~22\"} 1\n"));
+
+    let first = server.get("/v1/bindings?max=3").await.is(200).json();
+    let cursor = first["next"].as_str().expect("a cursor");
+    let rest = server
+        .get(&format!("/v1/bindings?cursor={cursor}"))
+        .await
+        .is(200)
+        .json();
+    assert_eq!(rest["bindings"].as_array().map(Vec::len), Some(1));
+    server.delete(path).await.problem(409, "exchange-in-use");
+    let removed = server.json("POST", "/v1/bindings/remove", binding).await;
+    assert_eq!(removed.is(200).json()["changed"], true);
+    server.delete(path).await.is(204);
+    server.delete(path).await.problem(404, "unknown-exchange");
+}
+
+#[tokio::test]
+async fn a_set_with_one_bad_binding_changes_nothing() {
+    let server = Server::start().await;
+    let set = |queue: &str| {
+        json!({
+            "exchange": {"jobs": {"type": "direct"}},
+            "declared": {"work": {"x-max-length": 5}},
+            "binding": [{"exchange": "jobs", "queue": queue}],
+        })
+    };
+    let refused = server.json("POST", "/v1/definitions", set("missing")).await;
+    refused.problem(422, "invalid-definition");
+    let preview = server
+        .json("POST", "/v1/definitions/changes", set("work"))
+        .await
+        .is(200)
+        .json();
+    server.get("/v1/exchanges/jobs").await.is(404);
+    server.get("/v1/queues/work").await.is(404);
+
+    let applied = server
+        .json("POST", "/v1/definitions", set("work"))
+        .await
+        .is(200)
+        .json();
+    assert_eq!(applied, preview);
+    let again = server.json("POST", "/v1/definitions", set("work")).await;
+    assert_eq!(again.is(200).json()["changes"], json!([]));
+    // Replacing the queue's attributes must keep those that follow from its declaration.
+    let attributes = json!({"queue": {"work": {"description": "jobs"}}});
+    server
+        .json("POST", "/v1/definitions", attributes)
+        .await
+        .is(200);
+    let queue = server.get("/v1/queues/work").await.is(200).json();
+    assert_eq!(queue["declaration"]["arguments"]["x-max-length"], "5");
+    assert_eq!(queue["attributes"]["delivery"], "fifo");
+    for other in [json!({"x-max-length": 6}), json!({"x-max-lenght": 5})] {
+        let set = json!({"declared": {"work": other}});
+        server
+            .json("POST", "/v1/definitions", set)
+            .await
+            .problem(422, "invalid-definition");
+    }
+}
+
+#[tokio::test]
+async fn a_set_needs_the_rights_of_each_of_its_parts() {
+    let grants = Grants {
+        define: patterns(&["own*"]),
+        put: patterns(&["own*"]),
+        define_exchange: patterns(&["own*"]),
+        subscribe: patterns(&["own*"]),
+        ..Grants::default()
+    };
+    let (guarded, _, tokens) = Guarded::with(&[("app", Role::Application, grants)]).await;
+    let sets: [(Value, u16); 6] = [
+        (json!({"exchange": {"other": {"type": "topic"}}}), 403),
+        (json!({"declared": {"other": {}}}), 403),
+        (
+            json!({"declared": {"own": {"x-dead-letter-exchange": "amq.topic"}}}),
+            403,
+        ),
+        (
+            json!({"exchange": {"own": {"type": "topic"}}, "declared": {"own": {}}}),
+            200,
+        ),
+        (
+            json!({"binding": [{"exchange": "amq.topic", "queue": "own"}]}),
+            403,
+        ),
+        (json!({"binding": [{"exchange": "own", "queue": "a"}]}), 403),
+    ];
+    for (set, status) in sets {
+        guarded
+            .json(&tokens[0], "POST", "/v1/definitions", set)
+            .await
+            .is(status);
+    }
+}
+
+#[tokio::test]
+async fn the_console_draws_bindings_and_shows_a_route() {
+    let server = server().await;
+    let list = get(&server, "/exchanges").await.is(200);
+    list.has("<title>binding order.*</title>")
+        .has("<title>queue archive</title>");
+    let tried = get(&server, "/exchanges/show?name=events&try=1&key=order.new").await;
+    let tried = tried.is(200).has("would reach 1 queue: billing");
+    assert_eq!(tried.text.matches("node binding lit").count(), 1);
+
+    act(
+        &server,
+        "/exchanges/define",
+        "new=1&name=%3Cb%3E&type=direct",
+    )
+    .await
+    .has_not("<b></h1>");
+    act(
+        &server,
+        "/exchanges/bind",
+        "name=%3Cb%3E&destination=archive&key=k",
+    )
+    .await
+    .has("is added");
+    act(&server, "/exchanges/publish", "name=%3Cb%3E&key=j&body=x")
+        .await
+        .has("[unroutable]");
+    act(&server, "/exchanges/publish", "name=%3Cb%3E&key=k&body=x")
+        .await
+        .has("is on 1 queue");
+    get(&server, "/queues/archive")
+        .await
+        .is(200)
+        .has("/exchanges/show?name=%3Cb%3E");
+    act(&server, "/exchanges/delete", "name=%3Cb%3E&confirm=delete")
+        .await
+        .has("is deleted");
+    server.get("/v1/exchanges/%3Cb%3E").await.is(404);
+}

@@ -1,0 +1,153 @@
+//! What an operator does around AMQP clients: importing RabbitMQ's definitions, and listing and
+//! ending connections and consumers.
+
+use serde_json::{Value, json};
+
+use super::client::{Client, Kind};
+use super::frames::Field;
+use super::start;
+use crate::host::{Dirs, Host, oncue};
+use crate::wait::until;
+
+const EXPORT: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/e2e/amqp/rabbitmq-definitions.json"
+);
+
+fn run(host: &Host, arguments: &[&str]) -> String {
+    let (code, out, talk) = oncue(host, arguments);
+    assert_eq!(code, 0, "{arguments:?}: {out}{talk}");
+    out
+}
+
+fn json_of(host: &Host, arguments: &[&str]) -> Value {
+    serde_json::from_str(&run(host, &[arguments, &["--json"]].concat())).unwrap()
+}
+
+#[test]
+fn an_operator_imports_definitions_and_disconnects_a_client() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    import_lists_what_it_leaves_out(&host);
+    let mut client = Client::connect(&address);
+    let arguments = [
+        (
+            "x-dead-letter-exchange",
+            Field::Text("amq.fanout".to_owned()),
+        ),
+        ("x-message-ttl", Field::Int(60_000)),
+    ];
+    client
+        .declare_with("billing@eu", Kind::Durable, &arguments)
+        .unwrap();
+    let private = client.declare("", Kind::Exclusive).unwrap().name;
+    client.bind(&private, "shop events", "#").unwrap();
+    an_export_recreates_the_lasting_definitions(&host);
+    a_consumer_is_listed_and_ended(&host, client);
+}
+
+fn import_lists_what_it_leaves_out(host: &Host) {
+    let (code, _, talk) = oncue(host, &["apply", "-f", EXPORT]);
+    assert!(code == 2 && talk.contains("--vhost"), "{code}: {talk}");
+    let import = ["apply", "-f", EXPORT, "--vhost", "/"];
+    let report = json_of(host, &import);
+    let skipped = report["not-imported"].as_array().unwrap().iter();
+    let names = Vec::from_iter(skipped.map(|it| it["name"].as_str().unwrap()));
+    let wanted = [
+        "later",
+        "history",
+        "shop events -> history",
+        "ttl",
+        "shop",
+        "shop",
+        "staging",
+    ];
+    assert_eq!(names, wanted);
+    let ledger = host.queue("ledger");
+    assert_eq!(ledger["declaration"]["arguments"]["x-queue-type"], "quorum");
+    let route = [
+        "exchange",
+        "route",
+        "shop events",
+        "order.paid",
+        "--property",
+        "paid=yes",
+    ];
+    assert_eq!(
+        json_of(host, &route)["queues"],
+        json!(["billing~40eu", "ledger"])
+    );
+    run(
+        host,
+        &[
+            "exchange",
+            "define",
+            "shop events",
+            "--subscribers",
+            "audit",
+        ],
+    );
+    assert_eq!(json_of(host, &import)["changes"], json!([]));
+}
+
+fn an_export_recreates_the_lasting_definitions(host: &Host) {
+    let exported = run(host, &["export"]);
+    assert!(!exported.contains("amq.gen-"), "{exported}");
+    let dirs = Dirs::new();
+    let (other, file) = (dirs.start(), dirs.path().join("definitions.toml"));
+    std::fs::write(&file, &exported).unwrap();
+    run(&other, &["apply", "-f", file.to_str().unwrap()]);
+    assert_eq!(run(&other, &["export"]), exported);
+    let declaration = |host: &Host| host.queue("billing~40eu")["declaration"].clone();
+    assert_eq!(declaration(&other), declaration(host));
+    assert_eq!(
+        json_of(&other, &["exchange", "bindings"])["bindings"]
+            .as_array()
+            .unwrap()
+            .len(),
+        3
+    );
+}
+
+fn a_consumer_is_listed_and_ended(host: &Host, mut client: Client) {
+    for body in ["a", "b", "c"] {
+        run(host, &["publish", "shop events", "order.paid", body]);
+    }
+    client.qos(2, false);
+    client
+        .consume("billing@eu", "worker-1", [false, false])
+        .unwrap();
+    assert_eq!(client.delivered(), ["a", "b"]);
+    let consumer = json_of(host, &["consumer", "list"])["consumers"][0].clone();
+    let figures = ["tag", "prefetch", "unacked", "state"].map(|name| consumer[name].clone());
+    assert_eq!(json!(figures), json!(["worker-1", 2, 2, "at-prefetch"]));
+    let connection = json_of(host, &["connection", "list"])["connections"][0].clone();
+    let figures = ["id", "consumers", "unacked"].map(|name| connection[name].clone());
+    assert_eq!(json!(figures), json!([consumer["connection"], 1, 2]));
+    assert!(run(host, &["explain", "billing~40eu"]).contains("at-prefetch"));
+    for (path, wanted) in [
+        ("/clients", "worker-1"),
+        ("/queues/billing~40eu", "worker-1"),
+        ("/metrics", "\noncue_consumer_messages_unacked 2\n"),
+        (
+            "/metrics/detailed",
+            "_consumer_prefetch{queue=\"billing~40eu\"} 2\n",
+        ),
+    ] {
+        let page = host.get(path).expect(200);
+        assert!(
+            String::from_utf8_lossy(&page.body).contains(wanted),
+            "{path}"
+        );
+    }
+
+    let ready = || host.queue("billing~40eu")["counts"]["ready"][0].clone();
+    run(host, &["consumer", "cancel", &consumer["id"].to_string()]);
+    assert_eq!(json_of(host, &["consumer", "list"])["consumers"], json!([]));
+    assert_eq!(ready(), 1);
+    run(
+        host,
+        &["connection", "close", &connection["id"].to_string()],
+    );
+    until("the messages are requeued", || ready() == 3);
+}
