@@ -180,12 +180,14 @@ impl Declared<'_> {
             let text = format!("queue \"{name}\" is in use by consumers; cancel them first");
             return Err(ApiError::new(Code::QueueInUse, text));
         }
-        if only_if.empty && found.messages > 0 {
+        let unacked = self.shared.consumers.usage(name).unacked;
+        let has_others = found.messages > 0 || (unacked > 0 && queue.depth() > unacked);
+        if only_if.empty && has_others {
             let text = format!("queue \"{name}\" is not empty; purge it first");
             return Err(ApiError::new(Code::QueueNotEmpty, text));
         }
         // Where possible the store checks for emptiness, so that no concurrent put is lost.
-        let must_be_empty = only_if.empty && self.shared.consumers.usage(name).unacked == 0;
+        let must_be_empty = only_if.empty && unacked == 0;
         let queues = self.handle.queues();
         let mut deleted = match queue.declared.is_some() && !must_be_empty {
             true => self.delete_declared(&queue).await,

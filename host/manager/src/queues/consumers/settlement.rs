@@ -24,6 +24,7 @@ use crate::contract::error::ApiError;
 use crate::observe::metrics::By;
 use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::consumer_trace::ConsumerStep;
+use crate::queues::declared::Reservations;
 use crate::queues::lease_end::consumer_failed;
 use crate::queues::{ManagerState, Settler};
 
@@ -111,6 +112,8 @@ pub(crate) struct Settlement {
     waiting: VecDeque<(Held, Verdict)>,
     /// The verdicts of the current unit of work.
     submitted: Vec<(Held, Verdict, Disposition)>,
+    /// The room that the current unit's dead letters take up on queues with a length limit.
+    reservations: Reservations,
     began: u64,
 }
 
@@ -126,6 +129,7 @@ impl Settlement {
             mailbox: Arc::clone(mailbox),
             waiting: VecDeque::with_capacity(verdicts.len()),
             submitted: Vec::new(),
+            reservations: Reservations::default(),
             began: shared.trace_time(),
         };
         let (mut verdicts, mut touched) = (VecDeque::from(verdicts), Touched::default());
@@ -251,7 +255,13 @@ impl Settlement {
             && let Some((held, verdict)) = self.waiting.front_mut()
         {
             let puts = unit.puts.len();
-            let disposition = decide(&self.shared, held, *verdict, &mut unit)?;
+            let disposition = decide(
+                &self.shared,
+                held,
+                *verdict,
+                &mut unit,
+                &mut self.reservations,
+            )?;
             let new = unit.puts.iter().skip(puts);
             bytes += new.map(|put| put.header.size).sum::<u64>();
             unit.settles.push(Settle {
@@ -269,6 +279,7 @@ impl Settlement {
     /// Records the result of the current unit of work. After a failure, all messages that have not
     /// been committed go back to their queues.
     pub(crate) fn complete(&mut self, is_committed: bool) {
+        self.reservations = Reservations::default();
         let submitted = std::mem::take(&mut self.submitted);
         let (mut returned, mut touched) = (Vec::new(), Touched::default());
         let mut count = submitted.len();
@@ -360,6 +371,7 @@ fn decide(
     held: &mut Held,
     verdict: Verdict,
     unit: &mut Unit,
+    reservations: &mut Reservations,
 ) -> Result<Disposition, ApiError> {
     if verdict == Verdict::Ack {
         return Ok(Disposition::Remove);
@@ -387,7 +399,7 @@ fn decide(
             }));
         }
     };
-    shared.discard(queue, &read(shared, held)?, reason, unit)?;
+    shared.discard(queue, &read(shared, held)?, reason, unit, reservations)?;
     Ok(Disposition::Remove)
 }
 

@@ -3,7 +3,6 @@
 //! These are not oncue's own dead letters, which keep their id and can be redriven. As in RabbitMQ,
 //! they are new messages whose history is in their headers.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -36,17 +35,6 @@ impl ManagerState {
     /// # Errors
     /// The body cannot be read. Nothing is added in that case.
     pub(crate) fn discard(
-        &self,
-        queue: &Arc<QueueState>,
-        message: &Message,
-        reason: DeathReason,
-        unit: &mut Unit,
-    ) -> Result<(), ApiError> {
-        self.discard_reserving(queue, message, reason, unit, &mut Reservations::default())
-    }
-
-    /// Works like [`Self::discard`], and reserves the dead letters' room on limited queues.
-    pub(crate) fn discard_reserving(
         &self,
         queue: &QueueState,
         message: &Message,

@@ -105,7 +105,7 @@ impl Discarding {
         }) = next
         {
             let (sequence, before) = (message.header.id.sequence, unit.puts.len());
-            match shared.discard_reserving(&queue, &message, reason, &mut unit, &mut reservations) {
+            match shared.discard(&queue, &message, reason, &mut unit, &mut reservations) {
                 Ok(()) => {
                     let disposition = Disposition::Remove;
                     if reason == DeathReason::Expired {
