@@ -65,6 +65,16 @@ fn the_databases_example_defines_and_exports_a_database() {
 }
 
 #[test]
+fn the_exchanges_example_routes_and_publishes() {
+    check(page!("exchanges"), &[]);
+}
+
+#[test]
+fn the_rabbitmq_example_imports_definitions() {
+    check(page!("rabbitmq"), &[]);
+}
+
+#[test]
 fn the_state_example_edits_keys() {
     check(page!("state"), &["running-total"]);
 }

@@ -30,8 +30,8 @@ pub(super) struct NewDeclarations {
 }
 
 impl NewDeclarations {
-    /// Adds the set's new declared queues to its queue definitions. Every declared queue among those
-    /// gets the attributes that follow from its declaration, unless the set overrides them.
+    /// Adds the set's new declared queues to its queue definitions. Each declared queue among
+    /// them gets the attributes that follow from its declaration, unless the set overrides those.
     pub(super) fn add_to(
         catalog: &Catalog,
         set: &mut DefinitionSet,

@@ -1,4 +1,4 @@
-//! Metrics for AMQP connections, consumers, exchanges and the messages that declared queues discard.
+//! Metrics for AMQP connections, consumers, exchanges and declared queues.
 
 use std::collections::BTreeMap;
 use std::fmt;
