@@ -7,7 +7,6 @@ use oncue_core::exchange::{
     Binding, BindingEntry, Creator, Destination, Exchange, ExchangeKind, ExchangeName, Hop,
 };
 use oncue_core::names::{PluginName, QueueName};
-use serde_json::Value;
 
 api_types! {
     /// An exchange, which routes each published message to any number of queues.
