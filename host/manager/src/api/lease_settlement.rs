@@ -18,6 +18,7 @@ use crate::observe::metrics::By;
 use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::Settler;
 use crate::queues::consumer_trace::ConsumerStep;
+use crate::queues::declared::Reservations;
 use crate::queues::lease_end::consumer_failed;
 use crate::queues::pending::settlement;
 
@@ -66,7 +67,8 @@ impl Leases<'_> {
         let mut held = ClaimedMessages::new(self.handle);
         let mut unit = settlement(held.owner, Vec::new());
         let puts = std::mem::take(&mut request.puts);
-        let settled = self.decide(&request, &mut held, &mut unit);
+        let mut reservations = Reservations::default();
+        let settled = self.decide(&request, &mut held, &mut unit, &mut reservations);
         let settled = settled.map_err(|error| self.refusal(error))?;
         let answers = self.commit_with_puts(unit, puts, putter).await?;
         held.settled();
@@ -82,6 +84,7 @@ impl Leases<'_> {
         request: &LeaseSettlement,
         held: &mut ClaimedMessages<'_>,
         unit: &mut Unit,
+        reservations: &mut Reservations,
     ) -> Result<Vec<Settled>, ApiError> {
         let mut settled = Vec::with_capacity(request.leases.len());
         // Every lease is checked before any rejection is counted as a failure.
@@ -108,7 +111,8 @@ impl Leases<'_> {
         }
         for one in &mut settled {
             if one.outcome == Outcome::Reject {
-                one.disposition = self.reject(one, request.reason.as_deref(), unit)?;
+                one.disposition =
+                    self.reject(one, request.reason.as_deref(), unit, reservations)?;
             }
             unit.settles.push(Settle {
                 queue: one.queue.clone(),
@@ -124,6 +128,7 @@ impl Leases<'_> {
         one: &Settled,
         reason: Option<&str>,
         unit: &mut Unit,
+        reservations: &mut Reservations,
     ) -> Result<Disposition, ApiError> {
         let queue = self.handle.queue_state(&one.queue)?;
         if queue.declaration().is_none() {
@@ -141,7 +146,7 @@ impl Leases<'_> {
         let found = self.shared.store.find(&one.queue, one.message.header.id)?;
         let message = found.ok_or(StoreError::Gone)?.message;
         self.shared
-            .discard(&queue, &message, DeathReason::Rejected, unit)?;
+            .discard(&queue, &message, DeathReason::Rejected, unit, reservations)?;
         Ok(Disposition::Remove)
     }
 
