@@ -37,6 +37,10 @@ impl Channels {
     }
 
     /// Sends `channel.open-ok` and starts the channel's task, which keeps `permit` until it ends.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the connection bounds all of its inboxes together, in bytes"
+    )]
     pub(super) fn open(&mut self, number: u16, output: &Arc<Output>, permit: Share) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let link = Link {
