@@ -10,6 +10,8 @@ use super::frames::{Field, Properties, Reader, Writer, table};
 type MethodId = (u16, u16);
 
 const CONNECTION_CLOSE: MethodId = (10, 50);
+const BLOCKED: MethodId = (10, 60);
+const UNBLOCKED: MethodId = (10, 61);
 const CHANNEL_CLOSE: MethodId = (20, 40);
 const CANCEL: MethodId = (60, 30);
 const RETURN: MethodId = (60, 50);
@@ -78,6 +80,7 @@ pub struct Client {
     unsent: Vec<u8>,
     events: VecDeque<Event>,
     confirmed: u64,
+    is_blocked: bool,
 }
 
 impl Client {
@@ -96,10 +99,12 @@ impl Client {
             unsent: b"AMQP\0\0\x09\x01".to_vec(),
             events: VecDeque::new(),
             confirmed: 0,
+            is_blocked: false,
         };
         client.response((10, 10))?;
         let capabilities = table(&[
             ("consumer_cancel_notify", Field::Bool(true)),
+            ("connection.blocked", Field::Bool(true)),
             ("authentication_failure_close", Field::Bool(true)),
         ]);
         let start_ok = Writer::method((10, 11))
@@ -235,6 +240,7 @@ impl Client {
                 self.events
                     .extend((first..=last).map(|it| Event::Confirmed(it, id == ACK)));
             }
+            BLOCKED | UNBLOCKED => self.is_blocked = id == BLOCKED,
             CANCEL => self.events.push_back(Event::Cancelled(reader.text())),
             _ => return Ok(Some((id, reader.0.to_vec()))),
         }
@@ -274,6 +280,14 @@ impl Client {
             }
             assert_eq!(self.read_method()?, None);
         }
+    }
+
+    /// Waits for `connection.blocked`, and returns the events so far.
+    pub fn blocked(&mut self) -> Vec<Event> {
+        while !self.is_blocked {
+            assert_eq!(self.read_method(), Ok(None));
+        }
+        self.events.drain(..).collect()
     }
 
     /// Waits for the next event, which must be a delivery.

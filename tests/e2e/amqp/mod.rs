@@ -12,6 +12,7 @@ mod limits;
 mod operating;
 mod publishing;
 mod raw;
+mod rights;
 mod routing;
 
 use crate::host::{Dirs, Host};

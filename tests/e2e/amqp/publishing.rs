@@ -44,6 +44,27 @@ fn every_publish_is_stored_in_order_or_reported() {
     assert_eq!(client.declare("lost", Kind::Passive).unwrap_err().code, 404);
 }
 
+#[test]
+fn a_full_store_blocks_publishers_and_serves_consumers() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let client = &mut Client::connect(&address);
+    client.declare("jobs", Kind::Durable).unwrap();
+    client.put("jobs", "before");
+    client.sync().unwrap();
+    host.kill();
+
+    let (host, address) = start(&dirs, &["--store-reserve", "1000000 GiB"]);
+    let publisher = &mut Client::connect(&address);
+    publisher.confirm_select().unwrap();
+    publisher.put("jobs", "waits");
+    assert_eq!(publisher.blocked(), []);
+    let consumer = &mut Client::connect(&address);
+    consumer.declare("jobs", Kind::Durable).unwrap();
+    assert_eq!(consumer.drain("jobs"), ["before"]);
+    host.wait_for_depth("jobs", 0);
+}
+
 fn rich_properties() -> Properties {
     let nested = Field::Table(table(&[("at", Field::Timestamp(7))]));
     Properties {

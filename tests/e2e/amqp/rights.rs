@@ -1,0 +1,67 @@
+//! What a token may do on a channel.
+
+use super::client::{Client, Kind, Result};
+use super::frames::Properties;
+use super::start;
+use crate::auth::token;
+use crate::host::Dirs;
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(result: Result<T>) {
+    let closed = result.unwrap_err();
+    assert_eq!(
+        (closed.code, closed.whole_connection),
+        (403, false),
+        "{closed:?}"
+    );
+}
+
+#[test]
+fn a_token_reaches_only_what_it_is_granted() {
+    let dirs = Dirs::new();
+    let admin = token(&dirs, &["ops", "--role", "admin"]);
+    let grants = ["--put", "shop", "--get", "shop", "--publish", "orders"];
+    let shop = token(
+        &dirs,
+        &[&["shop", "--role", "application"], &grants[..]].concat(),
+    );
+    let (_host, address) = start(&dirs, &[]);
+    let admin = &mut Client::login(&address, "", &admin).unwrap();
+    let shop = &mut Client::login(&address, "", &shop).unwrap();
+    admin.declare_exchange("orders", "fanout", &[]).unwrap();
+    for queue in ["shop", "billing"] {
+        admin.declare(queue, Kind::Durable).unwrap();
+    }
+    admin.bind("billing", "orders", "").unwrap();
+
+    shop.declare("shop", Kind::Durable).unwrap();
+    shop.declare_exchange("orders", "fanout", &[]).unwrap();
+    assert_refused(shop.declare("new", Kind::Durable));
+    assert_refused(shop.declare("billing", Kind::Passive));
+    assert_refused(shop.declare_exchange("new", "fanout", &[]));
+    assert_refused(shop.delete_exchange("orders", false));
+    assert_refused(shop.bind("shop", "orders", ""));
+    assert_refused(shop.get("billing", true));
+    assert_refused(shop.consume("billing", "", [true, false]));
+    assert_refused(shop.purge("billing"));
+    assert_refused(shop.delete("shop", [false, false]));
+    for (exchange, key) in [("", "billing"), ("amq.fanout", "")] {
+        shop.publish(exchange, key, &Properties::default(), "forbidden");
+        assert_refused(shop.declare("shop", Kind::Passive));
+    }
+    let into_billing = [
+        ("x-dead-letter-exchange", "".into()),
+        ("x-dead-letter-routing-key", "billing".into()),
+    ];
+    assert_refused(shop.declare_with("", Kind::Exclusive, &into_billing));
+
+    let signed = Properties {
+        user_id: Some("shop".into()),
+        ..Properties::default()
+    };
+    shop.publish("orders", "", &signed, "granted");
+    let own = shop.declare("", Kind::Exclusive).unwrap().name;
+    shop.put(&own, "private");
+    assert_eq!(shop.drain(&own), ["private"]);
+    assert_eq!(admin.drain("billing"), ["granted"]);
+}
