@@ -95,8 +95,8 @@ fn each_use_of_an_exchange_needs_its_own_grant() {
     assert_eq!(
         changes,
         [
-            "shop exchange-define ok",
-            "root binding-add ok",
+            "shop exchange-define done",
+            "root binding-add done",
             "reader binding-add not-permitted",
             "reader binding-add not-permitted",
             "operator exchange-delete not-permitted",
