@@ -24,7 +24,7 @@ const PERSISTENT: u8 = 2;
 
 /// Whether a queue takes its copy of a published message.
 #[derive(Debug)]
-pub enum Admission {
+pub(crate) enum Admission {
     /// Commit the put.
     Accept,
     /// Leave the put out, because the queue is being deleted.

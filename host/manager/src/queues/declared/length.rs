@@ -131,7 +131,7 @@ impl Limit {
 /// The room that admitted messages take up on limited queues until their commit has completed.
 /// Drop it then, whether the commit succeeded or not.
 #[derive(Debug, Default)]
-pub struct Reservations(Vec<(Arc<Limit>, u64)>);
+pub(crate) struct Reservations(Vec<(Arc<Limit>, u64)>);
 
 impl Drop for Reservations {
     fn drop(&mut self) {

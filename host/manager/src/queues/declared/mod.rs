@@ -21,9 +21,9 @@ use oncue_store::count::Count;
 use oncue_store::{Due, DueWhat};
 use parking_lot::Mutex;
 
-pub use admission::Admission;
+pub(crate) use admission::Admission;
 use length::Limit;
-pub use length::Reservations;
+pub(crate) use length::Reservations;
 
 use super::event::Event;
 use super::{ManagerState, QueueState};
@@ -41,10 +41,10 @@ const MAX_BACKLOG: usize = 4_096;
 
 /// The part of a queue's shared state that only a declared queue has.
 #[derive(Debug)]
-pub struct DeclaredQueue {
-    pub declaration: Declaration,
+pub(crate) struct DeclaredQueue {
+    pub(crate) declaration: Declaration,
     /// The name of the token that declared the queue.
-    pub token: String,
+    pub(crate) token: String,
     /// The connection that owns the queue, if it is exclusive and was declared in this run.
     pub(crate) owner: Option<Connection>,
     /// Whether the queue's creation is durable.
