@@ -290,11 +290,15 @@ fn a_refused_commit_is_reported_and_leaves_no_part_of_a_transaction() {
         let is_committed = rig.ask(receiver.commit(vec![publish], None)).is_ok();
         (is_committed, rig.depth("in"), rig.depth("out"))
     };
-    faulty.refuse_commit(CommitError::Full);
-    assert_eq!(commit(&mut rig, &mut receiver), (false, 1, 0));
-    assert_eq!(received(&mut rig, &mut receiver), "a*");
-    let commits = rig.memory_commits();
+    // The first publish also marks the store's format, in a commit of its own.
     assert_eq!(commit(&mut rig, &mut receiver), (true, 0, 1));
+    put(&mut rig, "b");
+    assert_eq!(received(&mut rig, &mut receiver), "b");
+    faulty.refuse_commit(CommitError::Full);
+    assert_eq!(commit(&mut rig, &mut receiver), (false, 1, 1));
+    assert_eq!(received(&mut rig, &mut receiver), "b*");
+    let commits = rig.memory_commits();
+    assert_eq!(commit(&mut rig, &mut receiver), (true, 0, 2));
     assert_eq!(rig.memory_commits(), commits + 1);
 }
 
