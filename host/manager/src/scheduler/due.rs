@@ -3,6 +3,7 @@
 
 use oncue_core::backout::{self, Trouble};
 use oncue_core::canary::canary;
+use oncue_core::declared::DeathReason;
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
@@ -80,7 +81,7 @@ impl DueMessages {
             if next.is_none_or(|due| due > now) {
                 return next;
             }
-            if cx.shared.declared.is_backlog_full() {
+            if cx.shared.declared.is_backlog_full(DeathReason::Expired) {
                 return Some(now.after(super::declared::RECHECK));
             }
             let owner = cx.shared.new_owner();

@@ -204,7 +204,7 @@ impl ManagerState {
             demand.unacked.bytes += claimed.bytes;
             let (ready, credit) = limit.gauge.lock().measure(arguments, demand, now);
             let excess = arguments.excess(ready, credit);
-            if excess == 0 || self.declared.is_backlog_full() {
+            if excess == 0 || self.declared.is_backlog_full(DeathReason::MaxLength) {
                 return arguments.excess(ready, 0) > 0;
             }
             let taken = self.store.take(&Take {

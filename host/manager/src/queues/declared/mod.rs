@@ -39,6 +39,10 @@ const SHORT_TTL: Millis = 1_100;
 /// The number of claimed messages that may wait to be discarded before no more are claimed.
 const MAX_BACKLOG: usize = 4_096;
 
+/// The same limit for claiming expired messages. It is lower, so that a flood of them leaves room
+/// to enforce length limits.
+const MAX_EXPIRY_BACKLOG: usize = 1_024;
+
 /// The part of a queue's shared state that only a declared queue has.
 #[derive(Debug)]
 pub(crate) struct DeclaredQueue {
@@ -165,8 +169,13 @@ impl DeclaredQueues {
         self.has_backlog.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn is_backlog_full(&self) -> bool {
-        self.has_backlog.load(Ordering::SeqCst) && self.backlog.lock().len() >= MAX_BACKLOG
+    /// Returns whether no more messages may be claimed for discarding for this reason.
+    pub(crate) fn is_backlog_full(&self, reason: DeathReason) -> bool {
+        let max = match reason {
+            DeathReason::Expired => MAX_EXPIRY_BACKLOG,
+            _ => MAX_BACKLOG,
+        };
+        self.has_backlog.load(Ordering::SeqCst) && self.backlog.lock().len() >= max
     }
 
     /// Counts a message that left `queue`, either as a dead letter or for good.
