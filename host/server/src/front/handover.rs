@@ -128,15 +128,15 @@ impl Front {
                     && is_wanted(name)
                     && !candidates.contains(&host)
                 {
-                    may_recover |= roster.is_alive(row);
+                    may_recover |= roster.is_alive(row) && !roster.is_too_old(host);
                     let trouble = host
                         .trouble
                         .as_deref()
                         .unwrap_or("its copy of the store is behind");
-                    let why = if roster.is_alive(row) {
-                        trouble
-                    } else {
-                        "it is silent"
+                    let why = match roster.is_alive(row) {
+                        false => "it is silent",
+                        true if roster.is_too_old(host) => "its version is too old; upgrade it",
+                        true => trouble,
                     };
                     reasons.push(format!("host \"{name}\" cannot take over: {why}"));
                 }
