@@ -179,7 +179,12 @@ impl Manager {
             } => {
                 // The start is retried every second, so log only when the reason changes.
                 let known = self.cx.catalog.queues.get(queue).and_then(|it| it.reason);
-                if known != Some(reason.as_str()) {
+                // Clients consume the queues that they declare, and may declare thousands.
+                let is_expected = || {
+                    matches!(reason, oncue_core::trigger::HoldReason::NoProcess(None))
+                        && (self.shared.queue_state(queue)).is_some_and(|it| it.declared.is_some())
+                };
+                if known != Some(reason.as_str()) && !is_expected() {
                     tracing::info!(%queue, %reason, "a task cannot start yet");
                 }
                 (Some(reason.as_str()), Some(retry_at))
