@@ -88,6 +88,12 @@ impl Queues<'_> {
         view.cause = view.cause.filter(|_| with_cause);
         // A caller that may not list consumers still gets the rest of the explanation.
         let consumers = self.consumers().list(Some(&view.queue)).unwrap_or_default();
+        if !consumers.is_empty() {
+            let unacked: u64 = consumers.iter().map(|it| u64::from(it.unacked)).sum();
+            let count = consumers.len();
+            let note = format!(" (AMQP consumers: {count}, unacknowledged messages: {unacked})");
+            view.sentence.push_str(&note);
+        }
         view.consumers = consumers
             .into_iter()
             .take(EXPLAINED_CONSUMERS)

@@ -27,12 +27,12 @@ const FOREIGN: [(&str, &str, &str); 5] = [
     ),
     (
         "permissions",
-        "permissions of user",
+        "permission of user",
         "give the user's token the same grants",
     ),
     (
         "topic_permissions",
-        "topic permissions of user",
+        "topic permission of user",
         "a grant covers a whole exchange",
     ),
     (
@@ -173,10 +173,10 @@ fn policy_reason(policy: &Raw) -> String {
         .iter()
         .map(|(key, _)| key.as_str());
     format!(
-        "what matches {:?} does NOT get its {}; set the same in the clients' arguments or as \
-         queue attributes",
-        text(policy, "pattern").unwrap_or_default(),
-        Vec::from_iter(keys).join(", ")
+        "its settings ({}) will not apply to the names that match {:?}; put them into the \
+         clients' arguments",
+        Vec::from_iter(keys).join(", "),
+        text(policy, "pattern").unwrap_or_default()
     )
 }
 
