@@ -57,6 +57,7 @@ fn import_lists_what_it_leaves_out(host: &Host) {
         "later",
         "history",
         "shop events -> history",
+        "internal",
         "ttl",
         "shop",
         "shop",

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_api_types::{ExchangeAttributes, ExchangeView, Topology};
+use oncue_api_types::{ExchangeAttributes, ExchangeView, Topology, declaration_to_raw};
 use oncue_core::declared::Declaration;
-use oncue_core::definition::{Fault, Patch as _, Raw};
+use oncue_core::definition::{Fault, Patch as _};
 use oncue_core::exchange::{Creator, Destination, Plan};
 use oncue_core::names::QueueName;
 
@@ -88,16 +88,11 @@ impl NewDeclarations {
             let declaration = name.and_then(|it| self.queues.get(&it));
             match declaration.filter(|_| change.what == Defined::Queue) {
                 Some(declaration) if change.attribute.is_none() => {
-                    let auto_delete = declaration.auto_delete.then(|| true.to_string());
-                    let shown = declaration.arguments.shown().into_iter();
-                    described.push(change.clone());
-                    for (attribute, value) in shown.chain([("auto-delete", auto_delete)]) {
-                        described.extend(value.map(|value| DefinitionChange {
-                            attribute: Some(attribute),
-                            to: Some(value.parse().map_or(Raw::Text(value), Raw::Integer)),
-                            ..change.clone()
-                        }));
-                    }
+                    let shown = declaration.arguments.shown();
+                    let names = shown.iter().map(|(name, _)| *name);
+                    let names = Vec::from_iter(names.chain(["auto-delete"]));
+                    let values = declaration_to_raw(declaration.auto_delete, shown.into());
+                    described.extend(change.compare(&names, None, &values));
                 }
                 Some(_) if self.implied.contains(&change.name) => {}
                 _ => described.push(change),

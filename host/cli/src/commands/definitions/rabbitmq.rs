@@ -52,6 +52,10 @@ const IDENTIFIERS: [&str; 3] = ["internal_cluster_id", "cluster_name", "cluster_
 
 const NOT_DURABLE: &str = "it is not durable; its client declares it again when it connects";
 
+const NOT_EXPORTED: &str = "it is a dead-letter or alternate exchange, but the file lacks it \
+                            (RabbitMQ exports no internal exchanges); define and bind it, or its \
+                            messages are dropped";
+
 /// A definition that was left out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Skipped {
@@ -148,6 +152,7 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         let added = import.add_binding(&built_in, entry);
         import.note("binding", format!("{source} -> {destination}"), added);
     }
+    import.note_missing_exchanges(&built_in);
     for entry in ours("policies") {
         import.note("policy", name_of(entry), Err(policy_reason(entry)));
     }
@@ -251,6 +256,33 @@ impl Import {
         }
     }
 
+    /// Lists the dead-letter and alternate exchanges that the file does not have.
+    fn note_missing_exchanges(&mut self, built_in: &ExchangeTable) {
+        let Topology {
+            exchanges,
+            declared,
+            ..
+        } = &self.topology;
+        let alternates = exchanges
+            .values()
+            .filter_map(|it| it.definition.alternate.clone());
+        let of_queues = declared
+            .values()
+            .filter_map(|it| it.arguments.dead_letter_exchange.as_deref());
+        let named = alternates.chain(of_queues.filter_map(|it| ExchangeName::new(it).ok()));
+        let mut missing = BTreeSet::from_iter(named);
+        missing.retain(|it| !exchanges.contains_key(it) && built_in.get(it).is_none());
+        for name in missing.iter().map(ToString::to_string) {
+            if !self
+                .skipped
+                .iter()
+                .any(|it| it.what == "exchange" && it.name == name)
+            {
+                self.note("exchange", name, Err(NOT_EXPORTED.to_owned()));
+            }
+        }
+    }
+
     fn add_binding(&mut self, built_in: &ExchangeTable, entry: &Raw) -> Result<(), String> {
         let topology = &mut self.topology;
         let exchange = |field: &str| {
@@ -273,13 +305,15 @@ impl Import {
                 Destination::Queue(queue.ok_or("its queue is not imported")?)
             }
         };
+        // RabbitMQ exports both an argument without a value and this text as "undefined".
+        let exact =
+            |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));
         let arguments = fields(entry, "arguments").iter();
-        let arguments =
-            arguments.map(|(name, value)| Some((name.clone(), Argument::of_raw(value)?)));
-        let nested = "an argument is a list or a table; let its client bind it when it connects";
+        let arguments = arguments.map(|(name, value)| Some((name.clone(), exact(value)?)));
+        let inexact = "an argument is a list, a table or \"undefined\"; let its client bind it";
         let key = text(entry, "routing_key").unwrap_or_default();
         topology.bindings.insert(Binding {
-            arguments: Arguments(arguments.collect::<Option<_>>().ok_or(nested)?),
+            arguments: Arguments(arguments.collect::<Option<_>>().ok_or(inexact)?),
             ..Binding::new(source, destination, key)
         });
         Ok(())
