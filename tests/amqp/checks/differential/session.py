@@ -1,0 +1,282 @@
+"""Runs operations on one broker, and records everything that a client can observe after each.
+
+An operation is skipped if AMQP leaves its outcome open, or if the manual lists it as a difference.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any, Self
+
+from pamqp.base import Frame
+from pamqp.commands import Basic, Channel, Confirm, Exchange, Queue, Tx
+
+from ..wire import Confirms, Received
+from .client import ChannelState, Client, Delivery, Events, describe
+from .operations import CHANNELS, LONE_CHANNEL, Names, Operation
+
+Observation = dict[str, Any]
+
+PING = Exchange.Declare(exchange="amq.direct", passive=True)
+
+# Operations that send one method and need no bookkeeping.
+PLAIN: dict[str, Callable[..., Frame]] = {
+    "declare_exchange": Exchange.Declare,
+    "delete_exchange": Exchange.Delete,
+    "bind_exchange": Exchange.Bind,
+    "unbind_exchange": Exchange.Unbind,
+    "bind": Queue.Bind,
+    "unbind": Queue.Unbind,
+}
+
+MISUSES: list[Frame | tuple[Basic.Publish, dict[str, Any]]] = [
+    Basic.Ack(delivery_tag=9999),
+    Basic.Nack(delivery_tag=9999, multiple=True),
+    Basic.Reject(delivery_tag=9999),
+    Basic.Recover(requeue=False),
+    Basic.Qos(prefetch_size=1),
+    Basic.Cancel("unknown"),
+    Exchange.Declare(exchange="amq.new"),
+    Exchange.Declare(exchange="amq.topic", exchange_type="topic", durable=True),
+    Exchange.Declare(exchange="amq.topic", exchange_type="direct", durable=True),
+    Exchange.Declare(exchange=""),
+    Exchange.Declare(exchange="bad", exchange_type="unknown"),
+    Queue.Declare(queue="amq.new"),
+    Queue.Declare(queue="bad", arguments={"x-max-length": -1}),
+    Queue.Declare(queue="bad", arguments={"x-message-ttl": "long"}),
+    Queue.Declare(queue="bad", arguments={"x-expires": 0}),
+    Queue.Declare(queue="bad", arguments={"x-overflow": "spill"}),
+    Queue.Declare(queue="bad", arguments={"x-dead-letter-routing-key": "a"}),
+    Queue.Declare(queue="bad", arguments={"x-queue-type": "quorum"}),
+    Exchange.Bind(destination="amq.direct", source="amq.headers", arguments={"x-match": "some"}),
+    Exchange.Delete(exchange="amq.fanout"),
+    (Basic.Publish(immediate=True), {}),
+    (Basic.Publish(), {"user_id": "another"}),
+    (Basic.Publish(), {"expiration": "soon"}),
+    (Basic.Publish(), {"expiration": "-1"}),
+    (Basic.Publish(), {"headers": {"CC": "text"}}),
+]
+
+
+class Session:
+    """Each method with the name of an operation performs it, and returns the response if any."""
+
+    def __init__(self, port: int, names: Names, quiet_rounds: int) -> None:
+        self.names = names
+        # Each queue is watched through its own channel, which closes when the queue is gone.
+        self.watchers = {queue: 10 + index for index, queue in enumerate(names.queues)}
+        self.events: Events = defaultdict(list)
+        shared, lone = Client(port, self.events), Client(port, self.events)
+        self.clients = (shared, lone)
+        self.client_of = {it: lone if it == LONE_CHANNEL else shared for it in CHANNELS}
+        # For each queue that exists, a client that may use it even if it is exclusive.
+        self.watching: dict[str, Client] = {}
+        self.quiet_rounds = quiet_rounds
+        self.consumers = 0
+        self.channel = CHANNELS[0]
+
+    def __enter__(self) -> Self:
+        return self
+
+    def drop(self) -> None:
+        for client in self.clients:
+            client.drop()
+
+    def __exit__(self, *_: object) -> None:
+        """Leaves the broker as it was before the session."""
+        for client in self.clients:
+            client.close()
+        cleaner = Client(self.clients[0].port, self.events)
+        for exchange in self.names.exchanges:
+            cleaner.call(1, Exchange.Delete(exchange=exchange))
+        for queue in self.names.queues:
+            # An exclusive queue stays locked until the broker has finished closing its connection.
+            while not isinstance(cleaner.call(1, Queue.Delete(queue=queue)).method, Queue.DeleteOk):
+                pass
+        cleaner.close()
+
+    @property
+    def client(self) -> Client:
+        return self.client_of[self.channel]
+
+    @property
+    def state(self) -> ChannelState:
+        return self.client.state(self.channel)
+
+    def run(self, operation: Operation) -> Observation:
+        self.channel = operation.channel
+        for client in self.clients:
+            client.step += 1
+        if operation.kind in PLAIN:
+            response = self.call(PLAIN[operation.kind](**operation.arguments))
+            # A successful change of routes moves no message, so there is nothing to wait for.
+            if response.method.name.endswith("Ok"):
+                return {"response": describe(response)}
+        elif (response := getattr(self, operation.kind)(**operation.arguments)) is None:
+            return {}
+        # RabbitMQ releases a closed channel's messages only after the closing handshake.
+        self.client.on(self.channel)
+        observation = {"response": describe(response), **self.wait_until_quiet(), **self.events}
+        self.events.clear()
+        return observation
+
+    def wait_until_quiet(self) -> Observation:
+        """Makes round trips through all queues and channels until nothing changes any more."""
+        unchanged, last = 0, None
+        while unchanged < self.quiet_rounds:
+            counts = {name: it for client in self.clients for name, it in self.poll(client).items()}
+            now = counts, sum(map(len, self.events.values()))
+            unchanged, last = unchanged + 1 if now == last else 0, now
+        return counts
+
+    def poll(self, client: Client) -> Observation:
+        queues = [queue for queue, watcher in self.watching.items() if watcher is client]
+        methods: dict[int, Frame] = {
+            self.watchers[queue]: Queue.Declare(queue=queue, passive=True) for queue in queues
+        }
+        methods.update((number, PING) for number, it in client.channels.items() if it.consumers)
+        responses, counts = client.call_all(methods), {}
+        for queue in queues:
+            count = responses[self.watchers[queue]].method
+            if isinstance(count, Queue.DeclareOk):
+                counts[queue] = f"{count.message_count} ready, {count.consumer_count} consumers"
+            else:
+                del self.watching[queue]
+        return counts
+
+    def call(self, method: Frame) -> Received:
+        return self.client.call(self.channel, method)
+
+    def cast(self, method: Frame) -> Received:
+        """Sends a method that has no response, and waits until the channel has handled it."""
+        self.client.on(self.channel).send(self.channel, method)
+        return self.call(PING)
+
+    def declare_queue(self, **arguments: Any) -> Received:
+        response = self.call(Queue.Declare(**arguments))
+        if isinstance(response.method, Queue.DeclareOk):
+            self.watching[arguments["queue"]] = self.client
+        return response
+
+    def delete_queue(self, **arguments: Any) -> Received:
+        return self.call(Queue.Delete(**arguments))
+
+    def purge(self, queue: str) -> Received:
+        return self.call(Queue.Purge(queue=queue))
+
+    def publish(self, body: str, properties: dict[str, Any], **arguments: Any) -> Received:
+        confirms, connection = self.state.confirms, self.client.on(self.channel)
+        method = Basic.Publish(**arguments)
+        connection.publish(self.channel, method, Basic.Properties(**properties), body.encode())
+        if confirms:
+            confirms.add()
+        while confirms and confirms.pending:
+            if close := self.client.receive():
+                return close
+        return self.call(PING)
+
+    def get(self, **arguments: Any) -> Received:
+        request = Basic.Get(**arguments)
+        response = self.call(request)
+        if isinstance(response.method, Basic.GetOk):
+            self.client.count_delivery(response, request, "get")
+        return response
+
+    def consume(self, **arguments: Any) -> Received | None:
+        # Consumers of different queues would race for a shared prefetch limit.
+        if self.state.shared_prefetch and self.consumed_queues() - {arguments["queue"]}:
+            return None
+        self.consumers += 1
+        tag = f"c{self.consumers}"
+        self.state.consumers[tag] = request = Basic.Consume(consumer_tag=tag, **arguments)
+        return self.call(request)
+
+    def consumed_queues(self) -> set[str]:
+        return {consumer.queue for consumer in self.state.consumers.values()}
+
+    def cancel(self, position: int) -> Received | None:
+        if not (consumers := self.state.consumers):
+            return None
+        tag = list(consumers)[position % len(consumers)]
+        response = self.call(Basic.Cancel(tag))
+        consumers.pop(tag, None)
+        return response
+
+    def qos(self, prefetch_count: int, global_: bool = False) -> Received | None:
+        state = self.state
+        if global_ and len(self.consumed_queues()) > 1:
+            return None
+        # Unlike RabbitMQ, oncue also raises the limit of running consumers.
+        if not global_ and state.consumers:
+            return None
+        if global_:
+            state.shared_prefetch = prefetch_count
+        return self.call(Basic.Qos(0, prefetch_count, global_))
+
+    def take(self, position: int, multiple: bool) -> int | None:
+        """Removes the deliveries that an acknowledgement covers, and returns its delivery tag."""
+        state = self.state
+        if not state.unacked:
+            return None
+        ordered = sorted(state.unacked, key=lambda it: (it.step, it.source, it.tag))
+        taken: list[Delivery] = [chosen := ordered[position % len(ordered)]]
+        if multiple:
+            # The tags of deliveries that reached different consumers in one step have no set order.
+            peers = [it for it in ordered if it.step == chosen.step]
+            if any(it.source != chosen.source for it in peers):
+                chosen = max(peers, key=lambda it: it.tag)
+            taken = [it for it in state.unacked if it.tag <= chosen.tag]
+        state.unacked = [it for it in state.unacked if it not in taken]
+        if state.is_transactional:
+            state.staged += taken
+        return chosen.tag
+
+    def ack(self, position: int, multiple: bool = False) -> Received | None:
+        tag = self.take(position, multiple)
+        return self.cast(Basic.Ack(tag, multiple)) if tag else None
+
+    def nack(self, position: int, requeue: bool, multiple: bool = False) -> Received | None:
+        tag = self.take(position, multiple)
+        return self.cast(Basic.Nack(tag, multiple, requeue)) if tag else None
+
+    def reject(self, position: int, requeue: bool) -> Received | None:
+        tag = self.take(position, False)
+        return self.cast(Basic.Reject(tag, requeue)) if tag else None
+
+    def recover(self) -> Received:
+        self.state.unacked.clear()
+        return self.call(Basic.Recover(requeue=True))
+
+    def confirm_select(self) -> Received:
+        self.state.confirms = self.state.confirms or Confirms()
+        return self.call(Confirm.Select())
+
+    def tx_select(self) -> Received:
+        self.state.is_transactional = True
+        return self.call(Tx.Select())
+
+    def commit(self) -> Received | None:
+        if not self.state.is_transactional and self.channel != LONE_CHANNEL:
+            return None
+        self.state.staged.clear()
+        return self.call(Tx.Commit())
+
+    def rollback(self) -> Received:
+        self.state.unacked += self.state.staged
+        self.state.staged.clear()
+        return self.call(Tx.Rollback())
+
+    def reopen(self) -> Received:
+        response = self.call(Channel.Close(200, "", 0, 0))
+        del self.client.channels[self.channel]
+        return response
+
+    def reconnect(self) -> Received:
+        self.client.close()
+        return self.call(PING)
+
+    def misuse(self, position: int) -> Received:
+        consumers = list(self.state.consumers.values())
+        misuse = (MISUSES + consumers[:1])[position % (len(MISUSES) + len(consumers[:1]))]
+        if isinstance(misuse, tuple):
+            return self.publish("bad", misuse[1], immediate=misuse[0].immediate)
+        return self.call(misuse) if misuse.synchronous else self.cast(misuse)
