@@ -31,7 +31,7 @@ api_types! {
         /// A consumer gets messages only while no consumer with a higher priority can take them.
         pub priority: i32,
         /// `ready` if the consumer can get a message now. Otherwise the reason why it cannot:
-        /// `at-prefetch`, `not-reading`, `flow-stopped`, `at-share`, `isolating`, `standby` or
+        /// `at-prefetch`, `not-reading`, `at-share`, `isolating`, `standby` or
         /// `paused`.
         pub state: &'static str as String,
         /// When the subscription began.

@@ -16,7 +16,7 @@ fn consumers_get_each_message_until_it_is_settled() {
     global_prefetch_limits_the_channel(&mut connect());
     a_requeued_message_returns_to_its_place(&mut connect());
     ready_messages_arrive_before_a_cancellation(&mut connect());
-    consumers_take_turns_and_obey_flow(&mut connect());
+    consumers_take_turns_and_cannot_be_paused(&mut connect());
     a_lost_connection_returns_its_messages(connect(), &mut connect());
     a_consumer_that_never_reads_holds_up_nobody(connect(), &mut connect());
     a_quorum_queue_counts_deliveries(&mut connect());
@@ -101,22 +101,17 @@ fn ready_messages_arrive_before_a_cancellation(client: &mut Client) {
     assert_eq!(client.drain("urgent"), ["too late"]);
 }
 
-fn consumers_take_turns_and_obey_flow(client: &mut Client) {
-    let flow = |client: &mut Client, active| {
-        client
-            .call(Writer::method((20, 20)).bits(&[active]), (20, 21))
-            .unwrap()
-    };
+fn consumers_take_turns_and_cannot_be_paused(client: &mut Client) {
     fill(client, "turns", &[]);
     for tag in ["one", "two"] {
         client.consume("turns", tag, MANUAL).unwrap();
     }
-    assert_eq!(flow(client, false), [0]);
     fill(client, "turns", &["a", "b", "c", "d"]);
-    assert_eq!(client.sync(), Ok(Vec::new()));
-    assert_eq!(flow(client, true), [1]);
     let tags = [(); 4].map(|()| client.delivery().consumer);
     assert_eq!(tags, ["one", "two", "one", "two"]);
+    let mut flow = |active| client.call(Writer::method((20, 20)).bits(&[active]), (20, 21));
+    assert_eq!(flow(true), Ok(vec![1]));
+    assert_eq!(flow(false).unwrap_err().code, 540);
 }
 
 fn a_lost_connection_returns_its_messages(mut first: Client, second: &mut Client) {

@@ -172,10 +172,6 @@ impl Consuming {
         Ok(())
     }
 
-    pub(super) fn set_flow(&mut self, is_active: bool) {
-        self.receiver.set_flow(is_active);
-    }
-
     /// Ends the consumers and returns their unacknowledged messages. It waits for the submitted
     /// acknowledgements, and for the deletion of auto-delete queues that have no consumer left.
     pub(super) async fn close(mut self, end: End) {

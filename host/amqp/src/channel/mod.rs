@@ -221,9 +221,12 @@ impl Channel {
             Method::BasicQos(it) => consuming.set_prefetch(&it),
             Method::BasicRecover(it) => consuming.recover(it.requeue, false).await,
             Method::BasicRecoverAsync(it) => consuming.recover(it.requeue, true).await,
-            Method::ChannelFlow(it) => {
-                consuming.set_flow(it.active);
-                context.outbox.send(ChannelFlowOk { active: it.active });
+            // RabbitMQ cannot pause a channel either, and clients rely on its refusal.
+            Method::ChannelFlow(it) if !it.active => {
+                Err(Exception::new(ReplyCode::NotImplemented, "active=false"))
+            }
+            Method::ChannelFlow(_) => {
+                context.outbox.send(ChannelFlowOk { active: true });
                 Ok(())
             }
             Method::ConfirmSelect(it) => self.select_confirms(it.no_wait),

@@ -115,12 +115,6 @@ impl Receiver {
         self.dispatch();
     }
 
-    /// Stops or resumes the assignment of messages to this receiver's subscriptions.
-    pub fn set_flow(&mut self, is_active: bool) {
-        self.mailbox.set_flow(is_active);
-        self.dispatch();
-    }
-
     /// Lets each subscribed queue use this receiver's room. The queues take turns at being first.
     fn dispatch(&mut self) {
         for consumer in &self.consumers {

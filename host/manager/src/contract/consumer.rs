@@ -130,8 +130,6 @@ pub enum ConsumerState {
     AtPrefetch,
     /// The client is not reading the messages that were already assigned to it.
     NotReading,
-    /// The client has asked the host to stop sending.
-    FlowStopped,
     /// The client's token has used up its share of the memory for unacknowledged messages.
     AtShare,
     /// The client is processing a message that was lost with an earlier connection, and the next
@@ -151,7 +149,6 @@ impl ConsumerState {
             Self::Ready => "ready",
             Self::AtPrefetch => "at-prefetch",
             Self::NotReading => "not-reading",
-            Self::FlowStopped => "flow-stopped",
             Self::AtShare => "at-share",
             Self::Isolating => "isolating",
             Self::Standby => "standby",

@@ -117,11 +117,6 @@ impl Receiver {
         self.inner.set_shared_prefetch(prefetch);
     }
 
-    /// Stops or resumes deliveries to the subscriptions.
-    pub fn set_flow(&mut self, is_active: bool) {
-        self.inner.set_flow(is_active);
-    }
-
     /// Takes one message, and returns how many more are ready.
     pub fn get(&mut self, queue: &QueueName, auto_ack: bool) -> Result<Option<(Delivery, u64)>> {
         self.authorize("get", queue)?;

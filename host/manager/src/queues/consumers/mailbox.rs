@@ -63,7 +63,6 @@ struct State {
     shared_prefetch: u32,
     /// The number of messages that count against `shared_prefetch`.
     unacked: u32,
-    is_flow_stopped: bool,
     /// Whether a consumer was passed over because of a limit of the whole receiver. If so, all of
     /// the receiver's queues must be served again when that limit eases.
     was_passed_over: bool,
@@ -94,9 +93,6 @@ pub(super) fn size_of(message: &Message) -> u64 {
 impl State {
     fn room(&self, account: &Account, to: &Consumer, offer: Offer) -> Result<u64, ConsumerState> {
         let mut room = to.credit().ok_or(ConsumerState::AtPrefetch)?;
-        if self.is_flow_stopped {
-            return Err(ConsumerState::FlowStopped);
-        }
         if self.shared_prefetch > 0 && !to.auto_ack && !canary("shared-prefetch-ignored") {
             let credit = self.shared_prefetch.saturating_sub(self.unacked);
             room = room.min(credit.into());
@@ -258,10 +254,6 @@ impl Mailbox {
 
     pub(crate) fn set_shared_prefetch(&self, prefetch: u32) {
         self.state.lock().shared_prefetch = prefetch;
-    }
-
-    pub(crate) fn set_flow(&self, is_active: bool) {
-        self.state.lock().is_flow_stopped = !is_active;
     }
 
     /// Returns whether a consumer was passed over since the last call.
