@@ -23,8 +23,8 @@ use super::viewer::Viewer;
 const MAX_EDITED: u64 = 256 << 10;
 
 /// The message shown when the same resend form is submitted twice, with or without edits.
-const SENT_BEFORE: &str = "This form was already submitted, and the copy was sent. To send another, open \"Edit and send \
-     again\" once more";
+const SENT_BEFORE: &str = "This form was already submitted, and the copy was sent. To send \
+    another, open \"Edit and send again\" once more";
 
 #[derive(Template)]
 #[template(path = "resend.html")]

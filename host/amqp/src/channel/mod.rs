@@ -127,7 +127,7 @@ impl Channel {
                     }
                     Event::Method(method) => {
                         let id = method.id();
-                        self.handle(method).await.map_err(|it| it.during(id))?;
+                        self.execute(method).await.map_err(|it| it.during(id))?;
                     }
                 }
                 handled += 1;
@@ -167,7 +167,7 @@ impl Channel {
         }
     }
 
-    async fn handle(&mut self, method: Method) -> Result {
+    async fn execute(&mut self, method: Method) -> Result {
         let (tag, multiple, requeue) = match method {
             Method::BasicAck(ack) => {
                 return self

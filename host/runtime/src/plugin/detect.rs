@@ -291,10 +291,8 @@ fn nearest_world(
         let near = near.filter(|near| *near != interface);
         let meant = all_wanted().find(|(_, by)| Some(Name::of(by.name).interface) == near);
         if let Some((def, by)) = meant {
-            let text = format!(
-                "the component exports {} instead; rename that export",
-                export.name
-            );
+            let name = &export.name;
+            let text = format!("the component exports {name} instead; rename that export");
             return (def, by, text);
         }
     }
