@@ -45,7 +45,8 @@ fn a_token_reaches_only_what_it_is_granted() {
     assert_refused(shop.consume("billing", "", [true, false]));
     assert_refused(shop.purge("billing"));
     assert_refused(shop.delete("shop", [false, false]));
-    for (exchange, key) in [("", "billing"), ("amq.fanout", "")] {
+    let remote_reply = "amq.remote.amq.rabbitmq.reply-to.guess@other";
+    for (exchange, key) in [("", "billing"), ("", remote_reply), ("amq.fanout", "")] {
         shop.publish(exchange, key, &Properties::default(), "forbidden");
         assert_refused(shop.declare("shop", Kind::Passive));
     }

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_core::amqp::names::DIRECT_REPLY;
+use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::port::PutRequest;
 use oncue_manager::contract::routing::{Publish, Published, Routed};
@@ -51,8 +52,10 @@ impl Session {
         }
         let routed = self.handle().exchanges().route(publish)?;
         // The name of a direct reply queue is random, so knowing it proves that a reply is wanted.
+        // A remote name proves nothing, because the transmission queue takes it unchecked.
+        let is_reply = |it: &QueueName| it.as_str().starts_with(DIRECT_REPLY) && !it.is_remote();
         let named = routed.queues().iter();
-        for queue in named.filter(|it| is_default && !it.as_str().starts_with(DIRECT_REPLY)) {
+        for queue in named.filter(|it| is_default && !is_reply(it)) {
             self.require(Right::Put, queue)?;
         }
         if let Some(key) = &routed.publish().options.idempotency_key {
