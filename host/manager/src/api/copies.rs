@@ -67,6 +67,7 @@ impl Copies {
             built.map_err(|error| refused_by(routed, queue, error))?;
         }
         let mut verdict = Verdict::default();
+        self.reservations.begin_message();
         for (mut put, queue, traced) in self.built.drain(..) {
             match shared.admit(&queue, &mut put, &mut self.reservations) {
                 Admission::Missing => {}

@@ -3,8 +3,11 @@
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{self, Integer, Text};
 use oncue_core::declared::Declaration;
+use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
+use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::declared::{Connection, DeleteIf, NewQueue, Quota};
 use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::routing::{Publish, RoutingChange};
 use oncue_manager::{ApiError, ManagerConfig};
 
 use crate::rig::Rig;
@@ -206,6 +209,36 @@ fn a_rejecting_queue_counts_the_earlier_puts_of_a_batch() {
     assert_eq!(put(&mut rig, &["aaa", "b"]), Ok(()));
     assert_eq!(put(&mut rig, &["c"]), Err(Code::QueueFull));
     assert_eq!(rig.bodies("q"), ["aaa", "b"]);
+}
+
+#[test]
+fn full_queues_that_dead_letter_to_each_other_share_one_fan_out_limit() {
+    let (mut rig, exchange) = (Rig::new(), ExchangeName::new("amq.fanout").unwrap());
+    let arguments = [
+        ("x-max-length-bytes", Integer(1)),
+        ("x-overflow", Text("reject-publish-dlx")),
+        ("x-dead-letter-exchange", Text("amq.fanout")),
+    ];
+    let queues = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for queue in queues {
+        declare(&mut rig, queue, &arguments);
+        let binding = Binding::new(exchange.clone(), Destination::Queue(name(queue)), "");
+        let (handle, bind) = (rig.handle.clone(), RoutingChange::Bind(binding));
+        let bound = rig.ask(async move { handle.exchanges().change(bind, Creator::Host).await });
+        assert!(bound.unwrap());
+    }
+    let publish = Publish {
+        exchange,
+        key: String::new(),
+        body: vec![0_u8; 512 << 10].into(),
+        options: PutOptions::default(),
+    };
+    let handle = rig.handle.clone();
+    let published = rig.ask(handle.commit_publishing(Unit::default(), vec![publish], None));
+    assert_eq!(published.unwrap_err().code, Code::QueueFull);
+    // The limit allows 512 copies of this size. Without it, the queues would make 2,072.
+    let dropped: u64 = queues.iter().map(|it| discarded(&mut rig, it).1).sum();
+    assert!((9..=8 + 512).contains(&dropped), "{dropped}");
 }
 
 #[test]

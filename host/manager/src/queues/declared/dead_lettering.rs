@@ -16,6 +16,7 @@ use oncue_core::unit_of_work::{Put, Unit};
 
 use super::{Admission, DeclaredQueue, Reservations};
 use crate::contract::error::ApiError;
+use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES};
 use crate::queues::{ManagerState, QueueState};
 
 /// The prefix of a dead letter's `put-by`, which names the queue that it left. No client can set
@@ -25,6 +26,9 @@ const PUT_BY_QUEUE: &str = "queue/";
 /// The maximum number of full queues that pass one message on with `reject-publish-dlx`. Each may
 /// multiply the work for a single publish.
 const MAX_HOPS: u8 = 3;
+
+/// The least that a passed-on copy counts for, so that the limit in bytes also bounds their number.
+const MIN_COPY_BYTES: u64 = MAX_FAN_OUT_BYTES / MAX_FAN_OUT as u64;
 
 type Source<'a> = (&'a QueueState, &'a DeclaredQueue);
 
@@ -59,6 +63,7 @@ impl ManagerState {
             stored => self.store.read_body(stored, 0, message.header.size)?,
         };
         let message = (&message.header, &body);
+        reservations.begin_message();
         let letters = self.dead_letters_of((queue, declared), message, reason, reservations, 0);
         unit.puts.extend(letters);
         Ok(())
@@ -74,10 +79,19 @@ impl ManagerState {
         hops: u8,
     ) -> Vec<Put> {
         let mut puts = Vec::new();
-        let routed = self.route_dead_letter(source, header, reason);
-        if let Some((header, queues)) = routed.filter(|_| hops <= MAX_HOPS) {
-            for queue in &queues {
-                puts.extend(self.copy_to(queue, (&header, body), reservations, hops));
+        if hops <= MAX_HOPS
+            && reservations.passed_on <= MAX_FAN_OUT_BYTES
+            && let Some((header, queues)) = self.route_dead_letter(source, header, reason)
+        {
+            // Full queues that dead-letter to each other multiply the copies at every hop, so all
+            // of them share the fan-out limit of one publish.
+            if hops > 0 {
+                reservations.passed_on += queues.len() as u64 * header.size.max(MIN_COPY_BYTES);
+            }
+            if reservations.passed_on <= MAX_FAN_OUT_BYTES {
+                for queue in &queues {
+                    puts.extend(self.copy_to(queue, (&header, body), reservations, hops));
+                }
             }
         }
         self.declared.count(source.1, reason, !puts.is_empty());

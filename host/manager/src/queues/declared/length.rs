@@ -131,7 +131,19 @@ impl Limit {
 /// The room that admitted messages take up on limited queues until their commit has completed.
 /// Drop it then, whether the commit succeeded or not.
 #[derive(Debug, Default)]
-pub(crate) struct Reservations(Vec<(Arc<Limit>, u64)>);
+pub(crate) struct Reservations {
+    places: Vec<(Arc<Limit>, u64)>,
+    /// The bytes that full queues have passed on as dead letters of the current message.
+    pub(super) passed_on: u64,
+}
+
+impl Reservations {
+    /// Starts a new budget for the dead letters that full queues pass on.
+    #[inline]
+    pub(crate) fn begin_message(&mut self) {
+        self.passed_on = 0;
+    }
+}
 
 impl Drop for Reservations {
     fn drop(&mut self) {
@@ -139,7 +151,7 @@ impl Drop for Reservations {
             messages: length.messages.saturating_sub(1),
             bytes: length.bytes.saturating_sub(size),
         };
-        for (limit, size) in &self.0 {
+        for (limit, size) in &self.places {
             let mut gauge = limit.gauge.lock();
             gauge.reserved = without(gauge.reserved, *size);
             gauge.arrived = without(gauge.arrived, *size);
@@ -179,7 +191,7 @@ impl ManagerState {
             return false;
         }
         gauge.reserved = gauge.reserved.with(size);
-        reservations.0.push((Arc::clone(limit), size));
+        reservations.places.push((Arc::clone(limit), size));
         true
     }
 
