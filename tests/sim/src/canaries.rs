@@ -150,5 +150,6 @@ pub const CONSUMER_CANARIES: &[&str] = &[
     "bulk-ack-takes-one-more",
     "close-keeps-unsent",
     "refused-ack-keeps-message",
+    "refused-ack-redelivers-at-once",
     "transaction-acks-first",
 ];

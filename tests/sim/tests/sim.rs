@@ -178,7 +178,7 @@ fn payments_pass_the_fixed_seeds_and_reach_the_hard_situations() {
 
 #[test]
 fn consumers_pass_the_fixed_seeds_and_reach_the_hard_situations() {
-    pass_and_reach(Mode::Consumers, 0..40, &CONSUMER_SITUATIONS);
+    pass_and_reach(Mode::Consumers, 0..60, &CONSUMER_SITUATIONS);
 }
 
 #[test]

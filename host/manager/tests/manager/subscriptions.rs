@@ -275,10 +275,9 @@ fn a_refused_commit_is_reported_and_leaves_no_part_of_a_transaction() {
     faulty.refuse_commit(CommitError::Full);
     settle_all(&mut receiver, Ack);
     let reported = events(&mut rig, &mut receiver);
-    assert!(matches!(
-        reported[..],
-        [ConsumerEvent::Failed(_), ConsumerEvent::Delivery(_)]
-    ));
+    assert!(matches!(reported[..], [ConsumerEvent::Failed(_)]));
+    rig.advance(2_000);
+    assert_eq!(received(&mut rig, &mut receiver), "a*");
     let commit = |rig: &mut Rig, receiver: &mut Receiver| {
         receiver.settle(0, true, Ack).unwrap();
         let publish = Publish {

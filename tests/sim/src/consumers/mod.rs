@@ -31,6 +31,9 @@ use crate::run::{Checked, Scene};
 /// The number of moves without time passing that counts as spinning.
 const MAX_MOVES: usize = 50_000;
 
+/// The longest time without deliveries after a refused settlement: a backoff and two sweeps.
+const MAX_BACKOFF: Millis = 3_000;
+
 /// What the scene shares with its clients.
 struct Shared {
     ledger: Mutex<Ledger>,
@@ -56,6 +59,8 @@ pub(crate) struct Consumers {
     paused: BTreeSet<Queue>,
     /// When the disk's current fault ends.
     mended_at: Option<Millis>,
+    /// Until when deliveries may be suspended because a full disk has refused a settlement.
+    backoff_ends: Millis,
 }
 
 impl Scene for Consumers {
@@ -91,6 +96,7 @@ impl Consumers {
             clients: Vec::new(),
             paused: BTreeSet::new(),
             mended_at: None,
+            backoff_ends: 0,
         }
     }
 
@@ -155,7 +161,7 @@ impl Consumers {
         }
         node.end(end);
         self.clients.clear();
-        self.mended_at = None;
+        (self.mended_at, self.backoff_ends) = (None, 0);
         self.shared.ledger.lock().restarted();
         self.start()
     }
@@ -241,6 +247,9 @@ impl Consumers {
 
     fn mend_disk(&mut self) -> Checked {
         self.fleet.nodes[0].machine.heal();
+        if !self.fleet.manager(0).is_stalled {
+            self.backoff_ends = self.fleet.now() + MAX_BACKOFF;
+        }
         let manager = self.fleet.manager(0);
         manager.is_stalled = false;
         manager.guard_disk();
@@ -267,8 +276,9 @@ impl Consumers {
 
     /// Checks that no job waits while a consumer could take it, and that none is held by nobody.
     fn check_service(&self, queue: Queue, contents: &[(usize, MessageState)]) -> Judged {
-        let is_awaited =
-            !self.paused.contains(queue) && self.clients.iter().any(|it| it.awaits(queue));
+        let is_awaited = self.fleet.now() >= self.backoff_ends
+            && !self.paused.contains(queue)
+            && self.clients.iter().any(|it| it.awaits(queue));
         let may_be_unread = self.clients.iter().any(|it| it.may_have_unread(queue));
         for &(job, state) in contents {
             let is_held = may_be_unread || self.shared.ledger.lock().job(job).holder.is_some();

@@ -68,6 +68,10 @@ impl Subscribers {
             return false;
         }
         let now = shared.now();
+        if now < state.resumes_at && !canary("refused-ack-redelivers-at-once") {
+            // The scheduler's sweep wakes the dispatcher.
+            return false;
+        }
         for _ in 0..MAX_TAKES {
             unblock(&mut state, now);
             let wanted = self.wanted(&mut state, now);

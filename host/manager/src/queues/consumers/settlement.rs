@@ -12,6 +12,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, QueueKind};
 use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::{Attempts, Message};
+use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Commit, StoreError};
 
@@ -33,6 +34,9 @@ const UNIT_MESSAGES: usize = 10_000;
 
 /// A unit of work is closed once the bodies of its dead letters total this many bytes.
 const UNIT_BYTES: u64 = 16 << 20;
+
+/// How long a queue delivers nothing after a settlement was refused, in milliseconds.
+const BACKOFF: Millis = 1_000;
 
 /// Why a client no longer holds a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,6 +212,9 @@ impl Settlement {
                     }),
                     Err(error) => Err(error),
                 };
+                if result.is_err() {
+                    self.back_off();
+                }
                 self.complete(result.is_ok());
                 if let Err(error) = result {
                     self.mailbox.report(ConsumerEvent::Failed(error));
@@ -221,6 +228,16 @@ impl Settlement {
                 self.mailbox.end_settling();
             }
         }));
+    }
+
+    /// Suspends deliveries from the queues of a refused settlement. While the store refuses all
+    /// writes, consumers would otherwise process the same messages in a tight loop.
+    fn back_off(&self) {
+        let resumes_at = self.shared.now().after(BACKOFF);
+        let submitted = self.submitted.iter().map(|it| &it.0);
+        for held in submitted.chain(self.waiting.iter().map(|it| &it.0)) {
+            held.subscribers.state.lock().resumes_at = resumes_at;
+        }
     }
 
     fn commit_next(&mut self) -> Result<Commit, ApiError> {
@@ -320,13 +337,7 @@ impl Settlement {
     }
 
     /// Updates the metrics, history and trace of a message whose verdict is durable.
-    fn record(
-        &self,
-        held: &Held,
-        verdict: Verdict,
-        disposition: &Disposition,
-        now: oncue_core::time::Timestamp,
-    ) {
+    fn record(&self, held: &Held, verdict: Verdict, disposition: &Disposition, now: Timestamp) {
         let (shared, queue) = (&self.shared, &held.subscribers.queue);
         queue.settled([held.id.sequence]);
         if verdict == Verdict::Ack {

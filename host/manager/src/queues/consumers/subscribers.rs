@@ -91,6 +91,8 @@ pub(super) struct State {
     /// Whether the next message was lost with a connection, and no consumer could take it.
     pub(super) is_suspect_next: bool,
     pub(super) has_dispatcher: bool,
+    /// The time before which nothing is assigned, because the store has refused a settlement.
+    pub(super) resumes_at: Timestamp,
 }
 
 impl State {
@@ -169,6 +171,7 @@ impl Subscribers {
                 message_size: FIRST_SIZE,
                 is_suspect_next: false,
                 has_dispatcher: false,
+                resumes_at: Timestamp(0),
             }),
         })
     }
