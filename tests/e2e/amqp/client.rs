@@ -62,6 +62,7 @@ pub enum Kind {
     Transient,
     Exclusive,
     AutoDelete,
+    DurableAutoDelete,
 }
 
 /// The response to `queue.declare`.
@@ -360,7 +361,11 @@ impl Client {
             Kind::AutoDelete,
         ];
         let declare = Writer::method((50, 10)).short(0).text(name);
-        let declare = declare.bits(&flags.map(|it| it == kind));
+        let is_set = |flag: Kind| match kind {
+            Kind::DurableAutoDelete => matches!(flag, Kind::Durable | Kind::AutoDelete),
+            _ => flag == kind,
+        };
+        let declare = declare.bits(&flags.map(is_set));
         let response = self.call(declare.table(&table(arguments)), (50, 11))?;
         let mut reader = Reader(&response);
         Ok(Declared {

@@ -40,6 +40,29 @@ fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
     assert_eq!(client.ready("delay"), 0);
 }
 
+#[test]
+fn a_stopping_host_keeps_auto_delete_queues_and_counts_no_delivery() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let client = &mut Client::connect(&address);
+    let once = [
+        ("x-queue-type", "quorum".into()),
+        ("x-delivery-limit", Field::Int(0)),
+    ];
+    client.declare_with("once", Kind::Durable, &once).unwrap();
+    client.declare("auto", Kind::DurableAutoDelete).unwrap();
+    for queue in ["once", "auto"] {
+        client.put(queue, "held");
+        client.consume(queue, queue, [false, false]).unwrap();
+        assert_eq!(client.delivery().body, "held");
+    }
+    assert_eq!(host.stop(), 0);
+
+    let (_host, address) = start(&dirs, &[]);
+    let client = &mut Client::connect(&address);
+    assert_eq!((client.ready("once"), client.ready("auto")), (1, 1));
+}
+
 fn a_waiting_consumer_gets_what_could_not_be_queued(client: &mut Client) {
     let limits = [("x-max-length", Field::Int(0))];
     client.declare_with("now", Kind::Durable, &limits).unwrap();

@@ -176,7 +176,8 @@ impl Consuming {
     /// acknowledgements, and for the deletion of auto-delete queues that have no consumer left.
     pub(super) async fn close(mut self, end: End) {
         self.receiver.close(match end {
-            End::Closed | End::HostStopping => Ending::Orderly,
+            End::Closed => Ending::Orderly,
+            End::HostStopping => Ending::Interrupted,
             End::Lost => Ending::Lost,
         });
         self.submitted().await;

@@ -319,17 +319,24 @@ impl Receiver {
             return;
         }
         let shared = &self.handle.shared;
+        let ending = match shared.phase() != Phase::Running || shared.is_lease_lapsed() {
+            true => Ending::Interrupted,
+            false => ending,
+        };
         for consumer in self.consumers.drain(..) {
-            consumer.subscribers.cancel(shared, consumer.id, None);
+            if ending == Ending::Interrupted {
+                consumer.subscribers.remove(shared, consumer.id, None);
+            } else {
+                consumer.subscribers.cancel(shared, consumer.id, None);
+            }
         }
-        let is_host_leaving = shared.phase() != Phase::Running || shared.is_lease_lapsed();
         self.rollback();
         let unacked = std::mem::take(&mut self.unacked);
         let suspects = unacked.values().filter(|it| it.is_suspect()).count();
         let verdict = |held: Held| {
             let is_charged = suspects == 1 && held.is_suspect();
             match ending {
-                _ if is_host_leaving => (held, Verdict::Interrupted),
+                Ending::Interrupted => (held, Verdict::Interrupted),
                 Ending::Orderly => (held, Verdict::Return),
                 Ending::Lost => (held, Verdict::Lost { is_charged }),
             }

@@ -120,6 +120,9 @@ pub enum Ending {
     Orderly,
     /// The client disappeared. One of its unacknowledged messages may have crashed it.
     Lost,
+    /// The host is stopping or has lost the store, and the client is expected to reconnect. Nothing
+    /// is counted against its messages, and its auto-delete queues are kept.
+    Interrupted,
 }
 
 /// Whether a consumer can get messages now, and if not, why.

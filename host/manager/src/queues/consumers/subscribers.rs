@@ -271,10 +271,23 @@ impl Subscribers {
         id: ConsumerId,
         reason: Option<ApiError>,
     ) -> bool {
+        let remaining = self.remove(shared, id, reason);
+        if remaining == Some(0) {
+            shared.last_consumer_left(&self.queue);
+        }
+        remaining.is_some()
+    }
+
+    /// Works like [`Self::cancel`], but never deletes an auto-delete queue. Returns the number of
+    /// remaining consumers, or `None` if the subscription did not exist.
+    pub(crate) fn remove(
+        &self,
+        shared: &ManagerState,
+        id: ConsumerId,
+        reason: Option<ApiError>,
+    ) -> Option<usize> {
         let mut state = self.state.lock();
-        let Ok(place) = state.all.binary_search_by_key(&id, |it| it.id) else {
-            return false;
-        };
+        let place = state.all.binary_search_by_key(&id, |it| it.id).ok()?;
         let consumer = state.all.remove(place);
         state.active.retain(|it| it.id != id);
         state.blocked.retain(|it| it.id != id);
@@ -285,12 +298,7 @@ impl Subscribers {
             state.activate(next);
         }
         self.detach(shared, &consumer, reason);
-        let was_last = state.all.is_empty();
-        drop(state);
-        if was_last {
-            shared.last_consumer_left(&self.queue);
-        }
-        true
+        Some(state.all.len())
     }
 
     /// Ends all subscriptions. The clients may still settle the messages that they hold.
