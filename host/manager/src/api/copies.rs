@@ -61,6 +61,7 @@ impl Copies {
         }
         handle.check_owner()?;
         shared.require_amqp()?;
+        shared.add_amqp_mark(unit);
         self.built.clear();
         for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
             let built = self.build(handle, routed, queue, putter);

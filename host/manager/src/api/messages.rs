@@ -105,6 +105,7 @@ impl Handle {
             }
             if request.options.uses_amqp() {
                 self.shared.require_amqp()?;
+                self.shared.add_amqp_mark(&mut unit);
             }
             crate::contract::reply::mark_client_put(&mut request);
             let id = self.shared.store.next_id();

@@ -178,6 +178,7 @@ impl Channels<'_> {
             }
             row.cut_at = row.cut_at.or(batch.cut_at);
             unit.puts = std::mem::take(&mut arrivals.puts);
+            shared.add_amqp_mark(&mut unit);
             row.identity = row.identity.or_else(|| rights.identity.clone());
             (row.last, row.at) = (batch.position, shared.now());
             row.messages += unit.puts.len() as u64;

@@ -126,15 +126,35 @@ impl ManagerState {
         if let Some(member) = self.member() {
             member.announce_amqp();
         }
-        // The store applies units in order, so the row is durable before the caller's data.
+        // This commit tells when the row is durable. Until then, `add_amqp_mark` repeats the row.
         pending.commit = Some(self.store.commit(Unit {
-            records: vec![RecordChange {
-                kind: RecordKind::Process,
-                name: AMQP_ROW.to_owned(),
-                value: Some(Bytes::from_static(b"\"the store uses exchanges or AMQP\"")),
-            }],
+            records: vec![amqp_row()],
             ..Unit::default()
         }));
+    }
+
+    /// Adds [`AMQP_ROW`] to `unit` if the row was submitted but is not known to be durable. The
+    /// unit's data then cannot be stored without the row, even if the row's own commit fails.
+    #[inline]
+    pub(crate) fn add_amqp_mark(&self, unit: &mut Unit) {
+        let is_marked = || self.amqp_gate.is_marked.load(Ordering::Acquire);
+        if is_marked() || !self.amqp_gate.is_used() {
+            return;
+        }
+        // Collect the result of the row's own commit, or later units would carry the row forever.
+        self.mark_for_amqp();
+        if !is_marked() && !unit.records.iter().any(|it| it.name == AMQP_ROW) {
+            unit.records.push(amqp_row());
+        }
+    }
+}
+
+#[cold]
+fn amqp_row() -> RecordChange {
+    RecordChange {
+        kind: RecordKind::Process,
+        name: AMQP_ROW.to_owned(),
+        value: Some(Bytes::from_static(b"\"the store uses exchanges or AMQP\"")),
     }
 }
 

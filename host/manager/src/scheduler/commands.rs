@@ -9,6 +9,8 @@ use std::task::Poll;
 
 use oncue_core::alarm::Alarm;
 use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::Unit;
+use oncue_store::Commit;
 
 use super::alarms::Subject;
 use super::definitions::databases::database_command;
@@ -123,15 +125,20 @@ impl Manager {
         if staged.unit.records.is_empty() {
             let _ = (staged.finish)(self, Ok(()), now);
         } else {
-            let commit = self.shared.store.commit(staged.unit);
+            let commit = self.commit_command(staged.unit);
             self.commands.writing = Some((commit, staged.finish));
             self.cx.catalog.frozen = staged.frozen;
         }
     }
 
+    fn commit_command(&self, mut unit: Unit) -> Commit {
+        self.shared.add_amqp_mark(&mut unit);
+        self.shared.store.commit(unit)
+    }
+
     /// Commits and applies a change during startup, before the scheduler loop runs.
     pub(super) async fn carry_out_now(&mut self, staged: Staged<()>) -> Result<(), ApiError> {
-        let written = self.shared.store.commit(staged.unit).await;
+        let written = self.commit_command(staged.unit).await;
         let now = self.shared.now();
         (staged.finish)(self, written.map(drop).map_err(ApiError::from), now)
     }

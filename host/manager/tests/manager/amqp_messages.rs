@@ -10,7 +10,7 @@ use oncue_manager::contract::amqp::{options_of, restore};
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
 use oncue_manager::contract::task::Delivered;
 use oncue_manager::tasks::TaskSession;
-use oncue_store::Store;
+use oncue_store::{CommitError, Store};
 
 use crate::rig::Rig;
 use crate::values::name;
@@ -122,6 +122,22 @@ fn only_a_store_that_uses_amqp_gets_the_row_that_older_versions_refuse() {
         published(None)
     ))));
     assert!(is_marked_after(&|rig| rig.define("a~40b", &[])));
+}
+
+#[test]
+fn the_row_that_older_versions_refuse_is_stored_even_if_its_own_commit_fails() {
+    let acts: [fn(&mut Rig); 2] = [
+        |rig| drop(rig.put_with("q", "m", published(None))),
+        |rig| rig.define("a~40b", &[]),
+    ];
+    for act in acts {
+        let (mut rig, store) = Rig::faulty();
+        rig.define("q", &[("trigger", "none")]);
+        store.refuse_commit(CommitError::Full);
+        act(&mut rig);
+        let records = rig.memory.restarted(true).recovered().records;
+        assert!(records.iter().any(|(_, name, _)| name == "oncue/amqp"));
+    }
 }
 
 #[test]
