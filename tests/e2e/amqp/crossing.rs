@@ -18,6 +18,7 @@ fn amqp_messages_pass_through_handlers_and_operators_intact() {
     host.wait_for_plugin("http-echo", "ready");
     let mut client = Client::connect(&address);
     a_handler_answers_a_call(&mut client);
+    a_plugin_keeps_an_auto_delete_queue(&mut client, &host);
     an_exported_dead_letter_comes_back(&mut client, &host);
     operators_reach_a_queue_of_any_name(&mut client, &host);
 }
@@ -46,6 +47,14 @@ fn a_handler_answers_a_call(client: &mut Client) {
         assert_eq!(reply.properties.correlation_id, request.correlation_id);
         client.cancel(&tag);
     }
+}
+
+fn a_plugin_keeps_an_auto_delete_queue(client: &mut Client, host: &Host) {
+    client.declare("auto", Kind::AutoDelete).unwrap();
+    let tag = client.consume("auto", "", [true, false]).unwrap();
+    done(host, &["queue", "alter", "auto", "--process", "http-echo"]);
+    client.cancel(&tag);
+    assert_eq!(client.declare("auto", Kind::Passive).unwrap().consumers, 0);
 }
 
 fn an_exported_dead_letter_comes_back(client: &mut Client, host: &Host) {

@@ -25,6 +25,7 @@ use crate::contract::{put, trace_headers};
 use crate::queues::ManagerState;
 use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 use crate::queues::homes::moving;
+use crate::queues::route::Route;
 
 /// The reason why a received message is not put on its destination queue.
 enum Obstacle {
@@ -281,6 +282,20 @@ impl<'a> Arrivals<'a> {
             return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));
         }
         self.limit_reply(put, &route.attributes);
+        self.take_room(&route, put)?;
+        put.header.hop_count += u8::from(is_relayed);
+        route.address(put);
+        // Only the home stores the key, or a message relayed twice would count as a duplicate.
+        let window = route.attributes.idempotency_window;
+        put.key.take_if(|_| is_relayed || window == 0);
+        if let Some(key) = &mut put.key {
+            key.until = self.shared.now().after(window);
+        }
+        Ok(())
+    }
+
+    /// Counts a put against the limits of its queue, and applies the queue's declaration.
+    fn take_room(&mut self, route: &Route, put: &mut Put) -> Result<(), Obstacle> {
         let (queue, max) = (route.queue.name.clone(), route.attributes.max_depth);
         let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
         if depth >= max {
@@ -293,16 +308,18 @@ impl<'a> Arrivals<'a> {
             let why = full.to_string();
             return Err(Obstacle::Full { queue, why });
         }
-        *self.added.entry(queue).or_default() += 1;
-        put.header.hop_count += u8::from(is_relayed);
-        put.max_depth = Some(max);
-        route.address(put);
-        // Only the home stores the key, or a message relayed twice would count as a duplicate.
-        let window = route.attributes.idempotency_window;
-        put.key.take_if(|_| is_relayed || window == 0);
-        if let Some(key) = &mut put.key {
-            key.until = self.shared.now().after(window);
+        if route.queue.declared.is_some() {
+            let admitted = self.shared.admit_unreserved(&route.queue, put, &self.puts);
+            admitted.map_err(|error| match error.code {
+                Code::QueueFull => Obstacle::Full {
+                    queue: queue.clone(),
+                    why: error.message,
+                },
+                _ => Obstacle::from(error),
+            })?;
         }
+        *self.added.entry(queue).or_default() += 1;
+        put.max_depth = Some(max);
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::queues::ManagerState;
+use crate::queues::{ManagerState, QueueState};
 
 /// How long a full queue is remembered as overflowing, in milliseconds. During this time, channel
 /// messages that do not fit become dead letters immediately. Afterwards the channel waits for room
@@ -29,6 +29,16 @@ const MAX_QUEUES: usize = 256;
 #[serde(transparent)]
 pub(super) struct Overflowing(BTreeMap<QueueName, Timestamp>);
 
+/// Returns whether a queue is at most half full. A queue with a limit in bytes must be empty,
+/// because its depth does not show how full it is.
+fn has_drained(queue: &QueueState) -> bool {
+    let declaration = queue.declaration();
+    match declaration.is_some_and(|it| it.arguments.max_length_bytes.is_some()) {
+        true => queue.depth() == 0,
+        false => queue.depth() <= queue.attributes.load().max_depth / 2,
+    }
+}
+
 impl Overflowing {
     /// Stops treating a queue as overflowing once it is at most half full, or its last overflow is
     /// old. Room for a single message is not enough. With a slow consumer, the queue would fill
@@ -37,7 +47,7 @@ impl Overflowing {
         self.0.retain(|queue, latest| {
             let state = shared.queue_state(queue);
             shared.now().since(*latest) < REMEMBERED
-                && state.is_some_and(|it| it.depth() > it.attributes.load().max_depth / 2)
+                && state.is_some_and(|it| !has_drained(&it))
         });
     }
 

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use oncue_core::amqp::Publication;
 use oncue_core::canary::canary;
+use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
@@ -15,6 +16,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put};
 
 use super::open_unit::OpenUnit;
 use super::task::Task;
+use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
 use crate::contract::port::{PortError, PutOptions, PutRequest};
 use crate::contract::put::{is_refused_by, is_valid_key, property_bytes};
@@ -133,6 +135,10 @@ impl Task {
             && let Some(known) = self.known_key(&unit, &put.queue, key)?
         {
             return Ok(known);
+        }
+        if queue_state.declared.is_some() {
+            let admitted = (self.shared).admit_unreserved(queue_state, &mut put, &unit.puts);
+            admitted.map_err(beyond_declared_limit)?;
         }
         let id = put.header.id;
         if let Some(trace) = &mut unit.trace {
@@ -406,6 +412,14 @@ pub(crate) fn check_accepts(
         )));
     }
     Ok(())
+}
+
+#[cold]
+fn beyond_declared_limit(error: ApiError) -> PortError {
+    match error.code {
+        Code::TooLarge => PortError::TooLarge(error.message),
+        _ => PortError::Full(error.message),
+    }
 }
 
 /// Returns the error for a put to a full queue. `own` is how many of the `depth` messages are

@@ -4,9 +4,10 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{self, Integer, Text};
 use oncue_core::declared::Declaration;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
+use oncue_core::outcome::CallEnd;
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::declared::{Connection, DeleteIf, NewQueue, Quota};
-use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::port::{PortError, PutOptions};
 use oncue_manager::contract::routing::{Publish, RoutingChange};
 use oncue_manager::{ApiError, ManagerConfig};
 
@@ -47,7 +48,7 @@ fn create(rig: &mut Rig, queue: NewQueue) -> Result<bool, ApiError> {
     rig.ask(async move { handle.declared().create(queue).await })
 }
 
-fn declare(rig: &mut Rig, queue: &str, arguments: Arguments<'_>) {
+pub(crate) fn declare(rig: &mut Rig, queue: &str, arguments: Arguments<'_>) {
     let queue = new_queue(queue, durable(arguments), &Connection::default());
     assert!(create(rig, queue).unwrap());
 }
@@ -239,6 +240,53 @@ fn full_queues_that_dead_letter_to_each_other_share_one_fan_out_limit() {
     // The limit allows 512 copies of this size. Without it, the queues would make 2,072.
     let dropped: u64 = queues.iter().map(|it| discarded(&mut rig, it).1).sum();
     assert!((9..=8 + 512).contains(&dropped), "{dropped}");
+}
+
+#[test]
+fn a_handlers_put_follows_the_declaration() {
+    let mut rig = Rig::new();
+    let arguments = [
+        ("x-queue-type", Text("quorum")),
+        ("x-message-ttl", Integer(5_000)),
+        ("x-max-length-bytes", Integer(4)),
+        ("x-overflow", Text("reject-publish")),
+    ];
+    declare(&mut rig, "q", &arguments);
+    rig.trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    rig.got(&task);
+    let put = |body: &str| {
+        let options = PutOptions {
+            expiry: Some(60_000),
+            persistent: Some(false),
+            ..PutOptions::default()
+        };
+        task.put(request("q", body, options))
+    };
+    assert!(matches!(put("aaaaa"), Err(PortError::TooLarge(_))));
+    put("aaa").unwrap();
+    assert!(matches!(put("bb"), Err(PortError::Full(_))));
+    rig.end(&task, CallEnd::Ok);
+    assert!(rig.browse("q")[0].message.header.persistent);
+    rig.advance(5_000);
+    assert_eq!(discarded(&mut rig, "q"), (0, 1));
+}
+
+#[test]
+fn the_queues_time_to_live_does_not_end_before_a_message_is_due() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-message-ttl", Integer(100))]);
+    let delayed = PutOptions {
+        delay: Some(500),
+        expiry: Some(60_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", "x", delayed);
+    rig.advance(500);
+    assert_eq!(rig.depth("q"), 1);
+    rig.advance(100);
+    assert_eq!(rig.depth("q"), 0);
 }
 
 #[test]

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 
 use oncue_core::code::Code;
-use oncue_core::declared::{DeathReason, Overflow, QueueKind};
-use oncue_core::time::Millis;
+use oncue_core::declared::{DeathReason, Length, Overflow, QueueKind};
+use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::Put;
 
 use super::{DeclaredQueue, Reservations, SHORT_TTL};
@@ -79,7 +79,7 @@ impl ManagerState {
         }
         // The limit counts ready messages, so `max-depth` applies only if an operator changed it.
         put.max_depth = put.max_depth.filter(|max| *max != declaration.max_depth());
-        self.apply_lifetime(queue, declared, put);
+        self.apply_lifetime(queue, put.header.put_time, put);
         Admission::Accept
     }
 
@@ -102,13 +102,45 @@ impl ManagerState {
         }
         // The store decides on a put with a key, because a retry must get its original result.
         if !self.has_room(queue, declared, put, reservations) && put.key.is_none() {
-            let text = format!(
-                "queue \"{}\" is at the length limit that it was declared with; drain it",
-                queue.name
-            );
-            return Err(ApiError::new(Code::QueueFull, text));
+            return Err(at_length_limit(queue));
         }
-        self.apply_lifetime(queue, declared, put);
+        self.apply_lifetime(queue, put.header.put_time, put);
+        Ok(())
+    }
+
+    /// Applies the queue's declaration to a handler's put or to a message from a channel. `earlier`
+    /// has the other puts of its unit of work. No room is reserved, because a handler may keep its
+    /// unit open for a long time.
+    ///
+    /// # Errors
+    /// `queue-full`, or `too-large` if the message would not even fit into the empty queue.
+    #[cold]
+    pub(crate) fn admit_unreserved(
+        &self,
+        queue: &QueueState,
+        put: &mut Put,
+        earlier: &[Put],
+    ) -> Result<(), ApiError> {
+        // A failed message must reach its backout queue, and stay there.
+        let (Some(declared), None) = (&queue.declared, &put.dead_letter) else {
+            return Ok(());
+        };
+        let (arguments, size) = (&declared.declaration.arguments, put.header.size);
+        // `max-depth` enforces a limit on the number of messages.
+        if let (Some(limit), Some(max)) = (&declared.limit, arguments.max_length_bytes) {
+            limit.note_size(size);
+            if arguments.rejects_publishes() {
+                if size > max {
+                    return Err(above_byte_limit(queue, size, max));
+                }
+                let own = earlier.iter().filter(|it| it.queue == queue.name);
+                let pending = own.fold(Length::default(), |sum, it| sum.with(it.header.size));
+                if !self.would_fit(queue, (limit.as_ref(), arguments), pending, size) {
+                    return Err(at_length_limit(queue));
+                }
+            }
+        }
+        self.apply_lifetime(queue, self.now(), put);
         Ok(())
     }
 
@@ -130,12 +162,19 @@ impl ManagerState {
             || self.reserve(queue, (limit, arguments), size, reservations)
     }
 
-    /// Sets whether the message is persistent, and when it expires.
-    fn apply_lifetime(&self, queue: &QueueState, declared: &DeclaredQueue, put: &mut Put) {
+    /// Sets whether a message that reaches a declared queue at `arrival` is persistent, and when it
+    /// expires.
+    pub(crate) fn apply_lifetime(&self, queue: &QueueState, arrival: Timestamp, put: &mut Put) {
+        let Some(declared) = &queue.declared else {
+            return;
+        };
+        let delay = put.due.map_or(0, |due| due.since(arrival));
         let (arguments, header) = (&declared.declaration.arguments, &mut put.header);
         header.persistent |= arguments.kind == QueueKind::Quorum;
-        let own = header.expires.map(|time| time.since(header.put_time));
-        let Some(mut ttl) = own.into_iter().chain(arguments.message_ttl).min() else {
+        let own = header.expires.map(|time| time.since(arrival));
+        // The queue's limit must not remove a message before it is due.
+        let longest = arguments.message_ttl.map(|ttl| ttl.saturating_add(delay));
+        let Some(mut ttl) = own.into_iter().chain(longest).min() else {
             return;
         };
         if ttl <= IMMEDIATE_TTL && self.consumers.usage(&queue.name).credit > 0 {
@@ -144,6 +183,23 @@ impl ManagerState {
         if ttl <= SHORT_TTL && !declared.has_short_ttl.load(Ordering::Relaxed) {
             declared.has_short_ttl.store(true, Ordering::Relaxed);
         }
-        header.expires = Some(header.put_time.after(ttl));
+        header.expires = Some(arrival.after(ttl));
     }
+}
+
+fn at_length_limit(queue: &QueueState) -> ApiError {
+    let text = format!(
+        "queue \"{}\" is at the length limit that it was declared with; drain it",
+        queue.name
+    );
+    ApiError::new(Code::QueueFull, text)
+}
+
+fn above_byte_limit(queue: &QueueState, size: u64, max: u64) -> ApiError {
+    let text = format!(
+        "the body has {size} bytes but queue \"{}\" was declared with an x-max-length-bytes of \
+         {max}; send a smaller message",
+        queue.name
+    );
+    ApiError::new(Code::TooLarge, text)
 }

@@ -81,6 +81,25 @@ impl Gauge {
         (ready, if is_in_time { demand.credit } else { 0 })
     }
 
+    /// Returns whether a message of `size` bytes stays within the limit. `pending` is the length of
+    /// the caller's earlier messages that have no reservation.
+    fn fits(
+        &mut self,
+        arguments: &Arguments,
+        (demand, now): (Demand, Timestamp),
+        pending: Length,
+        size: u64,
+    ) -> bool {
+        let (ready, credit) = self.measure(arguments, demand, now);
+        let (reserved, arrived) = (self.reserved, self.arrived);
+        let expected = Length {
+            messages: ready.messages + pending.messages + reserved.messages - arrived.messages,
+            bytes: ready.bytes + pending.bytes + reserved.bytes - arrived.bytes,
+        };
+        let fits_alone = arguments.excess(Length::default().with(size), 0) == 0;
+        fits_alone && arguments.excess(expected.with(size), credit) == 0
+    }
+
     fn cap_arrived(&mut self) {
         self.arrived.messages = self.arrived.messages.min(self.reserved.messages);
         self.arrived.bytes = self.arrived.bytes.min(self.reserved.bytes);
@@ -181,18 +200,25 @@ impl ManagerState {
     ) -> bool {
         let (demand, now) = (self.demand(queue), self.now());
         let mut gauge = limit.gauge.lock();
-        let (ready, credit) = gauge.measure(arguments, demand, now);
-        let expected = Length {
-            messages: ready.messages + gauge.reserved.messages - gauge.arrived.messages,
-            bytes: ready.bytes + gauge.reserved.bytes - gauge.arrived.bytes,
-        };
-        let fits_alone = arguments.excess(Length::default().with(size), 0) == 0;
-        if !fits_alone || arguments.excess(expected.with(size), credit) > 0 {
+        if !gauge.fits(arguments, (demand, now), Length::default(), size) {
             return false;
         }
         gauge.reserved = gauge.reserved.with(size);
         reservations.places.push((Arc::clone(limit), size));
         true
+    }
+
+    /// Returns whether a message of `size` bytes fits behind `pending`, without reserving room.
+    pub(super) fn would_fit(
+        &self,
+        queue: &QueueState,
+        (limit, arguments): (&Limit, &Arguments),
+        pending: Length,
+        size: u64,
+    ) -> bool {
+        let (demand, now) = (self.demand(queue), self.now());
+        let mut gauge = limit.gauge.lock();
+        gauge.fits(arguments, (demand, now), pending, size)
     }
 
     /// Claims the messages beyond the limit of a `drop-head` queue, and leaves them to the

@@ -208,14 +208,17 @@ impl ManagerState {
         }
     }
 
-    /// Starts the time after which an unused queue expires, and deletes an auto-delete queue.
+    /// Starts the time after which an unused queue expires, and deletes an auto-delete queue
+    /// unless a plugin takes it over.
     pub(crate) fn last_consumer_left(&self, queue: &Arc<QueueState>) {
         let Some(declared) = &queue.declared else {
             return;
         };
         declared.note_use(self.now());
+        let has_plugin = queue.attributes.load().process.is_some();
+        let is_unwanted = declared.declaration.auto_delete && !has_plugin;
         // A stopping host disconnects consumers that will come back for their messages.
-        if declared.declaration.auto_delete && self.phase() == super::Phase::Running {
+        if is_unwanted && self.phase() == super::Phase::Running {
             self.begin_deletion(queue, None);
         }
     }

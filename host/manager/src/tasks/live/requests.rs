@@ -246,6 +246,9 @@ impl LiveSession {
             body_digest: None,
             until: self.shared.now().after(REQUEST_KEY_LIFE),
         });
+        if put.dead_letter.is_none() {
+            (self.shared).apply_lifetime(queue_state, put.header.put_time, &mut put);
+        }
         // Past the hop limit the request is a dead letter, to which no depth limit applies.
         put.max_depth = (put.queue == queue_state.name).then_some(attributes.max_depth);
         Ok(PreparedRequest::Put(Box::new(put), sending))

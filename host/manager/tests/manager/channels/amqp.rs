@@ -1,5 +1,6 @@
 //! AMQP properties on their way through a channel, a restart, a redrive and a backup.
 
+use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_manager::contract::link::decode;
 use oncue_manager::contract::transfer::Transfer;
 use oncue_store::backup::Reader;
@@ -7,6 +8,7 @@ use oncue_store::embedded::EmbeddedStore;
 
 use super::{DEAD, Site, new_home, options, pair};
 use crate::amqp_messages::{only_header, published};
+use crate::declared::declare;
 
 fn restored(site: &Site) -> Site {
     let (backups, mut file) = (site.rig.handle.backups(), Vec::new());
@@ -35,6 +37,22 @@ fn amqp_properties_survive_a_restart_a_channel_a_redrive_and_a_backup() {
     berlin.rig.define(queue, &[]);
     assert_eq!(berlin.redrive(), 1);
     assert_eq!(only_header(&restored(&berlin).rig, queue).amqp, sent.amqp);
+}
+
+#[test]
+fn an_arrival_follows_the_declaration_of_its_queue() {
+    let (mut paris, mut berlin) = pair();
+    let arguments = [
+        ("x-message-ttl", Integer(3_600_000)),
+        ("x-max-length-bytes", Integer(4)),
+        ("x-overflow", Text("reject-publish")),
+    ];
+    declare(&mut berlin.rig, "limited", &arguments);
+    paris.rig.put("limited@berlin", "too large");
+    paris.rig.put("limited@berlin", "fits");
+    paris.send_to(&mut berlin);
+    assert_eq!(only_header(&berlin.rig, DEAD).size, 9);
+    assert!(only_header(&berlin.rig, "limited").expires.is_some());
 }
 
 #[test]
