@@ -176,7 +176,11 @@ fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {
         put_header(&mut table, "oncue-group-sequence", number.as_bytes());
     }
     let id = header.id.to_string();
-    let correlation_id = header.correlation_id.as_deref().map(correlation_bytes);
+    // A request without a correlation id is matched by its id, but an AMQP server echoes only the
+    // correlation id.
+    let request_id = header.reply_to.is_some().then_some(id.as_str());
+    let correlation_id = header.correlation_id.as_deref().or(request_id);
+    let correlation_id = correlation_id.map(correlation_bytes);
     let reply_to = header.reply_to.as_ref().map(QueueName::to_amqp);
     let expiration = header
         .expires

@@ -185,6 +185,21 @@ fn a_message_from_http_gets_amqp_properties() {
 }
 
 #[test]
+fn a_request_without_a_correlation_id_shows_its_id_instead() {
+    let correlation_id = |reply_to: Option<QueueName>| {
+        let message = Header {
+            reply_to,
+            ..header(None)
+        };
+        let publication = Publication::of(&message, &QueueName::new("quotes").unwrap());
+        publication.properties().correlation_id.map(<[u8]>::to_vec)
+    };
+    let id = header(None).id.to_string().into_bytes();
+    assert_eq!(correlation_id(Some(QueueName::replies())), Some(id));
+    assert_eq!(correlation_id(None), None);
+}
+
+#[test]
 fn only_the_canonical_encoding_of_a_name_is_valid() {
     let long = "x".repeat(255);
     for (amqp, encoded) in [

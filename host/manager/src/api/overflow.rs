@@ -46,8 +46,7 @@ impl Overflowing {
     pub(super) fn forget_drained(&mut self, shared: &ManagerState) {
         self.0.retain(|queue, latest| {
             let state = shared.queue_state(queue);
-            shared.now().since(*latest) < REMEMBERED
-                && state.is_some_and(|it| !has_drained(&it))
+            shared.now().since(*latest) < REMEMBERED && state.is_some_and(|it| !has_drained(&it))
         });
     }
 
