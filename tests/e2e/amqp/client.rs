@@ -1,7 +1,7 @@
 //! A blocking AMQP 0-9-1 client with one channel, which shows the tests every frame that it gets.
 
 use std::collections::VecDeque;
-use std::io::{BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -281,6 +281,16 @@ impl Client {
             }
             assert_eq!(self.read_method()?, None);
         }
+    }
+
+    /// Returns whether the host sends anything within `time`, without consuming it.
+    pub fn hears_within(&mut self, time: Duration) -> bool {
+        self.flush();
+        let usual = self.socket.get_ref().read_timeout().unwrap();
+        self.socket.get_ref().set_read_timeout(Some(time)).unwrap();
+        let has_input = self.socket.fill_buf().is_ok();
+        self.socket.get_ref().set_read_timeout(usual).unwrap();
+        has_input
     }
 
     /// Waits for `connection.blocked`, and returns the events so far.

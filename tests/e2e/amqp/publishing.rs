@@ -1,5 +1,7 @@
 //! Confirms, returns, transactions and direct reply-to, and what survives a crash.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use super::client::{Client, Event, Kind};
@@ -57,7 +59,12 @@ fn a_full_store_blocks_publishers_and_serves_consumers() {
     let (host, address) = start(&dirs, &["--store-reserve", "1000000 GiB"]);
     let publisher = &mut Client::connect(&address);
     publisher.confirm_select().unwrap();
-    publisher.put("jobs", "waits");
+    // Further publishes must not postpone the notification.
+    let is_notified = (0..200).any(|_| {
+        publisher.put("jobs", "waits");
+        publisher.hears_within(Duration::from_millis(250))
+    });
+    assert!(is_notified);
     assert_eq!(publisher.blocked(), []);
     let consumer = &mut Client::connect(&address);
     consumer.declare("jobs", Kind::Durable).unwrap();

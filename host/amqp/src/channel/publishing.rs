@@ -7,6 +7,7 @@ use std::time::Duration;
 use oncue_manager::ApiError;
 use oncue_manager::contract::routing::{Publish, Published};
 use oncue_service::operations::Publisher;
+use tokio::time::{Instant, timeout_at};
 
 use super::confirms::Confirms;
 use super::content::Receipt;
@@ -30,6 +31,9 @@ pub(super) struct Publishing {
     in_flight: VecDeque<Receipt>,
     /// The confirms, from `confirm.select` on.
     confirms: Option<Confirms>,
+    /// When the current wait for results becomes a stall. It is kept here because each event of the
+    /// channel cancels that wait.
+    stalls_at: Option<Instant>,
     blocked: Option<Blocked>,
     /// Whether the reason for a nack has been logged, which is done once per channel.
     has_logged_refusal: bool,
@@ -42,6 +46,7 @@ impl Publishing {
             context: context.clone(),
             in_flight: VecDeque::new(),
             confirms: None,
+            stalls_at: None,
             blocked: None,
             has_logged_refusal: false,
         }
@@ -109,8 +114,11 @@ impl Publishing {
         let mut results = Vec::new();
         let mut stalls = 0;
         while stalls < STALLS_WHEN_GONE {
+            let deadline = *self.stalls_at.get_or_insert_with(|| Instant::now() + STALL);
             let stored = poll_fn(|cx| self.publisher.poll_results(cx, &mut results));
-            if tokio::time::timeout(STALL, stored).await.is_ok() {
+            let is_in_time = timeout_at(deadline, stored).await.is_ok();
+            self.stalls_at = None;
+            if is_in_time {
                 return Ok(results);
             }
             let Context { outbox, client, .. } = &self.context;
