@@ -145,12 +145,17 @@ impl Client {
     }
 
     /// Closes the connection and waits for the host's response.
-    pub fn close(mut self) {
+    pub fn close(self) {
+        self.close_with(200);
+    }
+
+    /// Works like [`Self::close`], with the given reply code.
+    pub fn close_with(mut self, code: u16) {
         self.frame(
             1,
             0,
             &Writer::method(CONNECTION_CLOSE)
-                .short(200)
+                .short(code)
                 .text("")
                 .long(0)
                 .0,

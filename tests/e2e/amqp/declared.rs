@@ -14,6 +14,7 @@ fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
     a_waiting_consumer_gets_what_could_not_be_queued(client);
     unacknowledged_messages_do_not_count_towards_the_length(client);
     an_auto_delete_queue_goes_with_its_last_consumer(client);
+    a_stopping_follower_deletes_no_queue(client, Client::connect(&address));
 
     let delay = [
         ("x-message-ttl", Field::Int(1_000)),
@@ -96,6 +97,15 @@ fn unacknowledged_messages_do_not_count_towards_the_length(client: &mut Client) 
         assert_eq!(client.drain(queue), [kept], "{queue}");
         client.reopen();
     }
+}
+
+fn a_stopping_follower_deletes_no_queue(client: &mut Client, mut relayed: Client) {
+    relayed.declare("relayed", Kind::AutoDelete).unwrap();
+    relayed.consume("relayed", "c", [false, false]).unwrap();
+    relayed.put("relayed", "held");
+    relayed.delivery();
+    relayed.close_with(320);
+    assert_eq!(client.drain("relayed"), ["held"]);
 }
 
 fn an_auto_delete_queue_goes_with_its_last_consumer(client: &mut Client) {

@@ -23,8 +23,8 @@ const FINISH_TIME: Duration = Duration::from_secs(1);
 
 /// Why a connection ends.
 pub(super) enum Ending {
-    /// The client sent `connection.close`.
-    Requested,
+    /// The client, or the follower that relays it, sent `connection.close`.
+    Requested(End),
     /// The server closes the connection.
     Forced(Exception, End),
     /// The client missed two heartbeats.
@@ -68,7 +68,7 @@ impl Connection<'_> {
         });
         let mut outcome = None;
         let last_frame = match ending {
-            Ending::Requested => tokio::select! {
+            Ending::Requested(_) => tokio::select! {
                 ended = &mut released => {
                     let frames = answer_close(ended.as_ref().ok().and_then(Option::as_ref));
                     outcome = Some(ended);
@@ -108,9 +108,9 @@ impl Connection<'_> {
     fn log_ending(&self, ending: &Ending) -> End {
         let address = self.address;
         match ending {
-            Ending::Requested => {
+            Ending::Requested(end) => {
                 tracing::debug!(%address, "AMQP connection closed by the client");
-                End::Closed
+                *end
             }
             Ending::Forced(_, End::HostStopping) => End::HostStopping,
             Ending::Forced(exception, end) => {

@@ -205,7 +205,8 @@ impl<'a> Connection<'a> {
             }
             Step::End => self.channels.send(number, Event::End(End::Closed), None),
             Step::UpdateSecret(token) => self.update_secret(&token)?,
-            Step::Close => return Err(Ending::Requested),
+            Step::Close { is_forced: false } => return Err(Ending::Requested(End::Closed)),
+            Step::Close { is_forced: true } => return Err(Ending::Requested(End::HostStopping)),
         }
         Ok(())
     }

@@ -57,7 +57,10 @@ pub enum Step {
     /// Check the token, and send `connection.update-secret-ok`.
     UpdateSecret(LongStr),
     /// End every channel, and send `connection.close-ok`.
-    Close,
+    Close {
+        /// Whether the reply code is 320, which a follower sends for its clients when it stops.
+        is_forced: bool,
+    },
 }
 
 impl Machine {
@@ -284,7 +287,9 @@ impl Machine {
 
 fn connection_method(method: Method) -> Result<Step, Exception> {
     match method {
-        Method::ConnectionClose(_) => Ok(Step::Close),
+        Method::ConnectionClose(close) => Ok(Step::Close {
+            is_forced: close.reply_code == ReplyCode::ConnectionForced as u16,
+        }),
         Method::ConnectionUpdateSecret(update) => Ok(Step::UpdateSecret(update.new_secret)),
         other => {
             let detail = format!("unexpected '{}' on channel 0", other.name());

@@ -90,7 +90,7 @@ impl Driver {
                 }
             }
             other => {
-                self.is_closed = other == Step::Close;
+                self.is_closed = matches!(other, Step::Close { .. });
                 return Ok(());
             }
         };
