@@ -161,6 +161,9 @@ impl ManagerState {
             // No publisher could be told of a refusal, so a defined queue takes it at any depth.
             max_depth: None,
         };
+        if self.divert_restored(header.id, &route, &mut put) {
+            return vec![put];
+        }
         if let Some(declared) = route.queue.declared.as_deref() {
             match self.admit_to((&route.queue, declared), &mut put, reservations, hops) {
                 Admission::Accept => {}

@@ -7,6 +7,7 @@
 mod admission;
 mod dead_lettering;
 mod length;
+mod restored;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use oncue_core::declared::ArgumentValue::Text;
 use oncue_core::message::Header;
 use oncue_core::outcome::CallEnd;
 use oncue_core::unit_of_work::{Put, StateWrite, Unit};
@@ -378,6 +379,31 @@ fn a_relay_handles_restored_messages_only_after_an_operator_accepts_that() {
     assert_eq!(bank.rig.waiting(), 0);
     bank.define(&[("accept-restore", "00000002")]);
     assert_eq!(bank.rig.waiting(), 1);
+}
+
+#[test]
+fn a_dead_letter_exchange_does_not_pass_a_restored_message_to_a_database() {
+    for (accepted, depths) in [("00000001", (0, 1)), ("00000002", (1, 0))] {
+        let mut original = Bank::new();
+        original.rig.put("out", "a");
+        let mut header = original.rig.browse("out")[0].message.header.clone();
+        header.expires = Some(header.put_time.after(5_000));
+        let memory = Arc::new(MemoryStore::new(2, 1 << 30));
+        while memory.next_id().sequence <= header.id.sequence {}
+        let (database, clock) = (original.database.clone(), Arc::clone(&original.rig.clock));
+        let mut bank = Bank::over(super::config(&database), database, memory, clock);
+        bank.define(LEDGER);
+        bank.define(&[("accept-restore", accepted)]);
+        bank.rig.plugin("teller", GRANTS, &[("booked", &[])]);
+        let arguments = [
+            ("x-dead-letter-exchange", Text("")),
+            ("x-dead-letter-routing-key", Text("booked")),
+        ];
+        crate::declared::declare(&mut bank.rig, "in", &arguments);
+        bank.put_back(header);
+        bank.rig.advance(10_000);
+        assert_eq!((bank.rig.depth("booked"), bank.rig.depth(DEAD)), depths);
+    }
 }
 
 #[test]

@@ -1,0 +1,50 @@
+//! Keeps a dead-letter exchange from passing a restored message to a database a second time.
+//!
+//! The message may have left its queue after the backup was taken. Each departure creates a new id,
+//! so no inbox would recognise the second one.
+
+use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::Put;
+
+use crate::queues::ManagerState;
+use crate::queues::route::Route;
+
+impl ManagerState {
+    /// Turns `put`, which replaces the message `original`, into an `in-doubt` dead letter if a
+    /// database could commit the message twice. Returns whether it did.
+    ///
+    /// Only the scheduler knows the grants of processes, so every destination that has a process or
+    /// a dead-letter exchange counts as a way to a database.
+    pub(super) fn divert_restored(&self, original: MessageId, to: &Route, put: &mut Put) -> bool {
+        let origin = put.header.id.origin;
+        if original.origin == origin {
+            return false;
+        }
+        let declaration = to.queue.declaration();
+        let forwards = declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some());
+        if to.attributes.process.is_none() && !forwards {
+            return false;
+        }
+        let store = format!("{origin:08x}");
+        let databases = self.database_definitions.all();
+        if databases.iter().all(|(_, it)| it.accept_restore == store) {
+            return false;
+        }
+        let detail = format!(
+            "message {original} is from before a restore or a repair, and its dead-letter exchange \
+             may already have passed it on under another id, so a database could commit it twice; \
+             discard it if it was handled, and redrive it by its id otherwise"
+        );
+        let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
+        let reason = DeadLetterReason::InDoubt;
+        let mut record = DeadLetter::of_channel(reason, queue, detail, self.now());
+        // A process without a task tells a redrive that the message has a new id.
+        record.process = match &to.attributes.process {
+            Some(process) => Some(process.as_str().to_owned()),
+            None => put.header.put_by.clone(),
+        };
+        put.dead_letter = Some(record);
+        true
+    }
+}
