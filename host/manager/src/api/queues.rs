@@ -112,7 +112,8 @@ impl Queues<'_> {
         if in_flight > 0 {
             let text = format!(
                 "queue \"{name}\" has {} in use by consumers or in doubt; wait until they are \
-                 settled or their leases expire (see \"oncue explain {name}\")",
+                 settled or their leases expire, or close the AMQP connections that hold them (see \
+                 \"oncue explain {name}\")",
                 number_of(in_flight.unsigned_abs(), "message")
             );
             return Err(ApiError::new(Code::QueueInUse, text));
