@@ -16,7 +16,8 @@ CONNECTIONS = 5_000
 MAX_PER_CONNECTION = 32 * KIB
 
 MESSAGES, MESSAGE_SIZE = 4_096, 64 * KIB
-MAX_PER_SILENT_CONSUMER = 32 * MIB
+SILENT_CONSUMERS = 16
+MAX_PER_SILENT_CONSUMER = 10 * MIB
 
 
 def publish(connection: Connection, queue: str, count: int) -> None:
@@ -54,22 +55,28 @@ def idle_connections(host: Host) -> str:
     return summary
 
 
-def silent_consumer(host: Host, no_ack: bool) -> int:
-    """Returns the memory that a consumer without a prefetch limit costs if it never reads."""
+def silent_consumers(host: Host) -> str:
+    """Measures consumers that have no prefetch limit and never read. Half of them use no-ack."""
     queue = "backlog"
-    with Connection(host.port) as active, Connection(host.port) as silent:
-        backlog, before = ready(active, queue), host.memory()
-        silent.call(1, Basic.Consume(queue=queue, no_ack=no_ack), Basic.ConsumeOk)
-        # Each get is a round trip through the same queue, and gives the host time to fill buffers.
-        peak = before
-        for _ in range(200):
-            active.send(1, Basic.Get(queue=queue))
-            got = active.expect(Basic.GetOk).method
-            active.send(1, Basic.Reject(got.delivery_tag, requeue=True))
-            peak = max(peak, host.memory())
-        taken = backlog - ready(active, queue)
-        require(0 < taken < backlog // 4, f"the silent consumer took {taken} of {backlog} messages")
-        return peak - before
+    with ExitStack() as stack:
+        active = stack.enter_context(Connection(host.port))
+        before = host.memory()
+        for number in range(SILENT_CONSUMERS):
+            silent = stack.enter_context(Connection(host.port))
+            silent.call(1, Basic.Consume(queue=queue, no_ack=number % 2 == 0), Basic.ConsumeOk)
+        counts = [ready(active, queue)]
+        while len(counts) < 20 or len(set(counts[-20:])) > 1:
+            counts.append(ready(active, queue))
+        each, taken = (host.memory() - before) // SILENT_CONSUMERS, MESSAGES - counts[-1]
+        require(0 < taken < MESSAGES * 3 // 4, f"they took {taken} of {MESSAGES} messages")
+        # The silent consumers must not hold up another client of the same queue.
+        active.call(1, Basic.Get(queue=queue), Basic.GetOk)
+    summary = (
+        f"{SILENT_CONSUMERS} consumers that never read a {MESSAGES * MESSAGE_SIZE // MIB} MiB "
+        f"backlog take {each / MIB:.1f} MiB and {taken // SILENT_CONSUMERS} messages each"
+    )
+    require(each <= MAX_PER_SILENT_CONSUMER, summary)
+    return summary
 
 
 def run(options: Options) -> str:
@@ -80,14 +87,6 @@ def run(options: Options) -> str:
             ready(connection, "backlog")
             connection.call(1, Confirm.Select(), Confirm.SelectOk)
             publish(connection, "backlog", MESSAGES)
-        costs = []
-        for no_ack in (False, True):
-            # A new process has no freed memory in which the consumer's cost could hide.
-            with Host(options.binary, home) as host:
-                costs.append(silent_consumer(host, no_ack))
-    silent = (
-        f"a consumer that never reads its {MESSAGES * MESSAGE_SIZE // MIB} MiB backlog takes "
-        f"{costs[0] / MIB:.1f} MiB, or {costs[1] / MIB:.1f} MiB with no-ack"
-    )
-    require(max(costs) <= MAX_PER_SILENT_CONSUMER, silent)
-    return f"{idle}; {silent}"
+        # A new process has no freed memory in which the consumers' cost could hide.
+        with Host(options.binary, home) as host:
+            return f"{idle}; {silent_consumers(host)}"

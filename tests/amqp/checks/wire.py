@@ -18,6 +18,7 @@ TIMEOUT = 60
 FRAME_MAX = 131_072
 FRAME_OVERHEAD = 8
 METHOD_FRAME = 1
+WITH_CONTENT = {Basic.Deliver, Basic.GetOk, Basic.Return}
 CAPABILITIES = ("consumer_cancel_notify", "basic.nack", "authentication_failure_close")
 
 
@@ -35,6 +36,10 @@ class Received:
     method: Any
     properties: Any = None
     body: bytes = b""
+
+
+def encode(channel: int, method: Frame) -> bytes:
+    return frame.marshal(method, channel)
 
 
 @lru_cache(maxsize=1024)
@@ -64,8 +69,9 @@ class Connection:
     def open(self, channel: int) -> None:
         self.call(channel, Channel.Open(), Channel.OpenOk)
 
-    def send(self, channel: int, method: Frame) -> None:
-        self.unsent += frame.marshal(method, channel)
+    def send(self, channel: int, method: Frame | bytes) -> None:
+        """Queues a method, which the caller may have encoded with `encode` for this channel."""
+        self.unsent += method if isinstance(method, bytes) else encode(channel, method)
 
     def publish(
         self, channel: int, method: Basic.Publish, properties: Basic.Properties, body: bytes
@@ -97,7 +103,7 @@ class Connection:
         """Returns the next method, with its content if it has any."""
         self.flush()
         received = Received(*self.read_frame())
-        if isinstance(received.method, Basic.Deliver | Basic.GetOk | Basic.Return):
+        if type(received.method) in WITH_CONTENT:
             header = self.read_frame()[1]
             received.properties = header.properties
             while len(received.body) < header.body_size:

@@ -9,36 +9,22 @@ from typing import Any
 
 from .. import Failure, require, servers
 from ..options import Options
+from .difference import Difference, documented
 from .operations import Names, Operation, Planner
 from .session import Observation, Session
 
 # The number of sequences that run at once. Each mostly waits for round trips and disk syncs.
-JOBS = 8
+JOBS = 6
 
 # The run stops after this many sequences with a difference.
 MAX_DIFFERENCES = 5
 
-# RabbitMQ's queues work asynchronously, so a client cannot be sure that an operation has taken full
-# effect. After a difference, RabbitMQ alone runs again with more round trips after each operation.
-QUIET_ROUNDS = (1, 3, 10)
-
-
-@dataclass
-class Difference:
-    operations: list[Operation]
-    ours: Observation
-    theirs: Observation
-
-    def parts(self) -> list[str]:
-        names = sorted({*self.ours, *self.theirs})
-        return [name for name in names if self.ours.get(name) != self.theirs.get(name)]
-
-    def __str__(self) -> str:
-        lines = [f"  {operation}" for operation in self.operations]
-        for part in self.parts():
-            lines += [f"  {part}:", f"    oncue:    {self.ours.get(part)}"]
-            lines += [f"    RabbitMQ: {self.theirs.get(part)}"]
-        return "\n".join(lines)
+# Queues work asynchronously, so a client cannot be sure that an operation has taken full effect.
+# A sequence first runs with one round of polling after each operation. If the brokers differ, it
+# runs again with this many further rounds that show no change: once on oncue, and on RabbitMQ until
+# one run agrees.
+OUR_QUIET_ROUNDS = 2
+THEIR_QUIET_ROUNDS = (2, 10)
 
 
 def trace(session: Session, operations: list[Operation]) -> Generator[Observation, None, None]:
@@ -59,8 +45,8 @@ class Comparison:
     their_port: int
     names: Names
 
-    def observe_ours(self, operations: list[Operation]) -> list[Observation]:
-        return list(trace(Session(self.our_port, self.names, QUIET_ROUNDS[0]), operations))
+    def observe_ours(self, operations: list[Operation], quiet_rounds: int) -> list[Observation]:
+        return list(trace(Session(self.our_port, self.names, quiet_rounds), operations))
 
     def compare(
         self, operations: list[Operation], ours: list[Observation], attempts: Sequence[int]
@@ -86,7 +72,9 @@ class Comparison:
             while end > 0:
                 start = max(end - size, 0)
                 rest = difference.operations[:start] + difference.operations[end:]
-                difference = self.compare(rest, self.observe_ours(rest), (2,)) or difference
+                smaller = self.compare(rest, self.observe_ours(rest, OUR_QUIET_ROUNDS), (2,))
+                if smaller and not documented(smaller):
+                    difference = smaller
                 end = min(start, len(difference.operations) - 1)
             size //= 2
         return difference
@@ -111,22 +99,36 @@ def kinds_in(observation: Observation) -> list[str]:
 
 def run(options: Options) -> str:
     differing: list[int] = []
+    seen: Counter[str] = Counter()
 
     def check(seed: int) -> Counter[str]:
         if len(differing) >= MAX_DIFFERENCES:
             return Counter()
         comparison = Comparison(ours.port, theirs.port, Names(seed))
         operations = Planner(seed).sequence()
-        observed = comparison.observe_ours(operations)
-        if difference := comparison.compare(operations, observed, QUIET_ROUNDS):
+        notes = Counter(["sequences"])
+        observed = comparison.observe_ours(operations, 0)
+        if difference := comparison.compare(operations, observed, (0,)):
+            notes["sequences that ran again"] += 1
+        while difference:
+            observed = comparison.observe_ours(operations, OUR_QUIET_ROUNDS)
+            difference = comparison.compare(operations, observed, THEIR_QUIET_ROUNDS)
+            if not (difference and (known := documented(difference))):
+                break
+            notes[f"operations left out for {known}"] += 1
+            del operations[len(difference.operations) - 1]
+        if difference:
             differing.append(seed)
             print(f"seed {seed} differs at step {len(difference.operations)}", flush=True)
             print(f"seed {seed}, minimised:\n{comparison.minimise(difference)}", flush=True)
-        return Counter(["sequences", *(kind for it in observed for kind in kinds_in(it))])
+        return notes + Counter(kind for it in observed for kind in kinds_in(it))
 
     seeds = range(options.first_seed, options.first_seed + options.seeds)
     with options.broker() as ours, servers.rabbitmq() as theirs, ThreadPoolExecutor(JOBS) as pool:
-        seen = sum(pool.map(check, seeds), Counter[str]())
+        for done, counts in enumerate(pool.map(check, seeds), 1):
+            seen += counts
+            if done % 100 == 0 and counts:
+                print(f"{done} of {len(seeds)} sequences compared", flush=True)
     compared = seen.pop("sequences")
     require(not differing, f"of {compared} sequences, these seeds differ: {sorted(differing)}")
     covered = ", ".join(f"{kind}: {count}" for kind, count in sorted(seen.items()))

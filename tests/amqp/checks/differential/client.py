@@ -1,6 +1,7 @@
 """The state that a client keeps about its channels, and the events that it receives on them."""
 
 from collections import defaultdict
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -9,7 +10,7 @@ from pamqp.base import Frame
 from pamqp.commands import Basic, Channel
 from pamqp.commands import Connection as Methods
 
-from .. import require
+from .. import Failure, require
 from ..wire import Confirms, Connection, Received
 
 # Events by their source, such as one consumer. AMQP defines no order between sources.
@@ -30,6 +31,8 @@ class ChannelState:
     unacked: list[Delivery] = field(default_factory=list)
     # Deliveries that the open transaction has settled.
     staged: list[Delivery] = field(default_factory=list)
+    # What the open transaction contains.
+    staged_kinds: set[str] = field(default_factory=set)
     consumers: dict[str, Basic.Consume] = field(default_factory=dict)
     confirms: Confirms | None = None
     is_transactional: bool = False
@@ -46,6 +49,10 @@ def describe(received: Received) -> dict[str, Any]:
         for death in fields.get("headers", {}).get("x-death", []):
             death["time"] = type(death["time"]).__name__
     return {"method": received.method.name, **fields}
+
+
+def source_of(consumer: Basic.Consume) -> str:
+    return f"consumer {consumer.consumer_tag} of {consumer.queue}"
 
 
 class Client:
@@ -72,10 +79,10 @@ class Client:
         self.on(channel)
         return self.channels[channel]
 
-    def call(self, channel: int, method: Frame) -> Received:
+    def call(self, channel: int, method: Frame | bytes) -> Received:
         return self.call_all({channel: method})[channel]
 
-    def call_all(self, methods: dict[int, Frame]) -> dict[int, Received]:
+    def call_all(self, methods: Mapping[int, Frame | bytes]) -> dict[int, Received]:
         """Sends one method on each channel. A response is a close if the broker refuses."""
         for channel in methods:
             self.on(channel)
@@ -90,7 +97,8 @@ class Client:
                 continue
             if received.channel == 0:
                 return dict.fromkeys(channels, received)
-            require(received.channel in channels, f"unexpected {describe(received)}")
+            if received.channel not in channels:
+                raise Failure(f"unexpected {describe(received)}")
             responses[received.channel] = received
         return responses
 
@@ -102,12 +110,12 @@ class Client:
         match method:
             case Basic.Deliver():
                 consumer = self.channels[channel].consumers[received.method.consumer_tag]
-                source = f"consumer {consumer.consumer_tag}"
+                source = source_of(consumer)
                 self.count_delivery(received, consumer, source)
                 self.events[source].append(describe(received))
             case Basic.Cancel():
-                del self.channels[channel].consumers[received.method.consumer_tag]
-                self.events[f"consumer {method.consumer_tag}"].append(method.name)
+                consumer = self.channels[channel].consumers.pop(received.method.consumer_tag)
+                self.events[source_of(consumer)].append(method.name)
             case Basic.Return():
                 self.events[f"publisher {channel}"].append(describe(received))
             case Basic.Ack() | Basic.Nack():

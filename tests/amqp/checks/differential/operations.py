@@ -78,7 +78,8 @@ class Planner:
     def __init__(self, seed: int) -> None:
         self.chance = random.Random(seed)
         self.pick = self.chance.choice
-        # A refused publish fails a whole transaction on oncue, so a sequence has one or the other.
+        # oncue applies a transaction at once, so a refused publish fails all of it, and its
+        # messages are delivered by priority. Sequences with transactions avoid both.
         self.has_transactions = self.maybe(0.4)
         self.names = Names(seed)
         self.queues = {name: self.queue_definition() for name in self.names.queues}
@@ -103,7 +104,7 @@ class Planner:
             (0.3, "x-max-length", self.chance.randint(0, 4)),
             (0.1, "x-max-length-bytes", self.chance.randint(0, 20)),
             (0.3, "x-overflow", self.pick(("drop-head", *rejecting))),
-            (0.25, "x-max-priority", self.chance.randint(1, 9)),
+            (0 if self.has_transactions else 0.4, "x-max-priority", self.chance.randint(1, 9)),
             (0.4, "x-dead-letter-exchange", self.pick(("", "missing", *self.names.exchanges))),
             (0.1, "x-single-active-consumer", True),
             (0.1, "x-message-ttl", 600_000),
@@ -115,17 +116,21 @@ class Planner:
             arguments["x-dead-letter-routing-key"] = self.pick(
                 self.names.queues if is_default else KEYS
             )
-        flags = {"durable": 0.6, "exclusive": 0.08, "auto_delete": 0.12}
+        flags = {"durable": 0.6, "exclusive": self.brief(0.12), "auto_delete": self.brief(0.2)}
         return {**self.flags(flags), "arguments": arguments}
 
     def exchange_definition(self) -> dict[str, Any]:
         return {
             "exchange_type": self.pick(("direct", "fanout", "topic", "topic", "headers")),
-            **self.flags({"durable": 0.5, "auto_delete": 0.15, "internal": 0.05}),
+            **self.flags({"durable": 0.5, "auto_delete": self.brief(0.25), "internal": 0.05}),
             "arguments": {"alternate-exchange": self.pick(self.names.exchanges)}
             if self.maybe(0.2)
             else {},
         }
+
+    def brief(self, probability: float) -> float:
+        """Returns the chance of automatic deletion, which must not happen inside a transaction."""
+        return 0 if self.has_transactions else probability
 
     def flags(self, probabilities: dict[str, float]) -> dict[str, bool]:
         return {name: True for name, share in probabilities.items() if self.maybe(share)}
@@ -175,8 +180,10 @@ class Planner:
         exchange = "" if self.maybe(0.4) else self.exchange()
         keys = self.names.queues if exchange == "" else KEYS
         headers = dict(self.pick(HEADERS))
+        flags = self.flags({"mandatory": 0.3})
         if self.maybe(0.08):
-            headers[self.pick(("CC", "BCC"))] = [self.pick(keys)]
+            # oncue leaves BCC in a returned message.
+            headers["CC" if flags else self.pick(("CC", "BCC"))] = [self.pick(keys)]
         options: list[tuple[float, str, Any]] = [
             (0.5, "headers", headers),
             (0.7, "delivery_mode", self.pick((1, 2))),
@@ -189,7 +196,7 @@ class Planner:
         return {
             "exchange": exchange,
             "routing_key": self.pick(keys) if self.maybe(0.95) else "missing",
-            **self.flags({"mandatory": 0.3}),
+            **flags,
             "body": f"m{self.published}",
             "properties": {name: value for share, name, value in options if self.maybe(share)},
         }
@@ -215,7 +222,10 @@ class Planner:
         return {**self.cancel(), "requeue": self.maybe(0.5)}
 
     def qos(self) -> dict[str, Any]:
-        return {"prefetch_count": self.pick((0, 1, 1, 2, 3)), **self.flags({"global_": 0.2})}
+        # On RabbitMQ, freed room in a shared limit races with a dead letter of a higher priority.
+        has_priorities = any("x-max-priority" in it["arguments"] for it in self.queues.values())
+        flags = self.flags({"global_": 0 if has_priorities else 0.3})
+        return {"prefetch_count": self.pick((0, 1, 1, 2, 3)), **flags}
 
     def misuse(self) -> dict[str, Any]:
         return {"position": self.chance.randrange(1000)}

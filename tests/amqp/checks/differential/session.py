@@ -10,13 +10,14 @@ from typing import Any, Self
 from pamqp.base import Frame
 from pamqp.commands import Basic, Channel, Confirm, Exchange, Queue, Tx
 
-from ..wire import Confirms, Received
+from ..wire import Confirms, Received, encode
 from .client import ChannelState, Client, Delivery, Events, describe
 from .operations import CHANNELS, LONE_CHANNEL, Names, Operation
 
 Observation = dict[str, Any]
 
-PING = Exchange.Declare(exchange="amq.direct", passive=True)
+# A method without effect, encoded for each channel.
+PINGS = {it: encode(it, Exchange.Declare(exchange="amq.direct", passive=True)) for it in CHANNELS}
 
 # Operations that send one method and need no bookkeeping.
 PLAIN: dict[str, Callable[..., Frame]] = {
@@ -64,6 +65,10 @@ class Session:
         self.names = names
         # Each queue is watched through its own channel, which closes when the queue is gone.
         self.watchers = {queue: 10 + index for index, queue in enumerate(names.queues)}
+        self.counts = {
+            queue: encode(channel, Queue.Declare(queue=queue, passive=True))
+            for queue, channel in self.watchers.items()
+        }
         self.events: Events = defaultdict(list)
         shared, lone = Client(port, self.events), Client(port, self.events)
         self.clients = (shared, lone)
@@ -106,6 +111,8 @@ class Session:
         self.channel = operation.channel
         for client in self.clients:
             client.step += 1
+        if self.conflicts_with_transaction(operation.kind):
+            return {}
         if operation.kind in PLAIN:
             response = self.call(PLAIN[operation.kind](**operation.arguments))
             # A successful change of routes moves no message, so there is nothing to wait for.
@@ -119,22 +126,40 @@ class Session:
         self.events.clear()
         return observation
 
+    def conflicts_with_transaction(self, kind: str) -> bool:
+        """Returns whether the outcome would depend on the steps in which a broker commits.
+
+        RabbitMQ routes a message at its publish, and commits publishes before rejections. oncue
+        does all of this at once.
+        """
+        states = [state for client in self.clients for state in client.channels.values()]
+        if kind in PLAIN or kind in ("declare_queue", "delete_queue"):
+            return any("publish" in state.staged_kinds for state in states)
+        if not self.state.is_transactional or kind not in ("publish", "nack", "reject"):
+            return False
+        if self.state.staged_kinds - {kind}:
+            return True
+        if kind == "publish" or self.state.unacked:
+            self.state.staged_kinds.add(kind)
+        return False
+
     def wait_until_quiet(self) -> Observation:
         """Makes round trips through all queues and channels until nothing changes any more."""
-        unchanged, last = 0, None
+        unchanged, last = -1, None
         while unchanged < self.quiet_rounds:
             counts = {name: it for client in self.clients for name, it in self.poll(client).items()}
+            for client in self.clients:
+                client.call_all(
+                    {at: PINGS[at] for at, it in client.channels.items() if it.consumers}
+                )
             now = counts, sum(map(len, self.events.values()))
             unchanged, last = unchanged + 1 if now == last else 0, now
         return counts
 
     def poll(self, client: Client) -> Observation:
         queues = [queue for queue, watcher in self.watching.items() if watcher is client]
-        methods: dict[int, Frame] = {
-            self.watchers[queue]: Queue.Declare(queue=queue, passive=True) for queue in queues
-        }
-        methods.update((number, PING) for number, it in client.channels.items() if it.consumers)
-        responses, counts = client.call_all(methods), {}
+        responses = client.call_all({self.watchers[it]: self.counts[it] for it in queues})
+        counts = {}
         for queue in queues:
             count = responses[self.watchers[queue]].method
             if isinstance(count, Queue.DeclareOk):
@@ -143,13 +168,13 @@ class Session:
                 del self.watching[queue]
         return counts
 
-    def call(self, method: Frame) -> Received:
+    def call(self, method: Frame | bytes) -> Received:
         return self.client.call(self.channel, method)
 
     def cast(self, method: Frame) -> Received:
         """Sends a method that has no response, and waits until the channel has handled it."""
         self.client.on(self.channel).send(self.channel, method)
-        return self.call(PING)
+        return self.call(PINGS[self.channel])
 
     def declare_queue(self, **arguments: Any) -> Received:
         response = self.call(Queue.Declare(**arguments))
@@ -172,26 +197,39 @@ class Session:
         while confirms and confirms.pending:
             if close := self.client.receive():
                 return close
-        return self.call(PING)
+        return self.call(PINGS[self.channel])
 
     def get(self, **arguments: Any) -> Received:
         request = Basic.Get(**arguments)
         response = self.call(request)
         if isinstance(response.method, Basic.GetOk):
-            self.client.count_delivery(response, request, "get")
+            self.client.count_delivery(response, request, f"get of {request.queue}")
         return response
 
     def consume(self, **arguments: Any) -> Received | None:
-        # Consumers of different queues would race for a shared prefetch limit.
-        if self.state.shared_prefetch and self.consumed_queues() - {arguments["queue"]}:
-            return None
         self.consumers += 1
-        tag = f"c{self.consumers}"
-        self.state.consumers[tag] = request = Basic.Consume(consumer_tag=tag, **arguments)
+        tag, state = f"c{self.consumers}", self.state
+        state.consumers[tag] = request = Basic.Consume(consumer_tag=tag, **arguments)
+        if self.has_race_for_shared_prefetch():
+            del state.consumers[tag]
+            return None
         return self.call(request)
 
-    def consumed_queues(self) -> set[str]:
-        return {consumer.queue for consumer in self.state.consumers.values()}
+    def has_race_for_shared_prefetch(self) -> bool:
+        """Returns whether a channel with a shared limit has several queues, or shares its queue.
+
+        RabbitMQ keeps that limit in a separate process, so the order of turns would be open. It
+        also applies the limit to no-ack consumers, which oncue does not.
+        """
+        states = [state for client in self.clients for state in client.channels.values()]
+        consumed = [{it.queue for it in state.consumers.values()} for state in states]
+        return any(
+            len(own) > 1
+            or sum(bool(own & it) for it in consumed) > 1
+            or any(it.no_ack for it in state.consumers.values())
+            for state, own in zip(states, consumed, strict=True)
+            if state.shared_prefetch
+        )
 
     def cancel(self, position: int) -> Received | None:
         if not (consumers := self.state.consumers):
@@ -203,13 +241,14 @@ class Session:
 
     def qos(self, prefetch_count: int, global_: bool = False) -> Received | None:
         state = self.state
-        if global_ and len(self.consumed_queues()) > 1:
-            return None
         # Unlike RabbitMQ, oncue also raises the limit of running consumers.
         if not global_ and state.consumers:
             return None
         if global_:
-            state.shared_prefetch = prefetch_count
+            before, state.shared_prefetch = state.shared_prefetch, prefetch_count
+            if self.has_race_for_shared_prefetch():
+                state.shared_prefetch = before
+                return None
         return self.call(Basic.Qos(0, prefetch_count, global_))
 
     def take(self, position: int, multiple: bool) -> int | None:
@@ -225,6 +264,10 @@ class Session:
             if any(it.source != chosen.source for it in peers):
                 chosen = max(peers, key=lambda it: it.tag)
             taken = [it for it in state.unacked if it.tag <= chosen.tag]
+        # RabbitMQ settles each consumer's messages separately, and delivers between those steps.
+        together = [*taken, *state.staged]
+        if len({it.source for it in together}) > len({it.queue for it in together}):
+            return None
         state.unacked = [it for it in state.unacked if it not in taken]
         if state.is_transactional:
             state.staged += taken
@@ -258,11 +301,13 @@ class Session:
         if not self.state.is_transactional and self.channel != LONE_CHANNEL:
             return None
         self.state.staged.clear()
+        self.state.staged_kinds.clear()
         return self.call(Tx.Commit())
 
     def rollback(self) -> Received:
         self.state.unacked += self.state.staged
         self.state.staged.clear()
+        self.state.staged_kinds.clear()
         return self.call(Tx.Rollback())
 
     def reopen(self) -> Received:
@@ -272,7 +317,7 @@ class Session:
 
     def reconnect(self) -> Received:
         self.client.close()
-        return self.call(PING)
+        return self.call(PINGS[self.channel])
 
     def misuse(self, position: int) -> Received:
         consumers = list(self.state.consumers.values())

@@ -1,0 +1,60 @@
+"""A difference between the brokers, and the documented differences that no guard can foresee."""
+
+from collections import Counter
+from dataclasses import dataclass
+
+from .operations import Operation
+from .session import Observation
+
+# oncue reports a locked queue before a missing or reserved exchange.
+TWO_FAULTS = ((405, 404), (405, 403))
+
+
+@dataclass
+class Difference:
+    operations: list[Operation]
+    ours: Observation
+    theirs: Observation
+
+    def parts(self) -> list[str]:
+        names = sorted({*self.ours, *self.theirs})
+        return [name for name in names if self.ours.get(name) != self.theirs.get(name)]
+
+    def __str__(self) -> str:
+        lines = [f"  {operation}" for operation in self.operations]
+        for part in self.parts():
+            lines += [f"  {part}:", f"    oncue:    {self.ours.get(part)}"]
+            lines += [f"    RabbitMQ: {self.theirs.get(part)}"]
+        return "\n".join(lines)
+
+
+def documented(difference: Difference) -> str | None:
+    """Names the difference if host/docs/operate/rabbitmq.md lists it."""
+    ours, theirs = (it.get("response", {}) for it in (difference.ours, difference.theirs))
+    if ours != theirs:
+        codes = ours.get("reply_code"), theirs.get("reply_code")
+        is_binding = difference.operations[-1].kind in ("bind", "unbind")
+        return "a binding with two faults" if is_binding and codes in TWO_FAULTS else None
+    return "a requeue beyond a length limit" if is_requeue_beyond_limit(difference) else None
+
+
+def is_requeue_beyond_limit(difference: Difference) -> bool:
+    """Returns whether oncue redelivered a message that RabbitMQ dropped from a drop-head queue."""
+    limited = {
+        operation.arguments["queue"]
+        for operation in difference.operations
+        if operation.kind == "declare_queue"
+        and {"x-max-length", "x-max-length-bytes"} & set(operation.arguments["arguments"])
+        and operation.arguments["arguments"].get("x-overflow", "drop-head") == "drop-head"
+    }
+
+    def redelivered(observation: Observation, queue: str) -> list[bytes]:
+        sources = [it for name, it in observation.items() if name.endswith(f" of {queue}")]
+        events = [event for source in sources for event in source if isinstance(event, dict)]
+        return [event["body"] for event in events if event["redelivered"]]
+
+    return any(
+        Counter(redelivered(difference.ours, queue))
+        - Counter(redelivered(difference.theirs, queue))
+        for queue in limited
+    )
