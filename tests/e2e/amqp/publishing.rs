@@ -57,6 +57,16 @@ fn a_full_store_blocks_publishers_and_serves_consumers() {
     host.kill();
 
     let (host, address) = start(&dirs, &["--store-reserve", "1000000 GiB"]);
+    // An acknowledgement must not overtake the blocked publish, or the crash would lose both.
+    let relay = &mut Client::connect(&address);
+    assert!(relay.get("jobs", false).unwrap().is_some());
+    relay.put("jobs", "successor");
+    relay.ack(1, false);
+    relay.flush();
+    assert_eq!(relay.blocked(), []);
+    host.kill();
+
+    let (host, address) = start(&dirs, &["--store-reserve", "1000000 GiB"]);
     let publisher = &mut Client::connect(&address);
     publisher.confirm_select().unwrap();
     // Further publishes must not postpone the notification.

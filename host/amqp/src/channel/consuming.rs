@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
+use std::pin::pin;
 use std::task::Poll;
 
 use base64::Engine as _;
@@ -20,6 +21,7 @@ use oncue_manager::contract::consumer::{
 use oncue_manager::contract::routing::{Publish, Published};
 use oncue_service::operations::{QueueChoice, Receiver};
 
+use super::publishing::{STALL, STALL_REASON};
 use super::refusal::{self, precondition_failed};
 use super::{Context, Result, arguments, queues};
 use crate::codec::methods::{
@@ -180,7 +182,7 @@ impl Consuming {
             End::HostStopping => Ending::Interrupted,
             End::Lost => Ending::Lost,
         });
-        self.submitted().await;
+        poll_fn(|cx| self.receiver.poll_flushed(cx)).await;
         let queues: BTreeSet<_> = self.consumers.into_values().map(|it| it.queue).collect();
         for queue in &queues {
             self.context.client.session.declared().settle(queue).await;
@@ -311,13 +313,19 @@ impl Consuming {
     }
 
     /// Waits until the submitted outcomes have taken effect.
-    pub(super) async fn submitted(&mut self) {
-        poll_fn(|cx| self.receiver.poll_flushed(cx)).await;
+    pub(super) async fn submitted(&mut self) -> Result {
+        let flushed = poll_fn(|cx| self.receiver.poll_flushed(cx));
+        wait_for_store(&self.context, flushed).await
+    }
+
+    /// Returns whether a submitted outcome is waiting for a temporary refusal to end.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.receiver.is_stalled()
     }
 
     /// Applies the staged outcomes and publishes the messages, in one unit of work.
     pub(super) async fn commit(&mut self, messages: Vec<Publish>) -> Result<Vec<Published>> {
-        let committed = self.receiver.commit(messages).await;
+        let committed = wait_for_store(&self.context, self.receiver.commit(messages)).await?;
         committed.map_err(|error| refusal::exception(&error))
     }
 
@@ -331,9 +339,24 @@ impl Consuming {
             return Err(Exception::new(ReplyCode::NotImplemented, "requeue=false"));
         }
         self.receiver.recover();
-        self.submitted().await;
+        self.submitted().await?;
         self.context.reply(no_wait, Method::BasicRecoverOk);
         Ok(())
+    }
+}
+
+/// Waits for a write. If it stalls, the client is sent `connection.blocked`, and the wait ends when
+/// the client disconnects.
+async fn wait_for_store<T>(context: &Context, write: impl Future<Output = T>) -> Result<T> {
+    let mut write = pin!(write);
+    if let Ok(result) = tokio::time::timeout(STALL, write.as_mut()).await {
+        return Ok(result);
+    }
+    let _blocked = context.outbox.block(STALL_REASON);
+    tokio::select! {
+        biased;
+        result = write => Ok(result),
+        () = context.client.gone() => Err(Exception::new(ReplyCode::ResourceError, STALL_REASON)),
     }
 }
 

@@ -1,9 +1,10 @@
 //! What each method of an open channel does.
 //!
 //! Publishes and acknowledgements are pipelined: the channel submits them in batches and does not
-//! wait for their results. Any other method first waits for those results, so that it sees the
-//! effect of everything that the client sent before it. Reply codes and the start of each reply
-//! text are RabbitMQ's, because clients match on them.
+//! wait for their results, except that an acknowledgement is held back until the earlier publishes
+//! are stored. Any other method first waits for all results, so that it sees the effect of
+//! everything that the client sent before it. Reply codes and the start of each reply text are
+//! RabbitMQ's, because clients match on them.
 
 mod arguments;
 mod confirms;
@@ -73,6 +74,7 @@ pub async fn run(link: Link, shared: Arc<Shared>) -> Result {
         consuming: Consuming::new(&context, link.number),
         queues: Queues::default(),
         transaction: None,
+        has_waiting_acks: false,
         context,
     };
     let served = channel.serve(&mut inbox).await;
@@ -106,12 +108,15 @@ struct Channel {
     queues: Queues,
     /// The open transaction, from `tx.select` on.
     transaction: Option<Transaction>,
+    /// Whether acknowledgements outside a transaction are staged but not yet submitted.
+    has_waiting_acks: bool,
 }
 
 impl Channel {
     async fn serve(&mut self, inbox: &mut Inbox) -> Result<End> {
         loop {
-            let has_room = self.publishing.has_room();
+            // A steady stream of publishes would otherwise postpone the acknowledgements for ever.
+            let has_room = self.publishing.has_room() && !self.has_waiting_acks;
             let mut next = tokio::select! {
                 event = inbox.recv(), if has_room => Some(event),
                 reported = self.publishing.report_next() => reported.map(|()| None)?,
@@ -135,17 +140,23 @@ impl Channel {
                     next = inbox.try_recv();
                 }
             }
-            if handled > 0 {
+            if handled > 0 || self.has_waiting_acks {
                 self.submit();
             }
         }
     }
 
-    /// Submits the pending publishes and acknowledgements. The publishes go first, because a client
-    /// often acknowledges a message after publishing its successor.
+    /// Submits the pending publishes, and the acknowledgements that need not wait for them.
     fn submit(&mut self) {
         self.publishing.submit();
-        if self.transaction.is_none() {
+        self.submit_acks();
+    }
+
+    /// Submits the staged outcomes if every publish is complete. A client often acknowledges a
+    /// message after publishing its successor, and a crash must not lose both.
+    fn submit_acks(&mut self) {
+        if self.transaction.is_none() && self.publishing.is_complete() {
+            self.has_waiting_acks = false;
             self.consuming.submit();
         }
     }
@@ -154,11 +165,15 @@ impl Channel {
     async fn catch_up(&mut self) -> Result {
         self.submit();
         self.publishing.report_all().await?;
-        self.consuming.submitted().await;
-        Ok(())
+        self.submit_acks();
+        self.consuming.submitted().await
     }
 
     fn publish(&mut self, publish: Publish) -> Result {
+        // Earlier acknowledgements may free the very space that this message needs.
+        if self.has_waiting_acks {
+            self.submit_acks();
+        }
         let reply_queue = self.consuming.reply_queue();
         let (message, receipt) = content::accept(&self.context.client, publish, reply_queue)?;
         match &mut self.transaction {
@@ -170,6 +185,7 @@ impl Channel {
     async fn execute(&mut self, method: Method) -> Result {
         let (tag, multiple, requeue) = match method {
             Method::BasicAck(ack) => {
+                self.has_waiting_acks = self.transaction.is_none();
                 return self
                     .consuming
                     .settle(ack.delivery_tag, ack.multiple, Outcome::Ack);
@@ -182,6 +198,11 @@ impl Channel {
         // The message reappears on a queue, so it must keep its order among the publishes.
         self.publishing.submit();
         self.publishing.report_all().await?;
+        // Rejections must not pile up while the store has no room for their dead letters.
+        if self.consuming.is_stalled() {
+            self.submit_acks();
+            self.consuming.submitted().await?;
+        }
         let outcome = if requeue {
             Outcome::Return
         } else {
@@ -294,9 +315,14 @@ impl Channel {
     /// other deliveries to their queues.
     async fn close(mut self, end: End) -> Result {
         self.submit();
+        let mut reported = Ok(());
+        if self.has_waiting_acks {
+            reported = self.publishing.report_all().await;
+            self.submit_acks();
+        }
         self.transaction = None;
         // The deliveries are returned first, because a full store may hold up the publishes.
         self.consuming.close(end).await;
-        self.publishing.finish().await
+        reported.and(self.publishing.finish().await)
     }
 }

@@ -18,7 +18,10 @@ use crate::link::Blocked;
 use crate::{Exception, ReplyCode};
 
 /// How long the store may hold up a publish before the client is sent `connection.blocked`.
-const STALL: Duration = Duration::from_secs(2);
+pub(super) const STALL: Duration = Duration::from_secs(2);
+
+/// The reason in `connection.blocked`.
+pub(super) const STALL_REASON: &str = "the store is full or cannot keep up";
 
 /// The number of stalls after which the publishes of a disconnected client are abandoned. None of
 /// them has been confirmed.
@@ -37,6 +40,8 @@ pub(super) struct Publishing {
     blocked: Option<Blocked>,
     /// Whether the reason for a nack has been logged, which is done once per channel.
     has_logged_refusal: bool,
+    /// Whether a publish has failed in a way that closes the channel.
+    has_failed: bool,
 }
 
 impl Publishing {
@@ -49,6 +54,7 @@ impl Publishing {
             stalls_at: None,
             blocked: None,
             has_logged_refusal: false,
+            has_failed: false,
         }
     }
 
@@ -59,6 +65,11 @@ impl Publishing {
 
     pub(super) fn has_confirms(&self) -> bool {
         self.confirms.is_some()
+    }
+
+    /// Returns whether every publish has its result, and none of the results closes the channel.
+    pub(super) fn is_complete(&self) -> bool {
+        self.in_flight.is_empty() && !self.has_failed
     }
 
     /// Returns whether another message may be pushed.
@@ -122,8 +133,8 @@ impl Publishing {
                 return Ok(results);
             }
             let Context { outbox, client, .. } = &self.context;
-            let reason = "the store is full or cannot keep up";
-            self.blocked.get_or_insert_with(|| outbox.block(reason));
+            self.blocked
+                .get_or_insert_with(|| outbox.block(STALL_REASON));
             stalls += u32::from(*client.is_gone.borrow());
         }
         let (connection, count) = (self.context.client.id, self.in_flight.len());
@@ -133,6 +144,7 @@ impl Publishing {
              its unconfirmed messages may not be stored"
         );
         self.in_flight.clear();
+        self.has_failed = true;
         let detail = "the store did not accept the published messages in time";
         Err(Exception::new(ReplyCode::ResourceError, detail))
     }
@@ -170,6 +182,7 @@ impl Publishing {
     fn note_refusal(&mut self, error: &ApiError) -> Result {
         let exception = refusal::exception(error).during(BasicPublish::ID);
         if self.confirms.is_none() || exception.code == ReplyCode::ConnectionForced {
+            self.has_failed = true;
             return Err(exception);
         }
         if !std::mem::replace(&mut self.has_logged_refusal, true) {

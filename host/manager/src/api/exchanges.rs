@@ -201,7 +201,7 @@ impl Handle {
         })
     }
 
-    async fn commit_copies(
+    pub(super) async fn commit_copies(
         &self,
         mut base: Unit,
         publishes: Vec<Publish>,

@@ -270,6 +270,12 @@ impl Receiver {
         self.mailbox.poll_settled(cx)
     }
 
+    /// Returns whether a flush or commit is waiting for a temporary refusal to end.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.mailbox.is_stalled()
+    }
+
     /// Returns all unacknowledged messages that have no staged outcome to their queues.
     pub fn recover(&mut self) {
         let unacked = std::mem::take(&mut self.unacked).into_values();
@@ -284,7 +290,8 @@ impl Receiver {
     }
 
     /// Commits the staged outcomes and `publishes` in one unit of work. The commit goes on if the
-    /// returned future is dropped.
+    /// returned future is dropped. If its messages are refused for a temporary reason, it is
+    /// retried until the receiver closes.
     ///
     /// # Errors
     /// The error of a publish or of the write. Nothing was committed, except possibly after
@@ -301,11 +308,25 @@ impl Receiver {
         let mut settlement = Settlement::begin(&handle.shared, &self.mailbox, verdicts);
         let (answer, result) = oneshot::channel();
         (self.mailbox.spawn)(Box::pin(async move {
-            let committed = match settlement.whole_unit() {
-                Ok(unit) if unit.settles.is_empty() && publishes.is_empty() => Ok(Vec::new()),
-                Ok(unit) => handle.commit_publishing(unit, publishes, putter).await,
-                Err(error) => Err(error),
+            let committed = loop {
+                let result = match settlement.whole_unit() {
+                    Ok(unit) if unit.settles.is_empty() && publishes.is_empty() => Ok(Vec::new()),
+                    Ok(unit) => {
+                        let (publishes, putter) = (publishes.clone(), putter.clone());
+                        handle.commit_copies(unit, publishes, putter).await
+                    }
+                    Err(error) => Err(error),
+                };
+                let code = result.as_ref().err().map(|error| error.code);
+                if !settlement.prepare_retry(code, !publishes.is_empty()).await {
+                    break result;
+                }
             };
+            let committed = committed.map_err(|error| {
+                let refused = &handle.shared.metrics.applications.refused;
+                refused.add(publishes.len() as u64);
+                handle.refusal(error)
+            });
             settlement.complete(committed.is_ok());
             let _ = answer.send(committed);
         }));

@@ -290,6 +290,19 @@ fn the_queues_time_to_live_does_not_end_before_a_message_is_due() {
 }
 
 #[test]
+fn a_dead_letter_for_an_unreachable_queue_is_kept() {
+    let mut rig = Rig::new();
+    rig.define("far", &[("home", "berlin")]);
+    let ttl = ("x-message-ttl", Integer(100));
+    declare(&mut rig, "a", &[ttl, TO_DEFAULT, dead_letters_to("far")]);
+    rig.put("a", "x");
+    rig.advance(100);
+    assert_eq!(discarded(&mut rig, "a"), (1, 0));
+    let kept = rig.browse("oncue.dead-letter").remove(0).message;
+    assert_eq!(kept.dead_letter.unwrap().queue, name("far"));
+}
+
+#[test]
 fn an_expired_message_moves_on_until_it_would_cycle() {
     let mut rig = Rig::new();
     let ttl = ("x-message-ttl", Integer(100));

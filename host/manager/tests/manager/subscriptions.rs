@@ -293,12 +293,52 @@ fn a_refused_commit_is_reported_and_leaves_no_part_of_a_transaction() {
     assert_eq!(commit(&mut rig, &mut receiver), (true, 0, 1));
     put(&mut rig, "b");
     assert_eq!(received(&mut rig, &mut receiver), "b");
-    faulty.refuse_commit(CommitError::Full);
+    faulty.refuse_commit(CommitError::Fenced);
     assert_eq!(commit(&mut rig, &mut receiver), (false, 1, 1));
     assert_eq!(received(&mut rig, &mut receiver), "b*");
     let commits = rig.memory_commits();
     assert_eq!(commit(&mut rig, &mut receiver), (true, 0, 2));
     assert_eq!(rig.memory_commits(), commits + 1);
+}
+
+#[test]
+fn a_rejection_and_a_transaction_wait_for_space() {
+    let (mut rig, faulty) = Rig::faulty();
+    let arguments = [
+        ("x-dead-letter-exchange", ArgumentValue::Text("")),
+        ("x-dead-letter-routing-key", ArgumentValue::Text("out")),
+    ];
+    crate::declared::declare(&mut rig, "in", &arguments);
+    rig.define("out", &[("trigger", "none")]);
+    put(&mut rig, "a b");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a b");
+
+    faulty.refuse_commit(CommitError::Full);
+    receiver.settle(1, false, Reject).unwrap();
+    receiver.flush();
+    assert!(events(&mut rig, &mut receiver).is_empty());
+    assert!(receiver.is_stalled());
+    rig.advance(1_000);
+    assert!(events(&mut rig, &mut receiver).is_empty());
+    assert!(!receiver.is_stalled());
+    assert_eq!((rig.depth("in"), rig.depth("out")), (1, 1));
+    assert_eq!(rig.queue("in").declaration.unwrap().dead_lettered, 1);
+
+    faulty.refuse_commit(CommitError::Full);
+    receiver.settle(2, false, Ack).unwrap();
+    let publish = Publish {
+        exchange: ExchangeName::default(),
+        key: "out".to_owned(),
+        body: "result".into(),
+        options: PutOptions::default(),
+    };
+    let commit = receiver.commit(vec![publish], None);
+    assert!(events(&mut rig, &mut receiver).is_empty());
+    assert!(receiver.is_stalled());
+    rig.advance(1_000);
+    rig.ask(commit).unwrap();
+    assert_eq!((rig.depth("in"), rig.depth("out")), (0, 2));
 }
 
 #[test]

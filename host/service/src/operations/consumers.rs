@@ -154,6 +154,11 @@ impl Receiver {
         self.inner.poll_flushed(cx)
     }
 
+    /// Returns whether a flush or commit is waiting for a temporary refusal to end.
+    pub fn is_stalled(&self) -> bool {
+        self.inner.is_stalled()
+    }
+
     /// Returns all unacknowledged messages that have no staged outcome to their queues.
     pub fn recover(&mut self) {
         self.inner.recover();

@@ -71,6 +71,8 @@ struct State {
     isolated_until: Timestamp,
     /// The number of settlements that the client must wait for before its next get.
     settling: u32,
+    /// The number of settlements that are being retried after a temporary refusal.
+    stalled: u32,
     is_closed: bool,
     reader: Option<Waker>,
     settler: Option<Waker>,
@@ -299,6 +301,23 @@ impl Mailbox {
         let reader = state.reader.take_if(|_| was_passed_over);
         drop(state);
         reader.into_iter().for_each(Waker::wake);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.state.lock().is_closed
+    }
+
+    /// Returns whether a settlement is being retried after a temporary refusal.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.state.lock().stalled > 0
+    }
+
+    pub(super) fn begin_stall(&self) {
+        self.state.lock().stalled += 1;
+    }
+
+    pub(super) fn end_stall(&self) {
+        self.state.lock().stalled -= 1;
     }
 
     pub(super) fn begin_settling(&self) {

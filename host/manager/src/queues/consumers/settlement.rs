@@ -1,10 +1,12 @@
 //! Applies what clients decide about the messages that they hold.
 //!
 //! Most returns only change memory and take effect at once. Everything else is written in as few
-//! units of work as possible. If a unit is refused, its messages go back to their queues.
+//! units of work as possible. A unit that puts messages is retried after a temporary refusal.
+//! After any other refusal, its messages go back to their queues.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use oncue_core::backout::Trouble;
 use oncue_core::canary::canary;
@@ -27,7 +29,7 @@ use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::consumer_trace::ConsumerStep;
 use crate::queues::declared::Reservations;
 use crate::queues::lease_end::consumer_failed;
-use crate::queues::{ManagerState, Settler};
+use crate::queues::{ManagerState, Phase, Settler};
 
 /// A unit of work is closed once it has this many settlements and dead letters.
 const UNIT_MESSAGES: usize = 10_000;
@@ -37,6 +39,12 @@ const UNIT_BYTES: u64 = 16 << 20;
 
 /// How long a queue delivers nothing after a settlement was refused, in milliseconds.
 const BACKOFF: Millis = 1_000;
+
+/// How long to wait before a retry when the store's write queue is full.
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+
+/// How long to wait before a retry when the store has no space, or a queue is switching managers.
+const LONG_PAUSE: Duration = Duration::from_millis(250);
 
 /// Why a client no longer holds a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +126,10 @@ pub(crate) struct Settlement {
     submitted: Vec<(Held, Verdict, Disposition)>,
     /// The room that the current unit's dead letters take up on queues with a length limit.
     reservations: Reservations,
+    /// Whether the current unit of work puts dead letters.
+    has_puts: bool,
+    /// Whether the current unit of work is a retry.
+    is_stalled: bool,
     began: u64,
 }
 
@@ -134,6 +146,8 @@ impl Settlement {
             waiting: VecDeque::with_capacity(verdicts.len()),
             submitted: Vec::new(),
             reservations: Reservations::default(),
+            has_puts: false,
+            is_stalled: false,
             began: shared.trace_time(),
         };
         let (mut verdicts, mut touched) = (VecDeque::from(verdicts), Touched::default());
@@ -212,6 +226,11 @@ impl Settlement {
                     }),
                     Err(error) => Err(error),
                 };
+                let code = result.as_ref().err().map(|error| error.code);
+                if self.prepare_retry(code, false).await {
+                    commit = self.commit_next();
+                    continue;
+                }
                 if result.is_err() {
                     self.back_off();
                 }
@@ -228,6 +247,44 @@ impl Settlement {
                 self.mailbox.end_settling();
             }
         }));
+    }
+
+    /// Returns whether the current unit of work must be built and submitted again. If so, it first
+    /// waits. `refusal` is the code of the unit's error, if it has one.
+    pub(crate) async fn prepare_retry(&mut self, refusal: Option<Code>, publishes: bool) -> bool {
+        let has_puts = publishes || self.has_puts;
+        let pause = match refusal {
+            Some(Code::StoreBusy) if has_puts => BUSY_PAUSE,
+            Some(Code::StoreFull) if has_puts => LONG_PAUSE,
+            Some(Code::QueueMoving) => LONG_PAUSE,
+            _ => return false,
+        };
+        if self.must_give_up() {
+            return false;
+        }
+        if !std::mem::replace(&mut self.is_stalled, true) {
+            self.mailbox.begin_stall();
+        }
+        // The dead letters are routed again, because their queues can move in the meantime.
+        while let Some((held, verdict, _)) = self.submitted.pop() {
+            self.waiting.push_front((held, verdict));
+        }
+        self.reservations = Reservations::default();
+        self.reservations.is_retry = true;
+        let clock = Arc::clone(&self.shared.clock);
+        clock.sleep(pause).await;
+        true
+    }
+
+    /// Returns whether a shutdown, a close, a deletion or a move is waiting for these messages.
+    fn must_give_up(&self) -> bool {
+        let is_wanted = |held: &Held| {
+            held.subscribers.queue.is_deleting() || self.shared.check_no_move(held.queue()).is_err()
+        };
+        self.shared.phase() >= Phase::Draining
+            || self.mailbox.is_closed()
+            || self.submitted.iter().any(|it| is_wanted(&it.0))
+            || self.waiting.iter().any(|it| is_wanted(&it.0))
     }
 
     /// Suspends deliveries from the queues of a refused settlement. While the store refuses all
@@ -290,6 +347,7 @@ impl Settlement {
                 self.submitted.push((held, verdict, disposition));
             }
         }
+        self.has_puts = !unit.puts.is_empty();
         Ok(unit)
     }
 
@@ -297,6 +355,9 @@ impl Settlement {
     /// been committed go back to their queues.
     pub(crate) fn complete(&mut self, is_committed: bool) {
         self.reservations = Reservations::default();
+        if std::mem::take(&mut self.is_stalled) {
+            self.mailbox.end_stall();
+        }
         let submitted = std::mem::take(&mut self.submitted);
         let (mut returned, mut touched) = (Vec::new(), Touched::default());
         let mut count = submitted.len();

@@ -37,7 +37,7 @@ impl ManagerState {
     /// `unit`. The caller removes the message in the same unit, and holds no lock of any consumers.
     ///
     /// # Errors
-    /// The body cannot be read. Nothing is added in that case.
+    /// The body cannot be read, or `queue-moving` for a destination. Nothing is added then.
     pub(crate) fn discard(
         &self,
         queue: &QueueState,
@@ -65,6 +65,9 @@ impl ManagerState {
         let message = (&message.header, &body);
         reservations.begin_message();
         let letters = self.dead_letters_of((queue, declared), message, reason, reservations, 0);
+        if let Some(queue) = reservations.switching.take() {
+            return Err(crate::queues::homes::moving(&queue));
+        }
         unit.puts.extend(letters);
         Ok(())
     }
@@ -94,7 +97,9 @@ impl ManagerState {
                 }
             }
         }
-        self.declared.count(source.1, reason, !puts.is_empty());
+        if !reservations.is_retry && reservations.switching.is_none() {
+            self.declared.count(source.1, reason, !puts.is_empty());
+        }
         puts
     }
 
@@ -142,8 +147,18 @@ impl ManagerState {
         reservations: &mut Reservations,
         hops: u8,
     ) -> Vec<Put> {
-        let Ok(route) = self.route(queue) else {
-            return Vec::new();
+        let route = match self.check_no_switch(queue) {
+            Ok(()) => self.route(queue),
+            // The message stays on its queue until the switch is over.
+            Err(_) if hops == 0 => {
+                reservations.switching = Some(queue.clone());
+                return Vec::new();
+            }
+            Err(error) => Err(Box::new(error)),
+        };
+        let route = match route {
+            Ok(route) => route,
+            Err(error) => return Vec::from_iter(self.undeliverable(queue, (header, body), &error)),
         };
         let priority = header.amqp.as_ref().and_then(|it| it.properties().priority);
         let mut put = Put {

@@ -154,6 +154,10 @@ pub(crate) struct Reservations {
     places: Vec<(Arc<Limit>, u64)>,
     /// The bytes that full queues have passed on as dead letters of the current message.
     pub(super) passed_on: u64,
+    /// A queue that cannot take the current message's dead letter until its move has finished.
+    pub(super) switching: Option<oncue_core::names::QueueName>,
+    /// Whether an earlier attempt at this unit of work has already counted its dead letters.
+    pub(crate) is_retry: bool,
 }
 
 impl Reservations {

@@ -8,6 +8,7 @@ mod admission;
 mod dead_lettering;
 mod length;
 mod restored;
+mod undeliverable;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
