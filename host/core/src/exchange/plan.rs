@@ -13,7 +13,7 @@ use crate::code::Code;
 use crate::definition::Pattern;
 
 /// The approximate memory that all exchanges and bindings may take, in bytes. It is enough for
-/// about 200,000 bindings.
+/// about 130,000 bindings with keys of three words.
 pub const MAX_TABLE_BYTES: usize = 256 << 20;
 
 /// The maximum size of one binding's arguments, in bytes.

@@ -25,8 +25,9 @@ const BUILT_IN: [(&str, ExchangeKind); 6] = [
 /// The approximate memory of an exchange or a binding, without its texts, in bytes.
 const ENTRY_BYTES: usize = 512;
 
-/// The approximate memory for each word of a topic pattern, in bytes.
-const WORD_BYTES: usize = 256;
+/// The approximate memory for each word of a topic pattern, in bytes. A word may need a hash map of
+/// its own, and the smallest one has room for four nodes.
+const WORD_BYTES: usize = 512;
 
 /// The caller that created an exchange or a binding, and whose quota it counts against.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

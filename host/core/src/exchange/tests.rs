@@ -177,6 +177,12 @@ fn auto_delete_follows_a_chain_and_frees_the_quota() {
 }
 
 #[test]
+fn a_pattern_is_charged_for_the_hash_map_of_each_word() {
+    let binding = to_queue("amq.topic", "q", &".".repeat(250));
+    assert!(binding.bytes() >= 251 * 4 * size_of::<(Box<str>, Trie)>());
+}
+
+#[test]
 fn invalid_changes_are_refused_and_change_nothing() {
     let mut table = ExchangeTable::default();
     let topic = ExchangeDefinition::new(ExchangeKind::Topic);

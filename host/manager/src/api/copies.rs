@@ -72,6 +72,10 @@ impl Copies {
         for (mut put, queue, traced) in self.built.drain(..) {
             match shared.admit(&queue, &mut put, &mut self.reservations) {
                 Admission::Missing => {}
+                Admission::OverShare if routed.publish.exchange.is_default() => {
+                    verdict.rejected_by = Some(queue.name.clone());
+                }
+                Admission::OverShare => shared.drop_for_share(&queue),
                 Admission::Reject(dead_letters) => {
                     verdict.rejected_by = Some(queue.name.clone());
                     unit.puts.extend(dead_letters);

@@ -49,6 +49,10 @@ impl Task {
         let mut copies = 0;
         for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
             let added = match shared.route(queue) {
+                Ok(route) if route.queue.is_over_share() => {
+                    shared.drop_for_share(&route.queue);
+                    continue;
+                }
                 Ok(route) => self.add_put(&route, copy_for(queue, &routed.publish), next_id),
                 Err(_) if !shared.may_exist(queue) => continue,
                 Err(error) => Err(PortError::UnknownQueue(error.message)),

@@ -242,6 +242,99 @@ fn full_queues_that_dead_letter_to_each_other_share_one_fan_out_limit() {
     assert!((9..=8 + 512).contains(&dropped), "{dropped}");
 }
 
+fn bind_to_fanout(rig: &mut Rig, queue: &str) {
+    let exchange = ExchangeName::new("amq.fanout").unwrap();
+    let binding = Binding::new(exchange, Destination::Queue(name(queue)), "");
+    let (handle, bind) = (rig.handle.clone(), RoutingChange::Bind(binding));
+    let bound = rig.ask(async move { handle.exchanges().change(bind, Creator::Host).await });
+    assert!(bound.unwrap());
+}
+
+#[test]
+fn dead_lettering_splits_a_message_only_so_far() {
+    let mut rig = Rig::new();
+    let arguments = [
+        ("x-message-ttl", Integer(100)),
+        ("x-dead-letter-exchange", Text("amq.fanout")),
+    ];
+    let queues = ["a", "b", "c", "d", "e", "f", "g"];
+    for queue in queues {
+        declare(&mut rig, queue, &arguments);
+        bind_to_fanout(&mut rig, queue);
+    }
+    rig.put("a", "x");
+    for _ in queues {
+        rig.advance(100);
+    }
+    // The message splits into 6 and then 30 branches. Without the limit there are 1,957 discards.
+    let counts = queues.map(|it| discarded(&mut rig, it));
+    assert_eq!(counts.iter().map(|it| it.0).sum::<u64>(), 1 + 6);
+    assert_eq!(counts.iter().map(|it| it.1).sum::<u64>(), 30);
+}
+
+#[test]
+fn a_dead_letter_that_its_queue_refuses_is_kept_as_undeliverable() {
+    let cases = [
+        (("put", "disabled"), 0),
+        (("max-message-length", "1"), 0),
+        (("max-depth", "1"), 1),
+    ];
+    for (attribute, taken) in cases {
+        let mut rig = Rig::new();
+        rig.define("dead", &[attribute]);
+        let limit = ("x-max-length", Integer(0));
+        declare(&mut rig, "q", &[limit, TO_DEFAULT, dead_letters_to("dead")]);
+        let puts = ["aa", "bb", "cc"].map(|it| request("q", it, PutOptions::default()));
+        rig.put_all(puts.to_vec()).unwrap();
+        assert_eq!(rig.bodies("dead").len(), taken);
+        assert_eq!(rig.bodies("oncue.dead-letter").len(), 3 - taken);
+    }
+}
+
+#[test]
+fn a_tokens_private_queues_share_a_limit_that_stops_no_exchange() {
+    let (mut rig, connection) = (Rig::new(), Connection::default());
+    for queue in ["amq.gen-a", "amq.gen-b"] {
+        create(&mut rig, new_queue(queue, exclusive(), &connection)).unwrap();
+    }
+    // Every message is charged for the largest properties on its queue.
+    let large = PutOptions {
+        properties: vec![("p".to_owned(), "x".repeat(32 << 10))],
+        ..PutOptions::default()
+    };
+    rig.put_with("amq.gen-a", "x", large);
+    let puts = |queue: &str, count: usize| {
+        Vec::from_iter((0..count).map(|_| request(queue, "x", PutOptions::default())))
+    };
+    rig.put_all(puts("amq.gen-a", 1_024)).unwrap();
+    rig.put_all(puts("amq.gen-a", 1_024)).unwrap();
+    let refused = rig.put_all(puts("amq.gen-b", 1));
+    assert_eq!(refused.unwrap_err().code, Code::QueueFull);
+    rig.define("other", &[]);
+    bind_to_fanout(&mut rig, "other");
+    bind_to_fanout(&mut rig, "amq.gen-b");
+    let publish = Publish {
+        exchange: ExchangeName::new("amq.fanout").unwrap(),
+        key: String::new(),
+        body: vec![0_u8].into(),
+        options: PutOptions::default(),
+    };
+    let handle = rig.handle.clone();
+    let published = rig.ask(handle.commit_publishing(Unit::default(), vec![publish], None));
+    assert!(published.is_ok());
+    assert_eq!(rig.depth("other"), 1);
+    assert_eq!(discarded(&mut rig, "amq.gen-b"), (0, 1));
+    let handle = rig.handle.clone();
+    let purge = async {
+        handle
+            .declared()
+            .purge(&name("amq.gen-a"), &connection)
+            .await
+    };
+    assert_eq!(rig.ask(purge).unwrap(), 2_049);
+    rig.put("amq.gen-b", "x");
+}
+
 #[test]
 fn a_handlers_put_follows_the_declaration() {
     let mut rig = Rig::new();

@@ -216,6 +216,30 @@ async fn a_set_needs_the_rights_of_each_of_its_parts() {
 }
 
 #[tokio::test]
+async fn a_subscriber_cannot_bind_a_queue_that_rejects_publishes() {
+    let grants = Grants {
+        define: patterns(&["own*"]),
+        put: patterns(&["own*"]),
+        subscribe: patterns(&["amq.*"]),
+        publish: patterns(&["amq.direct"]),
+        ..Grants::default()
+    };
+    let (guarded, _, tokens) = Guarded::with(&[("app", Role::Application, grants)]).await;
+    let declared = json!({"own": {"x-max-length": 1, "x-overflow": "reject-publish"}});
+    let binding = |exchange: &str| json!({"exchange": exchange, "queue": "own"});
+    let set = |exchange: &str| json!({"declared": declared, "binding": [binding(exchange)]});
+    let requests = [
+        ("/v1/definitions", set("amq.fanout"), 403),
+        ("/v1/definitions", set("amq.direct"), 200),
+        ("/v1/bindings", binding("amq.fanout"), 403),
+    ];
+    for (path, body, status) in requests {
+        let answer = guarded.json(&tokens[0], "POST", path, body).await;
+        answer.is(status);
+    }
+}
+
+#[tokio::test]
 async fn the_console_draws_bindings_and_shows_a_route() {
     let server = server().await;
     let list = get(&server, "/exchanges").await.is(200);

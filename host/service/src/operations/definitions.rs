@@ -7,6 +7,7 @@ use oncue_access::identity::Right;
 use oncue_access::quota::share_of;
 use oncue_core::code::Code;
 use oncue_core::definition::{QueuePatch, Raw};
+use oncue_core::exchange::Destination;
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 use oncue_manager::contract::definition_set::{Defined, DefinitionChange, DefinitionSet, Topology};
@@ -200,7 +201,13 @@ impl Definitions<'_> {
             self.declared()
                 .check_dead_lettering(&declaration.arguments)?;
         }
-        (topology.bindings.iter()).try_for_each(|binding| self.check_binding(binding))
+        for binding in &topology.bindings {
+            self.check_new_binding(binding)?;
+            if let Destination::Queue(queue) = &binding.destination {
+                self.check_back_pressure(&binding.source, topology.declared.get(queue))?;
+            }
+        }
+        Ok(())
     }
 
     fn check_patch(self, queue: &QueueName, patch: &QueuePatch) -> Result<()> {

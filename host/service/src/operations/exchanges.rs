@@ -2,6 +2,7 @@
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_api_types::{BindingView, ExchangeView, RouteTrace};
+use oncue_core::declared::Declaration;
 use oncue_core::definition::Pattern;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeDefinition, ExchangeName};
 use oncue_manager::api::Impact;
@@ -117,7 +118,7 @@ impl Exchanges<'_> {
 
     /// Adds a binding. Returns whether it is new.
     pub async fn bind(self, binding: Binding) -> Result<bool> {
-        let rights = self.check_binding(&binding);
+        let rights = self.check_new_binding(&binding);
         let change = RoutingChange::Bind(binding);
         self.change(AddBinding, change, rights).await
     }
@@ -231,6 +232,31 @@ impl Session {
             // The default exchange reaches every queue, even the manager's own.
             true => self.require_everywhere(Right::Admin),
             false => self.require_on_exchange(ExchangeRight::Publish, alternate),
+        }
+    }
+
+    /// Checks the rights to add a binding to an existing queue or exchange.
+    pub(crate) fn check_new_binding(&self, binding: &Binding) -> Result<()> {
+        self.check_binding(binding)?;
+        let declaration = match &binding.destination {
+            Destination::Queue(queue) => self.handle().declared().declaration(queue),
+            Destination::Exchange(_) => None,
+        };
+        self.check_back_pressure(&binding.source, declaration.as_ref())
+    }
+
+    /// Checks that the caller may bind a queue with this declaration. A queue that rejects
+    /// publishes can stop the exchange for all other queues, which `subscribe` does not allow.
+    pub(crate) fn check_back_pressure(
+        &self,
+        source: &ExchangeName,
+        declaration: Option<&Declaration>,
+    ) -> Result<()> {
+        let rejects = declaration.is_some_and(|it| it.arguments.rejects_publishes());
+        let may_define = (self.identity()).may_on_exchange(ExchangeRight::Define, source);
+        match rejects && !may_define {
+            true => self.require_on_exchange(ExchangeRight::Publish, source),
+            false => Ok(()),
         }
     }
 

@@ -8,6 +8,7 @@ use oncue_core::declared::{DeathReason, Length, Overflow, QueueKind};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::Put;
 
+use super::share::SHARE_BYTES;
 use super::{DeclaredQueue, Reservations, SHORT_TTL};
 use crate::contract::error::ApiError;
 use crate::queues::{ManagerState, QueueState};
@@ -29,6 +30,8 @@ pub(crate) enum Admission {
     Accept,
     /// Leave the put out, because the queue is being deleted.
     Missing,
+    /// Leave the put out, because the private queues of the queue's token are full.
+    OverShare,
     /// Leave the put out and tell the publisher, because the queue is at its length limit. Commit
     /// these dead letters in its place.
     Reject(Vec<Put>),
@@ -59,6 +62,9 @@ impl ManagerState {
     ) -> Admission {
         if queue.is_deleting() {
             return Admission::Missing;
+        }
+        if !fits_share(declared, put) {
+            return Admission::OverShare;
         }
         let declaration = &declared.declaration;
         if !self.has_room(queue, declared, put, reservations) {
@@ -101,6 +107,12 @@ impl ManagerState {
             return Err(ApiError::unknown_queue(&queue.name));
         }
         // The store decides on a put with a key, because a retry must get its original result.
+        if !fits_share(declared, put) {
+            if put.key.is_none() {
+                return Err(over_share(queue));
+            }
+            put.max_depth = Some(0);
+        }
         if !self.has_room(queue, declared, put, reservations) && put.key.is_none() {
             return Err(at_length_limit(queue));
         }
@@ -125,6 +137,9 @@ impl ManagerState {
         let (Some(declared), None) = (&queue.declared, &put.dead_letter) else {
             return Ok(());
         };
+        if !fits_share(declared, put) {
+            return Err(over_share(queue));
+        }
         let (arguments, size) = (&declared.declaration.arguments, put.header.size);
         // `max-depth` enforces a limit on the number of messages.
         if let (Some(limit), Some(max)) = (&declared.limit, arguments.max_length_bytes) {
@@ -185,6 +200,19 @@ impl ManagerState {
         }
         header.expires = Some(arrival.after(ttl));
     }
+}
+
+fn fits_share(declared: &DeclaredQueue, put: &Put) -> bool {
+    (declared.account.as_ref()).is_none_or(|it| it.admit(&put.header))
+}
+
+fn over_share(queue: &QueueState) -> ApiError {
+    let text = format!(
+        "queue \"{}\" is full, because the private queues of its token hold {SHARE_BYTES} bytes \
+         together; drain them",
+        queue.name
+    );
+    ApiError::new(Code::QueueFull, text)
 }
 
 fn at_length_limit(queue: &QueueState) -> ApiError {

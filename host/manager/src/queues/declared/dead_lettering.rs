@@ -14,6 +14,7 @@ use oncue_core::message::{Body, Header, MAX_PRIORITY, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Unit};
 
+use super::dead_letter_limits::branches_of;
 use super::{Admission, DeclaredQueue, Reservations};
 use crate::contract::error::ApiError;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES};
@@ -82,10 +83,12 @@ impl ManagerState {
         hops: u8,
     ) -> Vec<Put> {
         let mut puts = Vec::new();
+        let (branches, mut is_whole) = (branches_of(header, reason), true);
         if hops <= MAX_HOPS
             && reservations.passed_on <= MAX_FAN_OUT_BYTES
-            && let Some((header, queues)) = self.route_dead_letter(source, header, reason)
+            && let Some((mut header, mut queues)) = self.route_dead_letter(source, header, reason)
         {
+            is_whole = self.limit_branches(branches, &mut header, &mut queues);
             // Full queues that dead-letter to each other multiply the copies at every hop, so all
             // of them share the fan-out limit of one publish.
             if hops > 0 {
@@ -98,7 +101,8 @@ impl ManagerState {
             }
         }
         if !reservations.is_retry && reservations.switching.is_none() {
-            self.declared.count(source.1, reason, !puts.is_empty());
+            self.declared
+                .count(source.1, reason, is_whole && !puts.is_empty());
         }
         puts
     }
@@ -173,16 +177,22 @@ impl ManagerState {
             due: None,
             dead_letter: None,
             key: None,
-            // No publisher could be told of a refusal, so a defined queue takes it at any depth.
+            // The depth is checked below, because a refusal by the store would fail the whole unit.
             max_depth: None,
         };
-        if self.divert_restored(header.id, &route, &mut put) {
+        if self.divert_restored(header.id, &route, &mut put)
+            || self.divert_refused(&route, &mut put, reservations)
+        {
             return vec![put];
         }
         if let Some(declared) = route.queue.declared.as_deref() {
             match self.admit_to((&route.queue, declared), &mut put, reservations, hops) {
                 Admission::Accept => {}
                 Admission::Missing => return Vec::new(),
+                Admission::OverShare => {
+                    self.drop_for_share(&route.queue);
+                    return Vec::new();
+                }
                 Admission::Reject(letters) => return letters,
             }
         }

@@ -1,9 +1,11 @@
 //! Enforces `x-max-length` and `x-max-length-bytes`, which count only ready messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::declared::{Arguments, DeathReason, Length};
 use oncue_core::definition::Delivery;
+use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_store::{Select, Take};
@@ -154,8 +156,10 @@ pub(crate) struct Reservations {
     places: Vec<(Arc<Limit>, u64)>,
     /// The bytes that full queues have passed on as dead letters of the current message.
     pub(super) passed_on: u64,
+    /// The number of dead letters that the unit of work has for each queue.
+    pub(super) letters: BTreeMap<QueueName, u64>,
     /// A queue that cannot take the current message's dead letter until its move has finished.
-    pub(super) switching: Option<oncue_core::names::QueueName>,
+    pub(super) switching: Option<QueueName>,
     /// Whether an earlier attempt at this unit of work has already counted its dead letters.
     pub(crate) is_retry: bool,
 }

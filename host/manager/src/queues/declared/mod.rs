@@ -5,9 +5,11 @@
 //! or deleting a queue, is left to the scheduler.
 
 mod admission;
+mod dead_letter_limits;
 mod dead_lettering;
 mod length;
 mod restored;
+mod share;
 mod undeliverable;
 
 use std::collections::VecDeque;
@@ -26,6 +28,7 @@ use parking_lot::Mutex;
 pub(crate) use admission::Admission;
 use length::Limit;
 pub(crate) use length::Reservations;
+use share::{Account, Shares};
 
 use super::event::Event;
 use super::{ManagerState, QueueState};
@@ -61,6 +64,8 @@ pub(crate) struct DeclaredQueue {
     /// Whether messages have been put with a time to live of at most [`SHORT_TTL`].
     has_short_ttl: AtomicBool,
     limit: Option<Arc<Limit>>,
+    /// The queue's part of its token's share, if the queue is private.
+    pub(crate) account: Option<Account>,
     pub(crate) discards: Discards,
 }
 
@@ -82,6 +87,7 @@ impl DeclaredQueue {
             is_deleting: AtomicBool::new(false),
             last_used: AtomicU64::new(0),
             has_short_ttl: AtomicBool::new(has_short_ttl),
+            account: None,
             discards: Discards::default(),
         })
     }
@@ -90,6 +96,9 @@ impl DeclaredQueue {
     /// the queue may be too long or a message may expire soon.
     #[inline(never)]
     pub(super) fn changed(&self, delta: &Counts) -> bool {
+        if let Some(account) = &self.account {
+            account.changed(delta);
+        }
         let arguments = &self.declaration.arguments;
         let is_over = (self.limit.as_ref()).is_some_and(|limit| limit.changed(arguments, delta));
         let arrived = || delta.ready.iter().any(|count| *count > 0);
@@ -161,6 +170,7 @@ pub(crate) struct DeclaredQueues {
     /// Whether dead letters are written to disk even if they are not persistent. This is set while
     /// memory is full, because a copy could otherwise never replace its original.
     pub(crate) spills: AtomicBool,
+    pub(crate) shares: Shares,
     dead_lettered: [Count; DeathReason::ALL.len()],
     dropped: [Count; DeathReason::ALL.len()],
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::code::Code;
-use oncue_core::declared::Declaration;
+use oncue_core::declared::{Declaration, SERVER_PREFIX};
 use oncue_core::definition::QueueDefinition;
 use oncue_core::exchange::Creator;
 use oncue_core::names::QueueName;
@@ -127,7 +127,11 @@ impl Manager {
         let schedule = entry.attributes.schedule.as_deref();
         rows.extend(self.schedules.change(name, schedule, self.shared.wall()));
         let counts = &Counts::NOTHING;
-        let declared = DeclaredQueue::new(stored.declaration, stored.token, owner, counts);
+        let is_private = owner.is_some() && name.as_str().starts_with(SERVER_PREFIX);
+        let mut declared = DeclaredQueue::new(stored.declaration, stored.token, owner, counts);
+        if is_private && declared.token != LOCAL_TOKEN {
+            declared.account = Some(self.shared.declared.shares.open(&declared.token));
+        }
         let attributes = Arc::clone(&entry.attributes);
         let state = QueueState::declared_as(name.clone(), attributes, counts, Some(declared));
         state.rest();

@@ -1,0 +1,94 @@
+//! Keeps dead-letter exchanges from multiplying a message, and from bypassing the attributes of a
+//! destination queue.
+
+use oncue_core::declared::DeathReason;
+use oncue_core::message::{DeadLetter, DeadLetterReason, Header};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::Put;
+
+use super::Reservations;
+use crate::queues::ManagerState;
+use crate::queues::route::Route;
+
+/// The most branches into which repeated dead-lettering may split one message.
+const MAX_BRANCHES: usize = 100;
+
+/// Precedes the number of branches in a dead letter's `put-by`, which no client can set.
+const BRANCHES: &str = " branches=";
+
+/// Returns the number of branches into which a message has split since a consumer last rejected it.
+pub(super) fn branches_of(header: &Header, reason: DeathReason) -> usize {
+    let by = header.put_by.as_deref();
+    let by = by.filter(|_| reason != DeathReason::Rejected);
+    let count = by.and_then(|it| it.rsplit_once(BRANCHES)?.1.parse().ok());
+    count.unwrap_or(1)
+}
+
+impl ManagerState {
+    /// Records in `letter` how far its message has split. If that is too far, removes the queues
+    /// that could pass it on again and returns false. The first split is always allowed.
+    pub(super) fn limit_branches(
+        &self,
+        before: usize,
+        letter: &mut Header,
+        queues: &mut Vec<QueueName>,
+    ) -> bool {
+        let forwards = |name: &QueueName| {
+            self.queue_state(name).is_some_and(|queue| {
+                (queue.declaration()).is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
+            })
+        };
+        let ways = queues.iter().filter(|it| forwards(it)).count();
+        let branches = before.saturating_mul(ways);
+        if before > 1 && ways > 1 && branches > MAX_BRANCHES {
+            queues.retain(|it| !forwards(it));
+            return false;
+        }
+        if branches > 1 {
+            letter.put_by = (letter.put_by.take()).map(|by| format!("{by}{BRANCHES}{branches}"));
+        }
+        true
+    }
+
+    /// Turns `put` into an `undeliverable` dead letter if its queue would refuse it from a
+    /// publisher. Returns whether it did.
+    pub(super) fn divert_refused(
+        &self,
+        to: &Route,
+        put: &mut Put,
+        reservations: &mut Reservations,
+    ) -> bool {
+        if to.queue.is_deleting() {
+            return false;
+        }
+        let (attributes, size) = (&to.attributes, put.header.size);
+        let max = attributes.max_depth;
+        // A declared length limit counts only ready messages, and has rules of its own.
+        let is_declared_limit = (to.queue.declaration()).is_some_and(|it| it.max_depth() == max);
+        let earlier = reservations.letters.entry(to.queue.name.clone());
+        let earlier = earlier.or_default();
+        let problem = if !attributes.put {
+            "has puts disabled; enable them".to_owned()
+        } else if size > attributes.max_message_length {
+            format!("accepts no body of {size} bytes; raise its max-message-length")
+        } else if !is_declared_limit && to.queue.depth() + *earlier >= max {
+            self.refused_for_room(&to.queue.name);
+            format!("is full ({max} messages); raise its max-depth or drain it")
+        } else {
+            *earlier += 1;
+            return false;
+        };
+        let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
+        let detail = format!(
+            "a dead-letter exchange routed this message to queue \"{queue}\", which {problem}, and \
+             then redrive the message"
+        );
+        let reason = DeadLetterReason::Undeliverable;
+        put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, self.now()));
+        (put.header.persistent, put.header.expires) = (true, None);
+        if !reservations.is_retry {
+            self.metrics.dead_letters(reason, 1);
+        }
+        true
+    }
+}

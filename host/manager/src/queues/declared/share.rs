@@ -1,0 +1,122 @@
+//! Limits the total size of the messages on one token's private queues, which need no grant.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
+
+use oncue_core::declared::DeathReason;
+use oncue_core::message::Header;
+use oncue_core::queue::Counts;
+use parking_lot::Mutex;
+
+use crate::queues::{ManagerState, QueueState};
+
+/// The total size at which a token's private queues take no further message, in bytes.
+pub(super) const SHARE_BYTES: i64 = 64 << 20;
+
+/// The approximate size of a message without its body and properties, in bytes.
+const MESSAGE_BYTES: i64 = 256;
+
+/// The bytes in use by each token that has private queues.
+#[derive(Debug, Default)]
+pub(crate) struct Shares(Mutex<BTreeMap<String, Weak<AtomicI64>>>);
+
+impl Shares {
+    /// Returns the account of a new, empty private queue of `token`.
+    pub(crate) fn open(&self, token: &str) -> Account {
+        let mut tokens = self.0.lock();
+        let used = tokens.get(token).and_then(Weak::upgrade);
+        let used = used.unwrap_or_else(|| {
+            let used = Arc::new(AtomicI64::new(0));
+            tokens.retain(|_, it| it.strong_count() > 0);
+            tokens.insert(token.to_owned(), Arc::downgrade(&used));
+            used
+        });
+        Account {
+            used,
+            contents: Mutex::default(),
+            has_warned: AtomicBool::new(false),
+        }
+    }
+}
+
+/// One private queue's part of its token's share.
+#[derive(Debug)]
+pub(crate) struct Account {
+    /// The total of all the token's accounts.
+    used: Arc<AtomicI64>,
+    contents: Mutex<Contents>,
+    has_warned: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Contents {
+    depth: i64,
+    bodies: i64,
+    /// The largest properties since the queue was last empty. The store reports only the size of
+    /// bodies, so every message is charged this much.
+    properties: i64,
+    charged: i64,
+}
+
+impl Account {
+    /// Records a change of the queue's counts.
+    pub(super) fn changed(&self, delta: &Counts) {
+        let mut contents = self.contents.lock();
+        contents.depth += delta.depth();
+        contents.bodies += delta.bytes;
+        if contents.depth <= 0 {
+            contents.properties = 0;
+        }
+        let charged = contents.bodies + contents.depth * (MESSAGE_BYTES + contents.properties);
+        let before = std::mem::replace(&mut contents.charged, charged);
+        self.used.fetch_add(charged - before, Ordering::Relaxed);
+    }
+
+    fn is_full(&self) -> bool {
+        self.used.load(Ordering::Relaxed) >= SHARE_BYTES
+    }
+
+    /// Returns whether the share has room for another message, and if so notes its properties.
+    pub(super) fn admit(&self, header: &Header) -> bool {
+        if self.is_full() {
+            return false;
+        }
+        let properties = i64::try_from(header.property_bytes()).unwrap_or(SHARE_BYTES);
+        let mut contents = self.contents.lock();
+        contents.properties = contents.properties.max(properties);
+        true
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        let charged = self.contents.get_mut().charged;
+        self.used.fetch_sub(charged, Ordering::Relaxed);
+    }
+}
+
+impl QueueState {
+    /// Returns whether this is a private queue whose token has used up its share.
+    pub(crate) fn is_over_share(&self) -> bool {
+        let account = self.declared.as_ref().and_then(|it| it.account.as_ref());
+        account.is_some_and(Account::is_full)
+    }
+}
+
+impl ManagerState {
+    /// Counts a copy that an exchange leaves out because the queue's token has used up its share.
+    /// Failing the publish instead would let one subscriber stop the exchange for all others.
+    #[cold]
+    pub(crate) fn drop_for_share(&self, queue: &QueueState) {
+        let Some(declared) = queue.declared.as_deref() else {
+            return;
+        };
+        let account = declared.account.as_ref();
+        if account.is_some_and(|it| !it.has_warned.swap(true, Ordering::Relaxed)) {
+            let (queue, token) = (&queue.name, &declared.token);
+            tracing::warn!(%queue, %token, "the token's private queues are full and drop messages");
+        }
+        self.declared.count(declared, DeathReason::MaxLength, false);
+    }
+}
