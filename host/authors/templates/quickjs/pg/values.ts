@@ -19,6 +19,7 @@ function parameterText(value: unknown): string | null {
   }
   if (typeof value !== "object") return String(value);
   if (ArrayBuffer.isView(value)) return hex(bytesOf(value));
+  if (value instanceof ArrayBuffer) return hex(new Uint8Array(value));
   if (value instanceof Date) return value.toISOString();
   if (Array.isArray(value)) {
     const text = (it: unknown) => (Array.isArray(it) ? String : element)(parameterText(it));
@@ -27,7 +28,16 @@ function parameterText(value: unknown): string | null {
   if ("toPostgres" in value && typeof value.toPostgres === "function") {
     return parameterText(value.toPostgres(parameterText));
   }
-  return JSON.stringify(value);
+  const json = JSON.stringify(value);
+  // "{}" is also valid as an array, as text and as bytea, so the server would accept it.
+  const isPlain = Object.prototype.toString.call(value) === "[object Object]";
+  if (json === "{}" && (!isPlain || "arrayBuffer" in value)) {
+    throw new TypeError(
+      `a parameter of type ${value.constructor.name} would be sent without its contents; ` +
+        "convert it to an array, a plain object, a string or bytes",
+    );
+  }
+  return json;
 }
 
 export function parameter(value: unknown): Value {

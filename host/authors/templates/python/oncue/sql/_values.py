@@ -63,7 +63,9 @@ def _scalar(value: object) -> pg.Scalar:
         case time():
             return pg.Scalar_Text(value.isoformat())
         case timedelta():
-            return pg.Scalar_Text(f"{value.days} days {value.seconds}.{value.microseconds:06} secs")
+            # Without their own sign, the seconds take that of the days in the style sql_standard.
+            seconds = f"+{value.seconds}.{value.microseconds:06}"
+            return pg.Scalar_Text(f"{value.days} days {seconds} secs")
         case UUID():
             return pg.Scalar_Uuid(str(value))
         case dict() | Json():
