@@ -7,8 +7,8 @@ use oncue_core::declared::DeathReason;
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{Disposition, Settle};
-use oncue_store::{Due, DueWhat};
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle};
+use oncue_store::{Due, DueWhat, StoreError};
 
 use super::catalog::Catalog;
 use super::context::Context;
@@ -16,9 +16,10 @@ use super::progress_alarms::Stalls;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
 use crate::observe::traces::consumer::ConsumerAction;
-use crate::queues::Settler;
 use crate::queues::consumer_trace::ConsumerStep;
+use crate::queues::declared::CLAIM_STEP;
 use crate::queues::lease_end::consumer_failed;
+use crate::queues::{ManagerState, Settler};
 
 /// The maximum number of due messages that are settled in one unit of work.
 const DUE_BATCH: usize = 1000;
@@ -85,9 +86,9 @@ impl DueMessages {
                 return Some(now.after(super::declared::RECHECK));
             }
             let owner = cx.shared.new_owner();
-            let dues = match cx.shared.store.claim_due(owner, now, DUE_BATCH) {
-                Ok(dues) if dues.is_empty() => return next,
-                Ok(dues) => dues,
+            let dues = match claim_batch(&cx.shared, owner, now) {
+                Ok(None) => return next,
+                Ok(Some(dues)) => dues,
                 Err(error) => {
                     tracing::error!(%error, "cannot read the messages whose delay, lease or expiry \
                      time has passed");
@@ -96,7 +97,6 @@ impl DueMessages {
             };
             let mut spans = Vec::new();
             let dues = dues.into_iter();
-            let dues = dues.filter_map(|due| cx.shared.unless_declared_expiry(owner, due));
             let settles = Vec::from_iter(dues.map(|due| self.settle(cx, stalls, due, &mut spans)));
             if !settles.is_empty() {
                 cx.commits.settle(owner, settles, spans);
@@ -183,4 +183,31 @@ impl DueMessages {
             disposition,
         }
     }
+}
+
+/// Claims a batch of due messages, or returns `None` if there are none. The expired messages of
+/// declared queues go to the discard backlog instead, and the batch ends early if that is full.
+fn claim_batch(
+    shared: &ManagerState,
+    owner: OwnerId,
+    now: Timestamp,
+) -> Result<Option<Vec<Due>>, StoreError> {
+    let (mut batch, mut claimed) = (Vec::new(), 0);
+    while claimed < DUE_BATCH {
+        let max = CLAIM_STEP.min(DUE_BATCH - claimed);
+        let dues = match shared.store.claim_due(owner, now, max) {
+            Ok(dues) => dues,
+            Err(error) if claimed == 0 => return Err(error),
+            // The claimed messages must be settled. The next batch reports a lasting error.
+            Err(_) => break,
+        };
+        let is_last = dues.len() < max;
+        claimed += dues.len();
+        let dues = dues.into_iter();
+        batch.extend(dues.filter_map(|due| shared.unless_declared_expiry(owner, due)));
+        if is_last || shared.declared.is_backlog_full(DeathReason::Expired) {
+            break;
+        }
+    }
+    Ok((claimed > 0).then_some(batch))
 }

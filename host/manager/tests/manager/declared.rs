@@ -396,6 +396,18 @@ fn a_dead_letter_for_an_unreachable_queue_is_kept() {
 }
 
 #[test]
+fn expiry_continues_after_large_messages_have_filled_the_discard_backlog() {
+    let (mut rig, body) = (Rig::new(), "x".repeat(512 << 10));
+    declare(&mut rig, "q", &[("x-message-ttl", Integer(100))]);
+    for _ in 0..33 {
+        rig.put("q", &body);
+    }
+    rig.advance(100);
+    rig.advance(100);
+    assert_eq!(discarded(&mut rig, "q"), (0, 33));
+}
+
+#[test]
 fn an_expired_message_moves_on_until_it_would_cycle() {
     let mut rig = Rig::new();
     let ttl = ("x-message-ttl", Integer(100));

@@ -11,15 +11,12 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_store::{Select, Take};
 use parking_lot::Mutex;
 
-use super::Discard;
+use super::{CLAIM_STEP, Discard};
 use crate::queues::{ManagerState, QueueState};
 
 /// How long a queue may stay beyond its limit because consumers have credit, in milliseconds. After
 /// that, the consumers are evidently not taking the messages.
 const DELIVERY_GRACE: Millis = 250;
-
-/// The maximum number of messages that are claimed at once to be dropped.
-const DROP_BATCH: u64 = 1_000;
 
 /// The state of one queue's length limit.
 #[derive(Debug)]
@@ -257,7 +254,7 @@ impl ManagerState {
                 queue: queue.name.clone(),
                 owner,
                 select: Select::Next,
-                max: usize::try_from(excess.min(DROP_BATCH)).unwrap_or(1),
+                max: usize::try_from(excess).map_or(CLAIM_STEP, |it| it.min(CLAIM_STEP)),
                 fifo: queue.attributes.load().delivery == Delivery::Fifo,
                 skip_suspects: true,
                 now,

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use oncue_core::declared::{DeathReason, Declaration};
-use oncue_core::message::Message;
+use oncue_core::message::{Body, Message};
+use oncue_core::message_limits::metadata_bytes;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::OwnerId;
@@ -47,6 +48,16 @@ const MAX_BACKLOG: usize = 4_096;
 /// The same limit for claiming expired messages. It is lower, so that a flood of them leaves room
 /// to enforce length limits.
 const MAX_EXPIRY_BACKLOG: usize = 1_024;
+
+/// [`MAX_BACKLOG`] in bytes.
+const MAX_BACKLOG_BYTES: u64 = 64 << 20;
+
+/// [`MAX_EXPIRY_BACKLOG`] in bytes.
+const MAX_EXPIRY_BACKLOG_BYTES: u64 = 16 << 20;
+
+/// The maximum number of messages that are claimed between two checks of the backlog. Their size is
+/// unknown beforehand, so the backlog can exceed its limits by this many messages.
+pub(crate) const CLAIM_STEP: usize = 32;
 
 /// The part of a queue's shared state that only a declared queue has.
 #[derive(Debug)]
@@ -161,10 +172,28 @@ pub(crate) struct Discard {
     pub(crate) reason: DeathReason,
 }
 
+impl Discard {
+    /// Returns the memory that the message occupies, in bytes.
+    fn bytes(&self) -> u64 {
+        let body = match &self.message.body {
+            Body::Whole(bytes) => bytes.len() as u64,
+            Body::Stored { .. } => 0,
+        };
+        body + metadata_bytes(&self.message)
+    }
+}
+
+/// The claimed messages that wait to be discarded, oldest first.
+#[derive(Debug, Default)]
+struct Backlog {
+    discards: VecDeque<Discard>,
+    bytes: u64,
+}
+
 /// The state that all declared queues share.
 #[derive(Debug, Default)]
 pub(crate) struct DeclaredQueues {
-    pub(crate) backlog: Mutex<VecDeque<Discard>>,
+    backlog: Mutex<Backlog>,
     /// Whether `backlog` may have entries, so that the scheduler need not lock it in each turn.
     pub(crate) has_backlog: AtomicBool,
     /// Whether dead letters are written to disk even if they are not persistent. This is set while
@@ -177,17 +206,36 @@ pub(crate) struct DeclaredQueues {
 
 impl DeclaredQueues {
     pub(crate) fn add_to_backlog(&self, discards: impl IntoIterator<Item = Discard>) {
-        self.backlog.lock().extend(discards);
+        let mut backlog = self.backlog.lock();
+        for discard in discards {
+            backlog.bytes += discard.bytes();
+            backlog.discards.push_back(discard);
+        }
         self.has_backlog.store(true, Ordering::SeqCst);
+    }
+
+    /// Takes the first message of the backlog if `wanted` accepts it.
+    pub(crate) fn next_discard(&self, wanted: impl FnOnce(&Discard) -> bool) -> Option<Discard> {
+        let mut backlog = self.backlog.lock();
+        let next = backlog.discards.pop_front_if(|it| wanted(it));
+        backlog.bytes -= next.as_ref().map_or(0, Discard::bytes);
+        if backlog.discards.is_empty() {
+            self.has_backlog.store(false, Ordering::SeqCst);
+        }
+        next
     }
 
     /// Returns whether no more messages may be claimed for discarding for this reason.
     pub(crate) fn is_backlog_full(&self, reason: DeathReason) -> bool {
-        let max = match reason {
-            DeathReason::Expired => MAX_EXPIRY_BACKLOG,
-            _ => MAX_BACKLOG,
+        if !self.has_backlog.load(Ordering::SeqCst) {
+            return false;
+        }
+        let (max, max_bytes) = match reason {
+            DeathReason::Expired => (MAX_EXPIRY_BACKLOG, MAX_EXPIRY_BACKLOG_BYTES),
+            _ => (MAX_BACKLOG, MAX_BACKLOG_BYTES),
         };
-        self.has_backlog.load(Ordering::SeqCst) && self.backlog.lock().len() >= max
+        let backlog = self.backlog.lock();
+        backlog.discards.len() >= max || backlog.bytes >= max_bytes
     }
 
     /// Counts a message that left `queue`, either as a dead letter or for good.

@@ -90,7 +90,7 @@ impl Discarding {
 
     /// Submits one unit of work for the first messages of the backlog that have the same owner.
     fn submit(&mut self, shared: &ManagerState, now: Timestamp) {
-        let Some(first) = next_discard(shared, |_| true) else {
+        let Some(first) = shared.declared.next_discard(|_| true) else {
             return;
         };
         let owner = first.owner;
@@ -129,7 +129,7 @@ impl Discarding {
             }
             bytes += message.header.size * (unit.puts.len() - before) as u64;
             let has_room = unit.settles.len().max(unit.puts.len()) < UNIT_MESSAGES;
-            next = next_discard(shared, |it| {
+            next = shared.declared.next_discard(|it| {
                 has_room && bytes < UNIT_BYTES && it.owner == owner
             });
         }
@@ -143,14 +143,4 @@ impl Discarding {
             _reservations: reservations,
         });
     }
-}
-
-/// Takes the first message of the backlog if `wanted` accepts it.
-fn next_discard(shared: &ManagerState, wanted: impl FnOnce(&Discard) -> bool) -> Option<Discard> {
-    let mut backlog = shared.declared.backlog.lock();
-    let next = backlog.pop_front_if(|it| wanted(it));
-    if backlog.is_empty() {
-        shared.declared.has_backlog.store(false, Ordering::SeqCst);
-    }
-    next
 }
