@@ -271,7 +271,9 @@ impl Subscribers {
         id: ConsumerId,
         reason: Option<ApiError>,
     ) -> bool {
-        let remaining = self.remove(shared, id, reason);
+        let mut state = self.state.lock();
+        let remaining = self.remove_from(shared, &mut state, id, reason);
+        // The lock is still held, so that no new consumer joins a queue that is then auto-deleted.
         if remaining == Some(0) {
             shared.last_consumer_left(&self.queue);
         }
@@ -286,7 +288,16 @@ impl Subscribers {
         id: ConsumerId,
         reason: Option<ApiError>,
     ) -> Option<usize> {
-        let mut state = self.state.lock();
+        self.remove_from(shared, &mut self.state.lock(), id, reason)
+    }
+
+    fn remove_from(
+        &self,
+        shared: &ManagerState,
+        state: &mut State,
+        id: ConsumerId,
+        reason: Option<ApiError>,
+    ) -> Option<usize> {
         let place = state.all.binary_search_by_key(&id, |it| it.id).ok()?;
         let consumer = state.all.remove(place);
         state.active.retain(|it| it.id != id);
