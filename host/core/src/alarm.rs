@@ -111,6 +111,8 @@ pub struct AlarmInput<'a> {
     /// The reason why the queue's handler cannot be started, if there is one. It is set even if
     /// nothing has tried to start the handler.
     pub unserved: Option<&'a HoldReason>,
+    /// Whether a client declared the queue and it has no process, so that only consumers serve it.
+    pub is_for_consumers: bool,
 }
 
 impl Watch {
@@ -259,10 +261,13 @@ impl Watch {
             now.time.since(put)
         };
         let counted = seen.facts.counted();
+        let cause = match seen.is_for_consumers {
+            true => "no consumer is attached",
+            false => "no task has been started",
+        };
         (age > limit).then(|| {
             format!(
-                "queue \"{}\": the oldest of {counted} waiting messages is {} old and no task has \
-                 been started",
+                "queue \"{}\": the oldest of {counted} waiting messages is {} old and {cause}",
                 seen.queue,
                 coarse(age)
             )

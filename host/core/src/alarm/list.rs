@@ -32,7 +32,7 @@ macro_rules! alarms {
 alarms! {
     /// The oldest eligible message is older than `alarm-oldest`, and no task or consumer is active.
     OldestWaiting = "oldest-waiting",
-        "run oncue explain {name} to see why no task starts; alarm-oldest sets the age limit";
+        "run oncue explain {name} to see why messages wait; alarm-oldest sets the age limit";
     /// Messages are waiting, and none was taken for as long as the queue's `service-interval`
     /// attribute allows.
     ServiceInterval = "service-interval",

@@ -43,6 +43,7 @@ impl Case {
             oldest: self.oldest,
             refused: std::mem::take(&mut self.refused),
             unserved: None,
+            is_for_consumers: false,
         };
         let now = Now {
             time: Timestamp(later(millis).0.saturating_add_signed(self.set)),

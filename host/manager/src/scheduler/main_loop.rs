@@ -424,8 +424,9 @@ impl Manager {
             oldest: None,
             refused: queue_state.is_some_and(|queue_state| queue_state.take_refused()),
             unserved: unserved.as_ref(),
+            is_for_consumers: is_declared && entry.attributes.process.is_none(),
         };
-        if is_declared && entry.attributes.process.is_none() {
+        if seen.is_for_consumers {
             // Clients consume such a queue, so the lack of a process is no error.
             (seen.facts.held, seen.unserved) = (None, None);
         }

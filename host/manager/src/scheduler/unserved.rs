@@ -7,7 +7,7 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::HoldReason;
 
 use super::catalog::Catalog;
-use crate::contract::status::ConditionView;
+use crate::contract::status::{ConditionView, Explanation};
 
 /// Returns whether the reason why a queue starts no task may resolve itself once the plugins have
 /// been read and compiled.
@@ -53,4 +53,26 @@ pub(super) fn served_condition(catalog: &Catalog, entry: &QueueEntry) -> Option<
         value,
         source: "process table".to_owned(),
     })
+}
+
+/// Rewords the explanation of a declared queue that has no process. Clients consume such a queue,
+/// so its owner needs a consumer rather than a process.
+pub(super) fn explain_declared(catalog: &Catalog, entry: &QueueEntry, view: &mut Explanation) {
+    let (shared, name) = (&catalog.shared, &entry.name);
+    let queue = shared.queue_state(name);
+    if entry.attributes.process.is_some() || queue.is_none_or(|it| it.declared.is_none()) {
+        return;
+    }
+    let why = match shared.consumers.count(name) {
+        0 => "no consumer is attached; start a client that consumes the queue",
+        _ => "its consumers receive the messages",
+    };
+    if view.reason == Some(HoldReason::NoProcess(None).as_str()) {
+        view.sentence = format!("queue \"{name}\" is held: {why}");
+    }
+    for condition in view.conditions.iter_mut().filter(|it| !it.holds) {
+        if matches!(condition.name.as_str(), "start-not-held" | "process-serves") {
+            "no process; clients consume this queue".clone_into(&mut condition.value);
+        }
+    }
 }

@@ -20,7 +20,7 @@ use super::homes::holds::explain_home;
 use super::main_loop::Manager;
 use super::plugins::handlers;
 use super::staged::reply;
-use super::unserved::{served_condition, unserved_warning};
+use super::unserved::{explain_declared, served_condition, unserved_warning};
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::numbers::{
@@ -191,7 +191,7 @@ impl Manager {
             source: source(entry, condition.source),
         });
         let (sentence, cause) = self.sentence(name, &explained.verdict, seen, now);
-        Ok(Explanation {
+        let mut view = Explanation {
             queue: name.clone(),
             verdict: word(&explained.verdict),
             reason: explained.verdict.reason().map(HoldReason::as_str),
@@ -209,7 +209,9 @@ impl Manager {
             next_scheduled: self.schedules.next(name, self.shared.to_wall(now)),
             next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
             now: self.shared.to_wall(now),
-        })
+        };
+        explain_declared(&self.cx.catalog, entry, &mut view);
+        Ok(view)
     }
 
     /// Returns a sentence that explains why a queue does or does not start a task. Also returns the

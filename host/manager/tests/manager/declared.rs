@@ -427,6 +427,17 @@ fn an_expired_message_moves_on_until_it_would_cycle() {
 }
 
 #[test]
+fn explain_says_that_no_consumer_is_attached() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[]);
+    rig.put("q", "a");
+    let explained = rig.explain("q");
+    assert!(explained.sentence.contains("no consumer is attached"));
+    let mut values = explained.conditions.iter().map(|it| &it.value);
+    assert!(values.all(|it| !it.contains("set its process")));
+}
+
+#[test]
 fn a_plugin_serves_a_declared_queue_and_its_absence_raises_no_alarm() {
     let mut rig = Rig::new();
     declare(&mut rig, "q", &[]);

@@ -129,9 +129,9 @@ impl Discarding {
             }
             bytes += message.header.size * (unit.puts.len() - before) as u64;
             let has_room = unit.settles.len().max(unit.puts.len()) < UNIT_MESSAGES;
-            next = shared.declared.next_discard(|it| {
-                has_room && bytes < UNIT_BYTES && it.owner == owner
-            });
+            next = shared
+                .declared
+                .next_discard(|it| has_room && bytes < UNIT_BYTES && it.owner == owner);
         }
         let places = unit
             .settles
