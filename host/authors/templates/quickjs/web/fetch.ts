@@ -1,11 +1,11 @@
 // `fetch` as Node has it, with redirects and compressed responses. The host checks each request,
 // including the target of a redirect, against `http` under [process.grants].
 
-import { decompressSync, gunzipSync } from "fflate";
+import { decompressSync, Gunzip } from "fflate";
 import { needInstance } from "../snapshot.js";
 import { URL } from "../url.js";
 import { Content, contentOfBody } from "./body.ts";
-import type { Bytes } from "./bytes.ts";
+import { type Bytes, concat } from "./bytes.ts";
 import { Headers } from "./headers.ts";
 import { Request, type RequestInit } from "./request.ts";
 import { REDIRECTS, Response, WITHOUT_BODY, withFacts } from "./response.ts";
@@ -29,6 +29,24 @@ function redirected({ method, url, headers, body }: Hop, status: number, locatio
   return { ...next, method: "GET", body: undefined };
 }
 
+/** Decompresses all members of a gzip file. `gunzipSync` returns at most the first one. */
+function gunzip(packed: Uint8Array): Uint8Array {
+  const parts: Uint8Array[] = [];
+  let [length, lastStart] = [0, 0];
+  const stream = new Gunzip((part) => {
+    parts.push(part);
+    length += part.length;
+  });
+  stream.onmember = () => {
+    lastStart = length;
+  };
+  stream.push(packed, true);
+  // The last four bytes are the length of the last member.
+  const size = packed.subarray(-4).reduceRight((sum, byte) => sum * 256 + byte, 0);
+  if (packed.length < 20 || size !== length - lastStart) throw new Error("it is incomplete");
+  return concat(parts);
+}
+
 function decompress(body: Bytes, encodings: string): Bytes {
   let bytes = body;
   for (const encoding of encodings
@@ -39,7 +57,7 @@ function decompress(body: Bytes, encodings: string): Bytes {
     try {
       if (!/gzip|deflate/.test(encoding)) throw new Error("only gzip and deflate are supported");
       // Servers send deflate both with and without its zlib header.
-      bytes = (encoding === "deflate" ? decompressSync : gunzipSync)(bytes) as Bytes;
+      bytes = (encoding === "deflate" ? decompressSync : gunzip)(bytes) as Bytes;
     } catch (cause) {
       throw new TypeError(`the body is packed (${encoding}) and cannot be unpacked`, { cause });
     }
