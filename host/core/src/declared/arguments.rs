@@ -136,7 +136,7 @@ pub enum DeclarationError {
     },
     #[error("invalid arg '{0}' for queue type {kind}; remove it", kind = .1.as_str())]
     WrongKind(String, QueueKind),
-    #[error("invalid arg '{0}': oncue does not support it; remove it")]
+    #[error("invalid arg '{0}': it is not supported; remove it")]
     Unsupported(String),
     #[error("invalid arg 'x-dead-letter-routing-key': it needs x-dead-letter-exchange; add that")]
     KeyWithoutExchange,
