@@ -25,6 +25,7 @@ pub(crate) const FILES: &[(&str, &str)] = files![
     "host/docs/handlers" => [
         "README.md",
         "databases.md",
+        "exchanges.md",
         "http.md",
         "javascript.md",
         "kits.md",

@@ -120,7 +120,7 @@ fn what_a_program_lacks_is_named() {
     let near = "the nearest world is command, which exports wasi:cli/run@0.2.0";
     check(
         &program("0.3.0", "(result (result))", ""),
-        &["exports wasi:cli/run@0.3.0", near, "version is 0.3.0"],
+        &["exports wasi:cli/run@0.3.0", near, "uses version 0.3.0"],
         "wrong-world",
     );
     check(
@@ -251,7 +251,7 @@ fn the_sentence_names_the_exports_the_nearest_world_and_the_difference() {
         &[
             "exports oncue:handler/on-message@0.2.0",
             near,
-            "version is 0.2.0",
+            "uses version 0.2.0",
         ],
         "wrong-world",
     );

@@ -145,7 +145,7 @@ async fn what_is_no_set_is_refused_as_a_whole() {
     assert!(
         problem
             .to_string()
-            .contains("\\\"process\\\", \\\"queue\\\", \\\"channel\\\" or \\\"database\\\""),
+            .contains("\\\"process\\\", \\\"queue\\\", \\\"channel\\\", \\\"database\\\""),
         "{problem:#}"
     );
     let none = server.json("POST", APPLY, json!({})).await.is(200).json();

@@ -367,6 +367,10 @@ async fn every_operation_is_decided_and_audited_alike_in_the_api_and_the_console
         let (for_api, for_console) = (Host::start().await, Host::start().await);
         for &operation in batch {
             let [api, console] = requests(operation);
+            if api.is_empty() && console.is_empty() {
+                // Only AMQP has this operation.
+                continue;
+            }
             for (index, (name, role, grants)) in callers().into_iter().enumerate() {
                 let caller = Identity {
                     name: name.to_owned(),

@@ -41,7 +41,7 @@ fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
     assert_stopped(
         &mut again,
         "sender-restored",
-        "last batch 1 here, 2 at \"berlin\"",
+        "number 1 here and number 2 at \"berlin\"",
     );
     again.start();
     again.send_to(&mut berlin);

@@ -82,8 +82,12 @@ fn a_busy_or_full_store_delays_messages_and_keeps_their_order() {
         assert!(poll(&mut rig, publisher).is_empty());
         submit(&rig, publisher, &["4"]);
         assert_eq!(rig.depth("q"), 0);
-        rig.advance(100);
-        assert_eq!(poll(&mut rig, publisher), ["1"; 4]);
+        let mut results = Vec::new();
+        while publisher.pending() > 0 {
+            rig.ask(poll_fn(|cx| publisher.poll_results(cx, &mut results)));
+        }
+        let is_routed = |result: &Published| matches!(result, Published::Routed { queues: 1 });
+        assert!(results.iter().all(is_routed));
         assert_eq!(rig.bodies("q"), ["1", "2", "3", "4"]);
     }
 }

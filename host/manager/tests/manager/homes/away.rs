@@ -191,7 +191,7 @@ fn a_lease_holds_back_only_its_group_after_a_force_and_is_settled_where_it_was_g
     }
     net.run(5);
     assert_eq!(net.at[B].bodies("q"), ["free"]);
-    assert!(net.home(A).sentence.contains("it has 2 messages here"));
+    assert!(net.home(A).sentence.contains("still has 2 messages"));
     assert!(net.at[A].ask(handle.leases().holds(&name("q"), token)));
     net.at[A].ask(handle.leases().ack(token)).unwrap();
     net.run(5);

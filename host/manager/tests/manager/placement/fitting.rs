@@ -78,7 +78,7 @@ fn the_host_runs_what_asks_for_its_labels_and_an_authors_host_runs_everything() 
         Rig::new()
             .update(both)
             .unwrap_err()
-            .contains("no machine is both")
+            .contains("no machine has both")
     );
 }
 

@@ -52,7 +52,8 @@ fn a_death_between_two_beats_is_told_by_the_restarted_host_for_ten_minutes() {
     let a = restart(&world, "a");
     assert_eq!(world.own("b", 0).rig.attempts("echo"), (0, 1));
     world.freeze(600_000);
-    assert!(a.member.report().notes.is_empty());
+    let notes = a.member.report().notes;
+    assert_eq!(Vec::from_iter(notes.keys()), ["amqp"]);
 }
 
 #[test]
