@@ -59,6 +59,7 @@ fn it_cannot_commit_after_a_swallowed_error(scene: &Scene) {
     let deferred = "CREATE TABLE late (id integer UNIQUE INITIALLY DEFERRED)";
     for (last, cause) in [
         ("SELECT 1 / 0", "division by zero"),
+        ("ROLLBACK TO misspelt", "does not exist"),
         ("INSERT INTO late VALUES (1), (1)", "late_id_key"),
         ("SELECT generate_series(1, 101)", "max-rows"),
         ("SET transaction_read_only = on", "read-only"),
@@ -197,7 +198,8 @@ fn each_call_of_a_batch_has_its_own_savepoint() {
 
     // A call cannot roll back to the savepoints that the first call has left open.
     let first = r#"["SAVEPOINT a", "@begin", "INSERT INTO notes VALUES (7)"]"#;
-    let second = r#"["@rollback", "ROLLBACK TO a", "INSERT INTO notes VALUES (8)"]"#;
+    let second = r#"["@rollback", "@begin", "ROLLBACK TO a", "@rollback",
+        "INSERT INTO notes VALUES (8)"]"#;
     scene.host.put_together(QUEUE, &[first, second]);
     scene.host.wait_for_depth(REPORTS, 5);
     assert_eq!(scene.notes(), "1 2 4 7 8");

@@ -66,13 +66,23 @@ impl OpenTransaction {
         Ok(connection.command(&self.savepoints.set(owner))?)
     }
 
-    fn position(&self, owner: &Owner) -> Result<usize, SqlError> {
-        self.savepoints.find(owner).ok_or_else(|| match owner {
-            Owner::Named(name) => {
-                server_error("3B001", format!("savepoint \"{name}\" does not exist"))
-            }
-            _ => SqlError::Refused("no nested transaction is open; call begin first".to_owned()),
-        })
+    /// Returns the position of a savepoint. An unknown name aborts the transaction, as it does in
+    /// PostgreSQL, because the statements that the handler wanted to undo must not commit.
+    fn position(&mut self, owner: &Owner) -> Result<usize, Failure> {
+        if let Some(position) = self.savepoints.find(owner) {
+            return Ok(position);
+        }
+        let Owner::Named(name) = owner else {
+            let text = "no nested transaction is open; call begin first";
+            return Err(SqlError::Refused(text.to_owned()).into());
+        };
+        let error = server_error("3B001", format!("savepoint \"{name}\" does not exist"));
+        if self.aborted_by.is_none() {
+            // The rest of a batch recovers by rolling back to this call's savepoint.
+            self.for_call()?;
+            self.aborted_by = Some(error.to_string());
+        }
+        Err(error.into())
     }
 
     fn release(&mut self, owner: &Owner) -> Result<(), Failure> {
