@@ -1,6 +1,7 @@
 //! The record of a message from its assignment to a client until its settlement.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use oncue_core::message::{Attempts, Message, MessageId};
@@ -53,6 +54,13 @@ impl Held {
     /// Returns the subscription whose prefetch the message counts against.
     pub(super) fn creditor(&self) -> Option<&Consumer> {
         self.consumer.as_deref().filter(|it| !it.auto_ack)
+    }
+
+    /// Stops counting the message against its subscription's prefetch.
+    pub(super) fn restore_own_credit(&self) {
+        if let Some(consumer) = self.creditor() {
+            consumer.unacked.fetch_sub(1, Ordering::SeqCst);
+        }
     }
 
     /// Updates the metrics and the trace when the client receives the message.

@@ -276,14 +276,11 @@ impl Mailbox {
 
 /// Methods for settlements.
 impl Mailbox {
-    /// Stops counting messages against prefetch limits.
-    pub(super) fn restore_credit<'a>(&self, messages: impl Iterator<Item = &'a Held>) {
+    /// Stops counting messages against the limits of the whole receiver.
+    pub(super) fn restore_shared_credit<'a>(&self, messages: impl Iterator<Item = &'a Held>) {
         let mut state = self.state.lock();
         for held in messages {
-            if let Some(consumer) = held.creditor() {
-                consumer.unacked.fetch_sub(1, Ordering::SeqCst);
-                state.unacked -= 1;
-            }
+            state.unacked -= u32::from(held.creditor().is_some());
             state.suspects -= u32::from(held.is_suspect());
         }
     }

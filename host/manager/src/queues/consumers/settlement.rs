@@ -138,8 +138,10 @@ impl Settlement {
     pub(crate) fn begin(
         shared: &Arc<ManagerState>,
         mailbox: &Arc<Mailbox>,
-        verdicts: Vec<(Held, Verdict)>,
+        mut verdicts: Vec<(Held, Verdict)>,
     ) -> Self {
+        // Each queue is locked once, so no consumer sees only a part of what comes back to it.
+        verdicts.sort_by(|a, b| a.0.queue().cmp(b.0.queue()));
         let mut settlement = Self {
             shared: Arc::clone(shared),
             mailbox: Arc::clone(mailbox),
@@ -160,7 +162,7 @@ impl Settlement {
         // A message that returns through a commit keeps its credit until it is back. Otherwise the
         // next message would overtake it.
         let leaving = settlement.waiting.iter().filter(|it| it.1.is_final());
-        mailbox.restore_credit(ended.iter().chain(leaving.map(|it| &it.0)));
+        mailbox.restore_shared_credit(ended.iter().chain(leaving.map(|it| &it.0)));
         mailbox.forget(ended.len());
         touched.dispatch(shared);
         settlement
@@ -178,7 +180,12 @@ impl Settlement {
         let is_here = |it: &mut (Held, Verdict)| Arc::ptr_eq(&it.0.subscribers, subscribers);
         while let Some((held, verdict)) = verdicts.pop_front_if(is_here) {
             let sequence = held.id.sequence;
-            if !state.end_hold(&held) {
+            let is_current = state.end_hold(&held);
+            // Under the queue's lock, so that the consumer has its turn at what it returns.
+            if !is_current || verdict.is_final() || !verdict.is_written(&held) {
+                held.restore_own_credit();
+            }
+            if !is_current {
                 ended.push(held);
                 continue;
             }
@@ -377,7 +384,8 @@ impl Settlement {
         }
         self.mailbox.forget(count);
         if !returned.is_empty() {
-            self.mailbox.restore_credit(returned.iter());
+            returned.iter().for_each(Held::restore_own_credit);
+            self.mailbox.restore_shared_credit(returned.iter());
             returned.iter().for_each(|it| touched.add(&it.subscribers));
             touched.dispatch(&self.shared);
         }
