@@ -21,6 +21,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, RecordChange, RecordKind, Un
 use oncue_store::{Commit, Recovered};
 use serde::de::DeserializeOwned;
 
+use self::restored::{RestoredSchedules, delete_origin_row};
 use super::catalog::Catalog;
 use super::context::Context;
 use super::rows::{delete_row, host_rows, row};
@@ -29,6 +30,7 @@ use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::queues::ManagerState;
 
+mod restored;
 pub(super) mod runs;
 
 const RUN_ROW_PREFIX: &str = "schedule-run/";
@@ -74,6 +76,7 @@ pub(crate) struct Schedules {
     under_way: Vec<(QueueName, Timestamp, Commit)>,
     /// The message of each schedule's latest run.
     last_runs: BTreeMap<QueueName, MessageId>,
+    restored: RestoredSchedules,
 }
 
 impl Schedules {
@@ -98,11 +101,16 @@ impl Schedules {
     ) -> Vec<RecordChange> {
         match (schedule, self.entries.get(queue)) {
             (Some(schedule), known) if known.is_none_or(|known| !known.is_of(schedule)) => {
-                vec![row(RecordKind::Host, &row_name(queue), &Position::at(now))]
+                let position = row(RecordKind::Host, &row_name(queue), &Position::at(now));
+                vec![position, self.restored.origin_row(queue)]
             }
             (None, Some(_)) => {
                 let position = delete_row(RecordKind::Host, row_name(queue));
-                vec![position, last_run_row(queue, None)]
+                vec![
+                    position,
+                    last_run_row(queue, None),
+                    delete_origin_row(queue),
+                ]
             }
             _ => Vec::new(),
         }
@@ -297,7 +305,10 @@ impl Schedules {
             ));
         }
         match scheduled_put(&catalog.shared, entry, schedule, &known.timetable, due) {
-            Ok(put) => ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at)),
+            Ok(put) => {
+                let put = self.restored.divert(catalog, due.at, put);
+                ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at))
+            }
             Err(error) => ScheduleAction::Refused(format!(
                 "queue \"{queue}\": the scheduled put is not valid: {}",
                 error.message
@@ -374,11 +385,13 @@ impl Schedules {
             let wall = catalog.shared.wall();
             let last = last.unwrap_or(Position::at(wall));
             self.restore(queue, schedule, last, wall);
+            self.restored.loaded = wall;
         }
     }
 
     pub(super) fn recover_last_runs(&mut self, recovered: &Recovered) {
         self.last_runs = read_rows(recovered, RUN_ROW_PREFIX);
+        self.restored.recover(recovered, &self.last_runs);
     }
 
     /// Returns whether the message from the schedule's latest run is still on the queue, in any

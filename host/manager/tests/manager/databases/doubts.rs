@@ -5,7 +5,7 @@ use std::sync::Arc;
 use oncue_core::declared::ArgumentValue::Text;
 use oncue_core::message::Header;
 use oncue_core::outcome::CallEnd;
-use oncue_core::unit_of_work::{Put, StateWrite, Unit};
+use oncue_core::unit_of_work::{Put, RecordChange, RecordKind, StateWrite, Unit};
 use oncue_manager::api::{DeadLetterFilter, Edit};
 use oncue_manager::contract::database::simulated::CommitFault;
 use oncue_manager::contract::port::PutOptions;
@@ -403,6 +403,34 @@ fn a_dead_letter_exchange_does_not_pass_a_restored_message_to_a_database() {
         bank.put_back(header);
         bank.rig.advance(10_000);
         assert_eq!((bank.rig.depth("booked"), bank.rig.depth(DEAD)), depths);
+    }
+}
+
+#[test]
+fn a_scheduled_run_that_a_restore_repeats_does_not_reach_a_database() {
+    for (is_restored, depths) in [(false, (1, 0)), (true, (0, 1))] {
+        let mut old = Bank::serving(&[], &[]);
+        old.rig.define("in", &[("schedule", "* * * * *")]);
+        if is_restored {
+            let origin = RecordChange {
+                kind: RecordKind::Host,
+                name: "schedule-origin/in".to_owned(),
+                value: Some("7".into()),
+            };
+            let unit = Unit {
+                records: vec![origin],
+                ..Unit::default()
+            };
+            old.store.commit(unit).wait().unwrap();
+        }
+        let memory = Arc::new(old.rig.memory.restarted(true));
+        let (database, clock) = (old.database.clone(), Arc::clone(&old.rig.clock));
+        clock.advance(60_000);
+        let mut bank = Bank::over(super::config(&database), database, memory, clock);
+        bank.rig.advance(1_000);
+        assert_eq!((bank.rig.depth("in"), bank.rig.depth(DEAD)), depths);
+        bank.rig.advance(60_000);
+        assert_eq!(bank.rig.depth("in"), depths.0 + 1);
     }
 }
 

@@ -1,0 +1,92 @@
+//! Keeps a scheduled run from reaching a database a second time after a restore or a repair.
+//!
+//! A restored schedule sees the times since the backup as missed, although the original store may
+//! have run them. The repeated run has a new message id, so no inbox would recognise it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Put, RecordChange, RecordKind};
+use oncue_store::Recovered;
+
+use super::read_rows;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::databases::relays;
+use crate::scheduler::rows::{delete_row, row};
+
+/// The prefix of the rows that hold the origin of the store in which each schedule was set.
+const ROW_PREFIX: &str = "schedule-origin/";
+
+/// The schedules whose position comes from another store.
+#[derive(Debug, Default)]
+pub(super) struct RestoredSchedules {
+    /// The origin of this store.
+    origin: u32,
+    queues: BTreeSet<QueueName>,
+    /// The wall-clock time at which the schedules were loaded.
+    pub(super) loaded: Timestamp,
+}
+
+impl RestoredSchedules {
+    /// Finds the schedules that were neither set nor last run in this store.
+    pub(super) fn recover(
+        &mut self,
+        recovered: &Recovered,
+        last_runs: &BTreeMap<QueueName, MessageId>,
+    ) {
+        let own = recovered.origin;
+        let mut origins: BTreeMap<QueueName, u32> = read_rows(recovered, ROW_PREFIX);
+        for (queue, id) in last_runs {
+            if origins.get(queue) != Some(&own) {
+                origins.insert(queue.clone(), id.origin);
+            }
+        }
+        origins.retain(|_, origin| *origin != own);
+        self.origin = own;
+        self.queues = origins.into_keys().collect();
+    }
+
+    /// Returns the row which records that a queue's schedule was set in this store.
+    pub(super) fn origin_row(&self, queue: &QueueName) -> RecordChange {
+        let name = format!("{ROW_PREFIX}{queue}");
+        row(RecordKind::Host, &name, &self.origin)
+    }
+
+    /// Turns the put that was scheduled for the time `due` into an `in-doubt` dead letter, if a
+    /// database could commit that run twice.
+    pub(super) fn divert(&self, catalog: &Catalog, due: Timestamp, mut put: Put) -> Put {
+        if due > self.loaded || !self.queues.contains(&put.queue) {
+            return put;
+        }
+        let entry = catalog.queues.get(&put.queue);
+        let Some(process) = entry.and_then(|it| it.attributes.process.as_ref()) else {
+            return put;
+        };
+        let handler = catalog.processes.get(process);
+        let is_direct = handler.is_some_and(|it| it.attributes.grants.database.is_some());
+        let mut databases = catalog.shared.database_definitions.all();
+        databases.retain(|(name, _)| relays(catalog, name).contains(process));
+        if !is_direct && databases.is_empty() {
+            return put;
+        }
+        let detail = "this scheduled run may already have been handled before a restore or a \
+                      repair, so a database could commit it twice; discard it if it was handled, \
+                      and redrive it by its id otherwise";
+        let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
+        tracing::warn!(%queue, message_id = %put.header.id, "{detail}");
+        let (reason, now) = (DeadLetterReason::InDoubt, catalog.shared.now());
+        let mut record = DeadLetter::of_channel(reason, queue, detail.to_owned(), now);
+        // A process without a task tells a redrive that the message has a new id.
+        record.process = Some(process.as_str().to_owned());
+        put.dead_letter = Some(record);
+        (put.key, put.due, put.max_depth) = (None, None, None);
+        put
+    }
+}
+
+/// Returns the change that deletes the origin of a queue's schedule.
+pub(super) fn delete_origin_row(queue: &QueueName) -> RecordChange {
+    delete_row(RecordKind::Host, format!("{ROW_PREFIX}{queue}"))
+}
