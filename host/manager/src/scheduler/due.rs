@@ -12,6 +12,7 @@ use oncue_store::{Due, DueWhat, StoreError};
 
 use super::catalog::Catalog;
 use super::context::Context;
+use super::databases::RestoredExpiry;
 use super::progress_alarms::Stalls;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
@@ -86,7 +87,8 @@ impl DueMessages {
                 return Some(now.after(super::declared::RECHECK));
             }
             let owner = cx.shared.new_owner();
-            let dues = match claim_batch(&cx.shared, owner, now) {
+            let restored = RestoredExpiry::new(&cx.catalog);
+            let dues = match claim_batch(&cx.shared, &restored, owner, now) {
                 Ok(None) => return next,
                 Ok(Some(dues)) => dues,
                 Err(error) => {
@@ -96,8 +98,8 @@ impl DueMessages {
                 }
             };
             let mut spans = Vec::new();
-            let dues = dues.into_iter();
-            let settles = Vec::from_iter(dues.map(|due| self.settle(cx, stalls, due, &mut spans)));
+            let settle = |due| self.settle(cx, &restored, stalls, due, &mut spans);
+            let settles = Vec::from_iter(dues.into_iter().map(settle));
             if !settles.is_empty() {
                 cx.commits.settle(owner, settles, spans);
             }
@@ -126,7 +128,14 @@ impl DueMessages {
 
     /// Decides what happens to a message whose delay, lease or time to live has ended, and adds its
     /// trace spans to `spans`.
-    fn settle(&self, cx: &Context, stalls: &mut Stalls, due: Due, spans: &mut Vec<Span>) -> Settle {
+    fn settle(
+        &self,
+        cx: &Context,
+        restored: &RestoredExpiry<'_>,
+        stalls: &mut Stalls,
+        due: Due,
+        spans: &mut Vec<Span>,
+    ) -> Settle {
         let (queue, message, what) = (due.queue, due.message, due.what);
         let sequence = message.header.id.sequence;
         let free = Disposition::Requeue(message.attempts);
@@ -134,7 +143,8 @@ impl DueMessages {
             DueWhat::Wait(_) => free,
             DueWhat::Lease if canary("lease-end-not-charged") => free,
             DueWhat::Expiry => {
-                if let Some(disposition) = self.keep_expired(&cx.catalog, &queue, &message) {
+                let kept = self.keep_expired(&cx.catalog, &queue, &message);
+                if let Some(disposition) = kept.or_else(|| restored.keep(&queue, &message)) {
                     cx.shared.settled(&queue, [sequence]);
                     return Settle {
                         queue,
@@ -189,6 +199,7 @@ impl DueMessages {
 /// declared queues go to the discard backlog instead, and the batch ends early if that is full.
 fn claim_batch(
     shared: &ManagerState,
+    restored: &RestoredExpiry<'_>,
     owner: OwnerId,
     now: Timestamp,
 ) -> Result<Option<Vec<Due>>, StoreError> {
@@ -203,8 +214,12 @@ fn claim_batch(
         };
         let is_last = dues.len() < max;
         claimed += dues.len();
-        let dues = dues.into_iter();
-        batch.extend(dues.filter_map(|due| shared.unless_declared_expiry(owner, due)));
+        for due in dues {
+            batch.extend(match restored.handler(&due.queue, &due.message) {
+                Some(_) => Some(due),
+                None => shared.unless_declared_expiry(owner, due),
+            });
+        }
         if is_last || shared.declared.is_backlog_full(DeathReason::Expired) {
             break;
         }

@@ -100,6 +100,9 @@ impl Books {
             let times = |list: &[usize]| list.iter().filter(|other| *other == number).count();
             let (booked, announced) = (times(&census.booked), times(&census.announced));
             let (dead, payment) = (times(&census.dead), entry.payment);
+            // A restored payment that expires becomes a dead letter, even if it was booked.
+            let may_be_in_doubt = entry.is_rewound && payment.expiry.is_some();
+            let dead = dead.saturating_sub(usize::from(may_be_in_doubt));
             let is_rejected = payment.handling == Handling::Reject;
             let must_end = entry.is_acknowledged
                 && !entry.may_be_removed

@@ -4,6 +4,7 @@
 //! `host/docs/design/databases.md` explains the protocol.
 
 pub(crate) mod effects;
+pub(crate) mod identity;
 pub mod intent;
 pub(crate) mod unsettled;
 
@@ -15,6 +16,7 @@ use oncue_core::names::DatabaseName;
 use parking_lot::Mutex;
 
 use self::effects::InboxSecret;
+use self::identity::InboxIdentities;
 use self::intent::Doubt;
 use super::ManagerState;
 use super::event::Event;
@@ -50,6 +52,7 @@ pub struct SharedDatabases {
     /// The connection pools, or `None` if this manager has none.
     pub pools: Option<Arc<dyn Databases>>,
     pub(crate) secret: InboxSecret,
+    identities: InboxIdentities,
     counts: Mutex<BTreeMap<DatabaseName, DatabaseCounts>>,
     uncounted: Mutex<BTreeMap<MessageId, u32>>,
 }
@@ -59,6 +62,7 @@ impl SharedDatabases {
         Self {
             pools,
             secret: InboxSecret::default(),
+            identities: InboxIdentities::default(),
             counts: Mutex::default(),
             uncounted: Mutex::default(),
         }

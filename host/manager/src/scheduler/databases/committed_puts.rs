@@ -37,6 +37,11 @@ impl InboxUsers {
         }
         users
     }
+
+    /// Returns whether a process commits with a database, or can put to one that does.
+    pub(super) fn includes(&self, process: &ProcessName) -> bool {
+        self.direct.contains(process) || self.relays.contains(process)
+    }
 }
 
 /// Returns a committed put whose id is unused in a form that the store accepts.

@@ -6,6 +6,7 @@
 //! A database is tracked once a task has used it or it has a message in doubt.
 
 mod committed_puts;
+mod expiry;
 mod health;
 mod resolve;
 mod restores;
@@ -23,6 +24,7 @@ use oncue_core::trigger::explain::{Condition, Explanation};
 use oncue_core::trigger::{self, ConditionSource, HoldReason, TaskId, Verdict};
 use oncue_core::unit_of_work::Unit;
 
+pub(super) use self::expiry::RestoredExpiry;
 use self::health::Health;
 use self::restores::Restored;
 pub(crate) use self::restores::relays;
@@ -263,7 +265,7 @@ impl DatabaseTable {
             cx.shared.database_definitions.get(name).is_some()
                 || !(database.running.is_empty() && database.health.is_idle())
         });
-        let (mut down, mut in_doubt) = (Vec::new(), Vec::new());
+        let (mut down, mut in_doubt) = (Vec::new(), restores::changed_inboxes(&cx.catalog));
         for (name, database) in &mut self.by_name {
             if database.health.is_down() {
                 // An unusable inbox table stops being an outage when no process needs it any more.

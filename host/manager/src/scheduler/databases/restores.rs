@@ -3,7 +3,8 @@
 //! A *relay* is a process without `grants.database` whose puts can reach a process with that grant,
 //! directly or through other relays. A relay has no inbox, so it handles a restored message again,
 //! and its new puts have ids that no inbox knows. Its queue therefore starts no task until an
-//! operator has accepted that risk.
+//! operator has accepted that risk. The same applies to a queue whose restored messages have met a
+//! different inbox table.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +13,8 @@ use oncue_core::message::MessageId;
 use oncue_core::names::{DatabaseName, ProcessName, QueueName};
 use oncue_store::StoreError;
 
+use super::grants_of;
+use crate::queues::databases::identity::{self, Mismatch};
 use crate::scheduler::catalog::Catalog;
 
 /// Returns the relays whose puts can reach a process that commits with `database`.
@@ -55,6 +58,25 @@ fn oldest(catalog: &Catalog, queue: &QueueName) -> Result<Option<MessageId>, Sto
     Ok(oldest.first().map(|it| it.message.header.id))
 }
 
+/// Returns whether a finding about a different inbox table still applies to a queue.
+fn is_held_by(catalog: &Catalog, queue: &QueueName, mismatch: &Mismatch) -> bool {
+    let origin = identity::own_origin(&catalog.shared);
+    let entry = catalog.queues.get(queue);
+    let grants = entry.and_then(|entry| grants_of(catalog, entry));
+    grants.is_some_and(|it| it.database.as_ref() == Some(&mismatch.database))
+        && match oldest(catalog, queue) {
+            Ok(oldest) => oldest.is_some_and(|id| id.origin != origin),
+            Err(_) => true,
+        }
+}
+
+/// Returns an alarm text for each queue that is held because its inbox table has changed.
+pub(super) fn changed_inboxes(catalog: &Catalog) -> Vec<String> {
+    let mut mismatches = identity::mismatches(&catalog.shared);
+    mismatches.retain(|queue, mismatch| is_held_by(catalog, queue, mismatch));
+    mismatches.into_values().map(|it| it.why).collect()
+}
+
 /// Whether the store has messages from before a restore or a repair.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum Restored {
@@ -68,7 +90,7 @@ pub(crate) enum Restored {
 
 impl Restored {
     /// Returns the reason why a queue must not start a task, if it has restored messages for a
-    /// relay.
+    /// relay or for a different inbox table.
     #[inline]
     pub(crate) fn refusal(&mut self, catalog: &Catalog, queue: &QueueName) -> Option<String> {
         if matches!(self, Self::No) || catalog.shared.database_definitions.is_empty() {
@@ -104,6 +126,11 @@ impl Restored {
         let (Self::Yes(origin), Some(process)) = (*self, process) else {
             return Ok(None);
         };
+        if let Some(mismatch) = identity::mismatches(&catalog.shared).remove(queue)
+            && is_held_by(catalog, queue, &mismatch)
+        {
+            return Ok(Some(mismatch.why));
+        }
         let store = format!("{origin:08x}");
         let mut databases = catalog.shared.database_definitions.all();
         databases.retain(|(_, attributes)| attributes.accept_restore != store);

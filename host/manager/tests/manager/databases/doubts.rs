@@ -142,7 +142,7 @@ fn a_crash_makes_a_suspect_only_of_a_message_that_did_not_commit() {
 
 impl Bank {
     /// Brings a handled message back to `in`, as a restore or a repair would.
-    fn put_back(&self, header: Header) {
+    pub(super) fn put_back(&self, header: Header) {
         let put = Put {
             queue: name("in"),
             header,

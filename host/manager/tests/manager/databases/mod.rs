@@ -2,6 +2,7 @@
 
 mod admission;
 mod doubts;
+mod restores;
 mod units;
 
 use std::sync::Arc;

@@ -14,6 +14,7 @@ use super::{SqlState, SqlWork};
 use crate::contract::database::InboxKey;
 use crate::contract::port::{GetOptions, Got, PortError};
 use crate::contract::task::Delivered;
+use crate::queues::databases::identity;
 use crate::tasks::live::session::LiveSession;
 
 /// The number of messages that a task prefetches, so that their intents are synced while earlier
@@ -136,6 +137,10 @@ impl LiveSession {
         };
         fail_point::abort_at(SQL_CLAIMED_ABORT);
         if let Some(inbox) = &transactions.exactly_once {
+            if let Some(why) = identity::refusal(&self.shared, database, &inbox.inbox, &keys) {
+                transactions.broken = Some(why.clone());
+                return Err(sql.interrupted(why));
+            }
             keys.extend(self.prefetched_keys());
             let written = state.intents.write(self, inbox, &keys);
             written.map_err(|why| sql.interrupted(why))?;

@@ -12,6 +12,7 @@ use oncue_store::{Commit, CommitError, StoreError};
 
 use super::transactions::InboxTransaction;
 use crate::contract::database::InboxKey;
+use crate::queues::databases::identity;
 use crate::queues::databases::intent::{Doubt, Intent, deletion, record_name};
 use crate::tasks::task::Task;
 
@@ -23,6 +24,8 @@ pub(super) struct Intents {
     /// The commits whose results have not been read, oldest first.
     pending: VecDeque<(u64, Commit)>,
     commits: u64,
+    /// The identity of the inbox table that this task last recorded in the store.
+    recorded_inbox: String,
 }
 
 impl Intents {
@@ -32,6 +35,7 @@ impl Intents {
             written: BTreeMap::new(),
             pending: VecDeque::new(),
             commits: 0,
+            recorded_inbox: String::new(),
         }
     }
 
@@ -45,6 +49,11 @@ impl Intents {
         let shared = &task.shared;
         let secret = shared.databases.secret.write(shared)?;
         let (number, mut writes) = (self.commits + 1, Vec::new());
+        if self.recorded_inbox != transaction.inbox {
+            let (database, inbox) = (&transaction.open.database, &transaction.inbox);
+            writes.extend(identity::record(shared, database, inbox)?);
+            self.recorded_inbox.clone_from(inbox);
+        }
         for key in keys {
             let is_current = |(intent, _): &(Intent, u64)| {
                 intent.key == *key

@@ -1,0 +1,121 @@
+//! Remembers which inbox table the store uses, so that a restored store notices a different one.
+//!
+//! A missing row shows that a restored message was not handled only if the table is the one that
+//! the original store used. There is one record per database and store origin, so a restored store
+//! never overwrites the records of its original.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use oncue_core::definition::DatabaseAttributes;
+use oncue_core::names::{DatabaseName, QueueName};
+use oncue_core::unit_of_work::StateWrite;
+use oncue_store::StoreError;
+use parking_lot::Mutex;
+
+use crate::contract::database::InboxKey;
+use crate::queues::ManagerState;
+
+/// The key-value namespace of the records. No plugin can have this name.
+const NAMESPACE: &str = "oncue/inbox";
+
+fn record_name(database: &DatabaseName, origin: u32) -> String {
+    format!("table/{database}/{origin:08x}")
+}
+
+/// A task's finding that restored messages have met a different inbox table.
+#[derive(Clone)]
+pub(crate) struct Mismatch {
+    pub(crate) database: DatabaseName,
+    /// The database's definition at the time. Any change to it ends the finding.
+    attributes: Option<Arc<DatabaseAttributes>>,
+    pub(crate) why: String,
+}
+
+/// The store's origin, and the queues that are held because their inbox table has changed.
+#[derive(Default)]
+pub(crate) struct InboxIdentities {
+    origin: OnceLock<u32>,
+    mismatches: Mutex<BTreeMap<QueueName, Mismatch>>,
+}
+
+/// Returns the origin of this store's ids. Messages from before a restore or a repair have another.
+pub(crate) fn own_origin(shared: &ManagerState) -> u32 {
+    let origin = &shared.databases.identities.origin;
+    *origin.get_or_init(|| shared.store.next_id().origin)
+}
+
+/// Returns the write which records that this store uses `inbox`, unless that is already stored.
+#[cold]
+pub(crate) fn record(
+    shared: &ManagerState,
+    database: &DatabaseName,
+    inbox: &str,
+) -> Result<Option<StateWrite>, StoreError> {
+    let key = record_name(database, own_origin(shared));
+    let stored = shared.store.state(NAMESPACE, &key)?;
+    let is_stored = stored.is_some_and(|(known, _)| known == inbox.as_bytes());
+    Ok((!is_stored).then(|| StateWrite {
+        namespace: NAMESPACE.to_owned(),
+        key,
+        value: Some(Bytes::copy_from_slice(inbox.as_bytes())),
+    }))
+}
+
+/// Returns why the messages `keys` must not be handled with the inbox table `inbox`, or `None` if
+/// they may be. The scheduler then holds their queue.
+pub(crate) fn refusal(
+    shared: &ManagerState,
+    database: &DatabaseName,
+    inbox: &str,
+    keys: &[InboxKey],
+) -> Option<String> {
+    let origin = own_origin(shared);
+    let mut restored = keys.iter().filter(|key| key.message.origin != origin);
+    restored.find_map(|key| check_restored(shared, database, inbox, key))
+}
+
+#[cold]
+fn check_restored(
+    shared: &ManagerState,
+    database: &DatabaseName,
+    inbox: &str,
+    key: &InboxKey,
+) -> Option<String> {
+    let name = record_name(database, key.message.origin);
+    let (known, _) = match shared.store.state(NAMESPACE, &name) {
+        Ok(stored) => stored?,
+        Err(error) => return Some(error.to_string()),
+    };
+    if known == inbox.as_bytes() {
+        return None;
+    }
+    let store = format!("{:08x}", own_origin(shared));
+    let attributes = shared.database_definitions.get(database);
+    if (attributes.as_ref()).is_some_and(|it| it.accept_restore == store) {
+        return None;
+    }
+    let why = format!(
+        "queue \"{}\" has messages from before a restore or a repair, but database \"{database}\" \
+         now has a different inbox table, so they could be committed twice; correct the URL, or \
+         put the original oncue_inbox back and restart the host, or remove the messages that were \
+         already handled and run \"oncue database alter {database} accept-restore={store}\"",
+        key.queue
+    );
+    let mismatch = Mismatch {
+        database: database.clone(),
+        attributes,
+        why: why.clone(),
+    };
+    let mismatches = &shared.databases.identities.mismatches;
+    mismatches.lock().insert(key.queue.clone(), mismatch);
+    Some(why)
+}
+
+/// Returns the findings whose database still has the same definition, and forgets the others.
+pub(crate) fn mismatches(shared: &ManagerState) -> BTreeMap<QueueName, Mismatch> {
+    let mut mismatches = shared.databases.identities.mismatches.lock();
+    mismatches.retain(|_, it| shared.database_definitions.get(&it.database) == it.attributes);
+    mismatches.clone()
+}

@@ -1,0 +1,65 @@
+//! Keeps a restored message that expires before a database could be asked about it.
+//!
+//! The original store may have committed the message's transaction. Its puts are then only in the
+//! inbox row, and deleting the message would lose them silently.
+
+use std::cell::OnceCell;
+
+use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
+use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::unit_of_work::Disposition;
+
+use super::committed_puts::InboxUsers;
+use crate::queues::databases::identity::own_origin;
+use crate::scheduler::catalog::Catalog;
+
+/// Decides which expired messages of one batch become `in-doubt` dead letters.
+pub(crate) struct RestoredExpiry<'a> {
+    catalog: &'a Catalog,
+    has_databases: bool,
+    users: OnceCell<InboxUsers>,
+}
+
+impl<'a> RestoredExpiry<'a> {
+    pub(crate) fn new(catalog: &'a Catalog) -> Self {
+        Self {
+            catalog,
+            has_databases: !catalog.shared.database_definitions.is_empty(),
+            users: OnceCell::new(),
+        }
+    }
+
+    /// Returns the queue's process if the message is from before a restore or a repair, and that
+    /// process commits with a database or can put to one that does.
+    pub(crate) fn handler(&self, queue: &QueueName, message: &Message) -> Option<&'a ProcessName> {
+        let catalog = self.catalog;
+        if !self.has_databases
+            || message.dead_letter.is_some()
+            || message.header.id.origin == own_origin(&catalog.shared)
+        {
+            return None;
+        }
+        let process = catalog.queues.get(queue)?.attributes.process.as_ref()?;
+        let users = self.users.get_or_init(|| InboxUsers::of(catalog));
+        users.includes(process).then_some(process)
+    }
+
+    /// Returns the move to the dead-letter queue, or `None` if the message may expire as usual.
+    pub(crate) fn keep(&self, queue: &QueueName, message: &Message) -> Option<Disposition> {
+        let process = self.handler(queue, message)?;
+        let detail = "the message is from before a restore or a repair and has expired, but a \
+             database may already have committed it. A redrive by its id with --include-expired \
+             restores its puts if oncue_inbox has a value for that id, and otherwise runs the \
+             handler although the message has expired";
+        let (reason, now) = (DeadLetterReason::InDoubt, self.catalog.shared.now());
+        let mut record = DeadLetter::of_channel(reason, queue.clone(), detail.to_owned(), now);
+        // A process without a task makes a redrive skip the message unless it is selected by id.
+        record.process = Some(process.as_str().to_owned());
+        record.expired = true;
+        Some(Disposition::Move {
+            to: QueueName::dead_letter(),
+            record: Some(record),
+            attempts: message.attempts,
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! Restored messages that the inbox table cannot protect.
+
+use std::sync::Arc;
+
+use oncue_core::unit_of_work::{StateWrite, Unit};
+use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::port::PutOptions;
+use oncue_store::Store;
+use oncue_store::memory::MemoryStore;
+
+use super::{Bank, DEAD, LEDGER};
+use crate::values::name;
+
+/// Books the payment `a`, and returns a restored bank that has it unhandled and has no handler yet.
+fn restored(expiry: Option<u64>) -> Bank {
+    let mut old = Bank::serving(&[], &[]);
+    let options = PutOptions {
+        expiry,
+        ..PutOptions::default()
+    };
+    old.rig.put_with("in", "a", options);
+    let header = old.rig.browse("in")[0].message.header.clone();
+    old.run();
+    let memory = Arc::new(MemoryStore::new(2, 1 << 30));
+    let end = old.store.next_id().sequence;
+    while memory.next_id().sequence < end {}
+    let keys = old.store.state_keys("oncue/inbox", None, 10).unwrap();
+    let writes = keys.into_iter().map(|key| StateWrite {
+        namespace: "oncue/inbox".to_owned(),
+        value: old.store.state("oncue/inbox", &key).unwrap().map(|it| it.0),
+        key,
+    });
+    let unit = Unit {
+        writes: writes.collect(),
+        ..Unit::default()
+    };
+    let (config, clock) = (super::config(&old.database), Arc::clone(&old.rig.clock));
+    let mut new = Bank::over(config, old.database.clone(), memory, clock);
+    new.store.commit(unit).wait().unwrap();
+    new.rig.define("out", &[]);
+    new.rig.define("in", &[("trigger", "none")]);
+    new.put_back(header);
+    new.define(LEDGER);
+    new
+}
+
+#[test]
+fn a_restored_message_that_expires_becomes_a_dead_letter_that_brings_back_its_puts() {
+    let mut bank = restored(Some(5_000));
+    bank.serve(&[], &[]);
+    let options = PutOptions {
+        expiry: Some(5_000),
+        ..PutOptions::default()
+    };
+    // A message that was put after the restore expires as usual.
+    bank.rig.put_with("in", "b", options);
+    bank.pass(10);
+    assert_eq!(
+        (bank.rig.depth("in"), bank.dead_letter().0),
+        (0, "in-doubt")
+    );
+
+    let (handle, dead) = (bank.rig.handle.clone(), name(DEAD));
+    let filter = DeadLetterFilter {
+        ids: vec![bank.rig.browse(DEAD)[0].message.header.id],
+        include_expired: true,
+        ..DeadLetterFilter::default()
+    };
+    (bank.rig.ask(handle.dead_letters().redrive(&dead, &filter))).unwrap();
+    bank.rig.define("in", &[("trigger", "first")]);
+    bank.pass(2);
+    bank.assert_booked(&["a"]);
+}
+
+#[test]
+fn restored_messages_wait_for_an_operator_if_the_inbox_table_has_changed() {
+    let mut bank = restored(None);
+    bank.database.edit_inbox(|rows| rows.clear());
+    bank.database.set_inbox_identity(1);
+    bank.serve(&[], &[]);
+    bank.rig.define("in", &[("trigger", "first")]);
+    bank.pass(20);
+    assert_eq!(bank.database.table(), ["a"]);
+    assert_eq!((bank.rig.depth("in"), bank.rig.depth(DEAD)), (1, 0));
+    assert!(bank.rig.alarm("messages-in-doubt").is_some());
+
+    bank.define(&[("accept-restore", "00000002")]);
+    bank.pass(20);
+    assert_eq!((bank.database.table().len(), bank.rig.depth("in")), (2, 0));
+    assert!(bank.rig.alarm("messages-in-doubt").is_none());
+}
