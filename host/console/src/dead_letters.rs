@@ -34,7 +34,7 @@ const PATH: &str = "/dead-letters";
 /// The number of dead letters per page.
 const ROWS: usize = 25;
 
-/// The maximum number of messages scanned for one page or export.
+/// The maximum number of messages scanned for one page.
 const MAX_SCANNED: usize = 10_000;
 
 /// The number of dead letters read from the store per batch.
@@ -371,13 +371,26 @@ fn page_after(viewer: &Viewer, form: &Form) -> String {
 }
 
 /// Streams the selected dead letters, with their bodies, as a JSON Lines download.
+///
+/// The download is either complete or fails, because the user may discard the messages next.
 pub(super) async fn export(viewer: Viewer, params: Params) -> PageResult {
     let asked = DeadLetterQuery::of(&params)?;
     let reader = viewer.dead_letters().reader(&asked.queue).await?;
     let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(WAITING_LINES);
     let name = format!("attachment; filename=\"{}.jsonl\"", asked.queue);
+    let waiter = viewer.waiter()?;
     tokio::spawn(async move {
-        if let Err(error) = write(&viewer, &reader, &asked, &sender).await {
+        let stopping = || Problem::new(Code::Draining, "this host is stopping; export again");
+        let written = tokio::select! {
+            written = write(&viewer, &reader, &asked, &sender) => written,
+            interrupted = waiter.interrupted() => match interrupted {
+                Ok(()) => Err(PageError::from(stopping())),
+                Err(error) => Err(PageError::from(error)),
+            },
+            () = sender.closed() => Ok(()),
+        };
+        if let Err(error) = written {
+            tracing::warn!("an export of dead letters failed: {}", error.text());
             // Aborting the response makes the browser report a failed download.
             let error = std::io::Error::other(error.text().to_owned());
             let _ = sender.send(Err(error)).await;
@@ -398,11 +411,9 @@ async fn write(
 ) -> Result<(), PageError> {
     let filter = asked.filter();
     let mut cursor = None;
-    let mut scanned = 0;
-    while scanned < MAX_SCANNED {
+    loop {
         let (reader, from) = (reader.clone(), cursor);
         let part = run_blocking(move || reader.page(from, BATCH)).await??;
-        scanned += part.messages.len();
         for row in part.messages.iter().filter(|row| filter.wants(row)) {
             let place = MessageContext {
                 queue: &asked.queue,
@@ -411,6 +422,13 @@ async fn write(
                 names_queue: false,
             };
             let line = JsonAnswer::new(Shape::Line, [(&row.message, place)]);
+            if line.omits_body() {
+                let id = row.message.header.id;
+                let detail = format!(
+                    "message {id} is too large for the console's export; use \"oncue dlq export\""
+                );
+                return Err(Problem::new(Code::BodyTooLarge, detail).into());
+            }
             let line = line.encode_counted(viewer).await?;
             if sender.send(Ok(line)).await.is_err() {
                 return Ok(());
@@ -418,8 +436,7 @@ async fn write(
         }
         cursor = part.next;
         if cursor.is_none() {
-            break;
+            return Ok(());
         }
     }
-    Ok(())
 }

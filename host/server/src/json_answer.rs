@@ -67,6 +67,11 @@ impl JsonAnswer {
         }
     }
 
+    /// Returns whether any message's body exceeds the size limit and is left out.
+    pub fn omits_body(&self) -> bool {
+        self.messages.iter().any(|(_, body)| body.is_none())
+    }
+
     /// Adds the error of the last attempt to a response with one message.
     pub(crate) fn with_last_error(mut self, error: Option<LastFailure>) -> Self {
         if let Some((json, body)) = self.messages.pop() {

@@ -5,6 +5,7 @@ use axum::http::{HeaderMap, Request, StatusCode};
 use tower::ServiceExt as _;
 
 use crate::harness::Server;
+use crate::search::put_many;
 
 /// A page as it came.
 pub(crate) struct HtmlPage {
@@ -580,6 +581,15 @@ async fn dead_letters_are_grouped_redriven_and_discarded() {
         .await
         .is(200)
         .has("There are no dead letters");
+}
+
+#[tokio::test]
+async fn an_export_reads_to_the_end_of_a_long_queue() {
+    let server = Server::start().await;
+    put_many(&server, "oncue.dead-letter", "", 10_000).await;
+    dead_letters(&server, "a", 2).await;
+    let file = get(&server, "/dead-letters/export").await.is(200);
+    assert_eq!(file.text.lines().count(), 2);
 }
 
 #[tokio::test]
