@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from .operations import Operation
 from .session import Observation
 
-# oncue reports a locked queue before a missing or reserved exchange.
-TWO_FAULTS = ((405, 404), (405, 403))
+# oncue reports a locked queue before a missing or reserved exchange, or a missing binding.
+TWO_FAULTS = {("bind", 405, 404), ("bind", 405, 403), ("unbind", 405, 403), ("unbind", 405, None)}
 
 
 @dataclass
@@ -32,9 +32,8 @@ def documented(difference: Difference) -> str | None:
     """Names the difference if host/docs/operate/rabbitmq.md lists it."""
     ours, theirs = (it.get("response", {}) for it in (difference.ours, difference.theirs))
     if ours != theirs:
-        codes = ours.get("reply_code"), theirs.get("reply_code")
-        is_binding = difference.operations[-1].kind in ("bind", "unbind")
-        return "a binding with two faults" if is_binding and codes in TWO_FAULTS else None
+        case = difference.operations[-1].kind, ours.get("reply_code"), theirs.get("reply_code")
+        return "a binding with two faults" if case in TWO_FAULTS else None
     return "a requeue beyond a length limit" if is_requeue_beyond_limit(difference) else None
 
 

@@ -128,6 +128,9 @@ class Planner:
             else {},
         }
 
+    def has_priorities(self) -> bool:
+        return any("x-max-priority" in it["arguments"] for it in self.queues.values())
+
     def brief(self, probability: float) -> float:
         """Returns the chance of automatic deletion, which must not happen inside a transaction."""
         return 0 if self.has_transactions else probability
@@ -216,15 +219,18 @@ class Planner:
         return {**self.cancel(), **self.flags({"multiple": 0.3})}
 
     def nack(self) -> dict[str, Any]:
-        return {**self.ack(), "requeue": self.maybe(0.6)}
+        arguments = {**self.ack(), "requeue": self.maybe(0.6)}
+        # RabbitMQ dead-letters several messages by priority, and oncue in the order of delivery.
+        if self.has_priorities() and not arguments["requeue"]:
+            arguments.pop("multiple", None)
+        return arguments
 
     def reject(self) -> dict[str, Any]:
         return {**self.cancel(), "requeue": self.maybe(0.5)}
 
     def qos(self) -> dict[str, Any]:
         # On RabbitMQ, freed room in a shared limit races with a dead letter of a higher priority.
-        has_priorities = any("x-max-priority" in it["arguments"] for it in self.queues.values())
-        flags = self.flags({"global_": 0 if has_priorities else 0.3})
+        flags = self.flags({"global_": 0 if self.has_priorities() else 0.3})
         return {"prefetch_count": self.pick((0, 1, 1, 2, 3)), **flags}
 
     def misuse(self) -> dict[str, Any]:

@@ -58,6 +58,11 @@ MISUSES: list[Frame | tuple[Basic.Publish, dict[str, Any]]] = [
 ]
 
 
+def mixes_consumers(deliveries: list[Delivery]) -> bool:
+    """Returns whether RabbitMQ would settle a queue's messages in steps, and deliver in between."""
+    return len({it.source for it in deliveries}) > len({it.queue for it in deliveries})
+
+
 class Session:
     """Each method with the name of an operation performs it, and returns the response if any."""
 
@@ -264,9 +269,7 @@ class Session:
             if any(it.source != chosen.source for it in peers):
                 chosen = max(peers, key=lambda it: it.tag)
             taken = [it for it in state.unacked if it.tag <= chosen.tag]
-        # RabbitMQ settles each consumer's messages separately, and delivers between those steps.
-        together = [*taken, *state.staged]
-        if len({it.source for it in together}) > len({it.queue for it in together}):
+        if mixes_consumers([*taken, *state.staged]):
             return None
         state.unacked = [it for it in state.unacked if it not in taken]
         if state.is_transactional:
@@ -285,7 +288,9 @@ class Session:
         tag = self.take(position, False)
         return self.cast(Basic.Reject(tag, requeue)) if tag else None
 
-    def recover(self) -> Received:
+    def recover(self) -> Received | None:
+        if mixes_consumers(self.state.unacked):
+            return None
         self.state.unacked.clear()
         return self.call(Basic.Recover(requeue=True))
 
