@@ -25,9 +25,21 @@ pub const MAX_TEXT: usize = 256;
 /// a message as a duplicate.
 pub const IMPORT_KEY_PREFIX: &str = "oncue-import:";
 
+/// The prefix of the idempotency keys of scheduled puts. The keys are predictable, so a client that
+/// could use one would make the schedule skip that run as a duplicate.
+pub(crate) const SCHEDULE_KEY_PREFIX: &str = "oncue.schedule/";
+
+/// Returns the prefix of an idempotency key if only the manager may use that prefix.
+#[must_use]
+pub fn reserved_key_prefix(key: &str) -> Option<&'static str> {
+    [IMPORT_KEY_PREFIX, SCHEDULE_KEY_PREFIX]
+        .into_iter()
+        .find(|prefix| key.starts_with(*prefix))
+}
+
 /// Returns whether a producer may use an idempotency key. An invalid key must not be looked up.
 pub(crate) fn is_valid_key(key: &str) -> bool {
-    (1..=MAX_TEXT).contains(&key.len()) && !key.starts_with(IMPORT_KEY_PREFIX)
+    (1..=MAX_TEXT).contains(&key.len()) && reserved_key_prefix(key).is_none()
 }
 
 /// The maximum number of properties of one message.
@@ -169,11 +181,11 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
         }
     }
     if let Some(key) = &options.idempotency_key
-        && key.starts_with(IMPORT_KEY_PREFIX)
+        && let Some(prefix) = reserved_key_prefix(key)
     {
         fault(
             "idempotency-key",
-            format!("starts with \"{IMPORT_KEY_PREFIX}\", which is reserved; use another key"),
+            format!("starts with \"{prefix}\", which is reserved; use another key"),
         );
     }
     if let Some(priority) = options.priority.filter(|priority| *priority > MAX_PRIORITY) {
@@ -236,8 +248,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_producer_may_use_the_key_of_an_import() {
-        for (key, is_valid) in [("oncue-import:1", false), ("my-oncue-import:1", true)] {
+    fn no_producer_may_use_the_key_of_an_import_or_a_schedule() {
+        for (key, is_valid) in [
+            ("oncue-import:1", false),
+            ("oncue.schedule/1800000000000", false),
+            ("my-oncue-import:1", true),
+        ] {
             let options = PutOptions {
                 idempotency_key: Some(key.to_owned()),
                 ..PutOptions::default()

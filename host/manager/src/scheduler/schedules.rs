@@ -28,6 +28,7 @@ use super::rows::{delete_row, host_rows, row};
 use super::unserved::{may_pass, unserved_warning};
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
+use crate::contract::put::SCHEDULE_KEY_PREFIX;
 use crate::queues::ManagerState;
 
 mod restored;
@@ -464,8 +465,8 @@ fn scheduled_put(
     // The key prevents a duplicate if the commit's result is lost. It includes the skew, because a
     // time that repeats after a clock change is a new run.
     let key = match shared.time.skew().0 {
-        0 => format!("{PUT_BY}/{}", due.at.0),
-        skew => format!("{PUT_BY}/{}{skew:+}", due.at.0),
+        0 => format!("{SCHEDULE_KEY_PREFIX}{}", due.at.0),
+        skew => format!("{SCHEDULE_KEY_PREFIX}{}{skew:+}", due.at.0),
     };
     put.key = Some(IdempotencyKey {
         key,

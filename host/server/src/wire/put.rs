@@ -12,7 +12,7 @@ use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 use oncue_core::trace;
 use oncue_manager::contract::port::PutOptions;
-use oncue_manager::contract::put::IMPORT_KEY_PREFIX;
+use oncue_manager::contract::put::reserved_key_prefix;
 
 use super::fields::{Faults, integer, join, millis, millis_or_never, shown, text};
 use super::text::decode;
@@ -62,9 +62,9 @@ pub fn set(options: &mut PutOptions, field: &str, raw: &Raw) -> Result<(), Strin
 /// together with the request's other validation errors.
 fn idempotency_key(raw: &Raw) -> Result<&str, String> {
     let key = text(raw)?;
-    if key.starts_with(IMPORT_KEY_PREFIX) {
+    if let Some(prefix) = reserved_key_prefix(key) {
         return Err(format!(
-            "starts with \"{IMPORT_KEY_PREFIX}\", which is reserved; use another key"
+            "starts with \"{prefix}\", which is reserved; use another key"
         ));
     }
     Ok(key)
