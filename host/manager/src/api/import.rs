@@ -85,6 +85,7 @@ impl DeadLetters<'_> {
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
             check_expiry_mark(queue, &letter)?;
+            check_resent_mark(queue, &letter)?;
             if letter.expires.is_some_and(|end| end <= self.shared.wall()) {
                 counts.expired += 1;
             } else if self.has_original(queue, &letter, browsable)? {
@@ -194,6 +195,20 @@ fn check_expiry_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), A
     let text = format!(
         "dead letter {} has expired and must not be processed on queue \"{queue}\"; import it to \
          \"{}\"",
+        letter.id,
+        QueueName::dead_letter()
+    );
+    Err(ApiError::new(Code::InvalidParameter, text))
+}
+
+/// Checks that a dead letter marked as resent is not imported to the queue where it failed. That
+/// queue already got a copy, so the message would be processed twice.
+fn check_resent_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), ApiError> {
+    if !letter.record.resent || *queue != letter.record.queue || queue.is_dead_letter() {
+        return Ok(());
+    }
+    let text = format!(
+        "dead letter {} was resent, so queue \"{queue}\" would get it twice; import it to \"{}\"",
         letter.id,
         QueueName::dead_letter()
     );

@@ -1,4 +1,4 @@
-//! Dead letters that reach their expiry.
+//! Dead letters that reach their expiry, were resent, or remain on a former backout queue.
 
 use oncue_core::code::Code;
 use oncue_core::outcome::{CallEnd, Failure};
@@ -128,6 +128,29 @@ fn an_expired_dead_letter_is_imported_only_to_the_dead_letter_queue() {
     assert_eq!(import(DEAD), Ok(1));
     assert_eq!(redrive(&mut rig, DEAD, false).expired, 1);
     assert_eq!(rig.run_all(), [""; 0]);
+}
+
+#[test]
+fn a_resent_dead_letter_is_not_imported_to_the_queue_where_it_failed() {
+    let mut rig = Rig::new();
+    rig.plugin("q", &[], &[("q", &[])]);
+    reject(&mut rig);
+    let kept = rig.browse(DEAD).remove(0).message;
+    let mut record = *kept.dead_letter.unwrap();
+    record.resent = true;
+    let letters = vec![ExportedLetter {
+        id: kept.header.id,
+        body: "parcel".into(),
+        options: PutOptions::default(),
+        put_time: None,
+        expires: None,
+        hop_count: 0,
+        record,
+    }];
+    let (handle, all, queue) = (rig.handle.clone(), VisibleQueues::default(), name("q"));
+    let dead_letters = handle.dead_letters();
+    let done = rig.ask(dead_letters.import(&queue, letters, "", None, &all));
+    assert_eq!(done.unwrap_err().code, Code::InvalidParameter);
 }
 
 #[test]
