@@ -66,6 +66,17 @@ impl FailingQueues {
         }
     }
 
+    /// Keeps a former backout queue among the queues whose dead letters are counted and listed.
+    pub(crate) fn keep_holder(&self, holder: &QueueName) {
+        let uncounted = DeadLetterCount {
+            of: (0, 0, 0),
+            next_count_at: Timestamp(0),
+            is_partial: false,
+        };
+        let mut counts = self.dead_letter_counts.lock();
+        counts.entry(holder.clone()).or_insert(uncounted);
+    }
+
     /// Replaces the summaries of the dead letters on the queue `holder`.
     pub(crate) fn set_dead_letters(&self, holder: &QueueName, groups: Vec<FailuresView>) {
         let mut origins = self.dead_letters.lock();

@@ -12,11 +12,17 @@ use oncue_core::canary::canary;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_store::{Browse, Store};
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_store::{Browse, Recovered, Store};
 
 use super::alarms::MAX_LISTED;
 use super::catalog::Catalog;
 use super::context::Context;
+use super::rows::{delete_row, host_rows, row};
+use crate::queues::ManagerState;
+
+/// The prefix of the store rows that name former backout queues, which may still hold dead letters.
+const FORMER_ROW_PREFIX: &str = "former-backout/";
 
 /// The number of messages that a scan reads at a time.
 const PAGE: usize = 32;
@@ -43,6 +49,8 @@ type Version = (u64, u64);
 pub(crate) struct DeadLetterAlarms {
     /// Queues that were named as a backout queue since the host started.
     backout_queues: BTreeSet<QueueName>,
+    /// Queues that were recorded as former backout queues when the host started.
+    recorded: BTreeSet<QueueName>,
     /// The scan state of each non-empty backout or dead-letter queue.
     holders: BTreeMap<QueueName, Holder>,
     raised: BTreeSet<QueueName>,
@@ -66,6 +74,23 @@ struct Scan {
     found: Origins,
     /// The dead letters that arrived during the scan, which the scan may miss.
     arrived: Origins,
+}
+
+/// Returns the backout queue that `queue` gives up by changing to `next`, if that queue is defined.
+pub(super) fn former_holder(
+    catalog: &Catalog,
+    queue: &QueueName,
+    next: Option<&QueueName>,
+) -> Option<QueueName> {
+    let holder = catalog.backout_queue(queue)?;
+    let is_given_up = next != Some(&holder) && !holder.is_dead_letter();
+    (is_given_up && catalog.queues.get(&holder).is_some()).then_some(holder)
+}
+
+/// Returns the row that records a former backout queue.
+pub(super) fn former_holder_row(holder: &QueueName) -> RecordChange {
+    let name = format!("{FORMER_ROW_PREFIX}{holder}");
+    row(RecordKind::Host, &name, &true)
 }
 
 fn add(origins: &mut Origins, origin: &QueueName, count: u64) {
@@ -152,6 +177,17 @@ impl DeadLetterAlarms {
         queue.is_dead_letter() || self.backout_queues.contains(queue)
     }
 
+    /// Resumes tracking the former backout queues that are not empty.
+    pub(super) fn recover(&mut self, shared: &ManagerState, recovered: &Recovered) {
+        for (holder, _, _) in host_rows::<QueueName>(recovered, FORMER_ROW_PREFIX) {
+            if shared.depth(&holder) > 0 {
+                shared.failing.keep_holder(&holder);
+                self.holders.entry(holder.clone()).or_default();
+            }
+            self.recorded.insert(holder);
+        }
+    }
+
     /// Starts tracking a non-empty queue if it is a backout or dead-letter queue.
     pub(super) fn watch(&mut self, queue: &QueueName) {
         if self.is_holder(queue) && !self.holders.contains_key(queue) {
@@ -199,6 +235,17 @@ impl DeadLetterAlarms {
             Some((origin.clone(), change))
         })
         .collect()
+    }
+
+    /// Returns the row changes to commit when `queue` is deleted.
+    pub(super) fn deletion(&self, catalog: &Catalog, queue: &QueueName) -> Vec<RecordChange> {
+        let former = former_holder(catalog, queue, None);
+        let mut rows = Vec::from_iter(former.as_ref().map(former_holder_row));
+        if self.is_holder(queue) || self.recorded.contains(queue) {
+            let name = format!("{FORMER_ROW_PREFIX}{queue}");
+            rows.push(delete_row(RecordKind::Host, name));
+        }
+        rows
     }
 
     /// Records the backout queue of a queue that was defined, altered or deleted.

@@ -54,6 +54,7 @@ impl Manager {
         self.channels.recover(&mut self.cx, started, recovered)?;
         self.targets.recover(&mut self.cx, recovered);
         self.schedules.recover_last_runs(recovered);
+        self.dead_letters.recover(&self.shared, recovered);
         record_interrupted_tasks(&mut self.cx, &self.retention, recovered, in_flight)?;
         let mut doubts = intent::read_all(self.shared.store.as_ref())?;
         self.suspects

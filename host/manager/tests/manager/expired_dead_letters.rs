@@ -154,6 +154,23 @@ fn a_resent_dead_letter_is_not_imported_to_the_queue_where_it_failed() {
 }
 
 #[test]
+fn dead_letters_on_a_former_backout_queue_stay_listed_and_keep_their_alarm() {
+    let mut rig = Rig::new();
+    rig.define("failed", &[("trigger", "none")]);
+    rig.plugin("q", &[], &[("q", &[("backout-queue", "failed")])]);
+    rig.put("q", "parcel");
+    rig.run(|_| CallEnd::Failed(Failure::Reject("no".to_owned())));
+    rig.define("q", &[("backout-queue", DEAD)]);
+    let listed = |rig: &Rig| Vec::from_iter(rig.handle.dead_letters().backout_queues());
+    assert_eq!(listed(&rig), [name("failed")]);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    rig.advance(2_000);
+    assert_eq!(listed(&rig), [name("failed")]);
+    assert!(rig.alarm("queue-dead-letters").is_some());
+}
+
+#[test]
 fn a_setting_deletes_expired_dead_letters() {
     let mut rig = Rig::with(ManagerConfig {
         keeps_expired_dead_letters: false,

@@ -21,6 +21,7 @@ use crate::queues::QueueState;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::channels::ChannelTable;
 use crate::scheduler::context::Context;
+use crate::scheduler::dead_letter_alarms::{former_holder, former_holder_row};
 use crate::scheduler::declared;
 use crate::scheduler::homes::holds::home_fault;
 use crate::scheduler::main_loop::Manager;
@@ -141,6 +142,10 @@ impl Manager {
         let attributes = definition.resolve();
         let before = self.cx.catalog.queues.get(name);
         let before = before.map(|entry| Arc::clone(&entry.attributes));
+        let backout = attributes.backout_queue.as_ref();
+        if let Some(holder) = former_holder(&self.cx.catalog, name, backout) {
+            self.shared.failing.keep_holder(&holder);
+        }
         self.cx.catalog.queues.define(name, definition);
         self.update_memberships(name, now);
         let (schedule, wall) = (attributes.schedule.as_deref(), self.shared.to_wall(now));
@@ -221,6 +226,7 @@ impl Manager {
             rows.extend([delete(RecordKind::Queue), delete(RecordKind::Control)]);
             rows.extend(self.schedules.change(name, None, now));
             rows.extend(self.homes.deletion(name));
+            rows.extend(self.dead_letters.deletion(&self.cx.catalog, name));
             rows.extend(declared::row_deletion(&self.shared, name));
         }
         let staged = queues.iter().fold(Staged::write(rows), Staged::freezing);
@@ -234,6 +240,9 @@ impl Manager {
 
     fn forget_queue(&mut self, name: &QueueName, now: Timestamp) {
         self.schedules.define(name, None, now);
+        if let Some(holder) = former_holder(&self.cx.catalog, name, None) {
+            self.shared.failing.keep_holder(&holder);
+        }
         if let Some(mut entry) = self.cx.catalog.queues.remove(name) {
             let raised = entry.watch.take_raised().into_iter();
             let cleared = raised.filter_map(|alarm| Change::between(alarm, true, None));
@@ -301,6 +310,8 @@ pub(super) fn queue_rows(
     let attributes = definition.resolve();
     let schedule = attributes.schedule.as_deref();
     let mut rows = vec![queue_row(name, definition, paused)];
+    let former = former_holder(catalog, name, attributes.backout_queue.as_ref());
+    rows.extend(former.as_ref().map(former_holder_row));
     rows.extend(schedules.change(name, schedule, catalog.shared.to_wall(now)));
     if let Some(entry) = catalog.queues.get(name) {
         let mut gate = entry.gate.clone();
