@@ -43,8 +43,8 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// Adds a copy for each of the message's queues to `unit`. A queue that was deleted since the
-    /// message was routed gets none.
+    /// Adds one put to `unit` for each queue that the message was routed to. Queues that were
+    /// deleted since then are skipped.
     ///
     /// # Errors
     /// The reason why one of the queues refuses the message. No copy is added then.

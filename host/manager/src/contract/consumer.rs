@@ -135,8 +135,8 @@ pub enum ConsumerState {
     NotReading,
     /// The client's token has used up its share of the memory for unacknowledged messages.
     AtShare,
-    /// The client is processing a message that was lost with an earlier connection, and the next
-    /// message is another such message.
+    /// The consumer gets one message at a time. These messages were unacknowledged when an earlier
+    /// connection broke, so one of them may be crashing the client.
     Isolating,
     /// The queue has a single active consumer, and it is another one.
     Standby,

@@ -50,7 +50,7 @@ impl DatabaseDefinitions {
             .collect()
     }
 
-    /// Returns a database's attributes if the database admits the process.
+    /// Returns a database's attributes if its attribute `processes` lists the process.
     pub(crate) fn for_process(
         &self,
         name: &DatabaseName,

@@ -64,7 +64,7 @@ impl Homes {
 pub(crate) fn moving(queue: &QueueName) -> ApiError {
     let text = format!(
         "queue \"{queue}\" is moving to another queue manager, so the request had no effect; try \
-         again, or run \"oncue queue home {queue}\" on its home queue manager"
+         again when the move has finished; \"oncue queue home {queue}\" shows its progress"
     );
     ApiError::new(Code::QueueMoving, text)
 }

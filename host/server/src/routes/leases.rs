@@ -64,7 +64,7 @@ pub(super) fn routes() -> Routes {
             description = "Send `application/json` to get the message as JSON. Without it, the \
                            response is the message's own body, which may be JSON of any shape"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context, which is linked from the messages' traces")
+            description = "The caller's trace context. Each message's span gets a link to it")
     ),
     responses(
         (status = 200, description = "One message, or a list", content(
@@ -221,7 +221,7 @@ pub(super) fn caller(headers: &HeaderMap) -> Option<TraceContext> {
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context, which is linked from the message's trace")
+            description = "The caller's trace context. The message's span gets a link to it")
     ),
     responses((status = 204, description = "The message was removed"), Common, Absent, Conflict)
 )]
@@ -244,7 +244,7 @@ async fn ack_lease(
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context, which is linked from the message's trace")
+            description = "The caller's trace context. The message's span gets a link to it")
     ),
     request_body(content = Option<NackRequest>, description = "May be empty"),
     responses(

@@ -29,7 +29,7 @@ pub(super) fn routes() -> Routes {
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context, which is linked from the message's trace")
+            description = "The caller's trace context. The message's span gets a link to it")
     ),
     responses(
         (status = 204, description = "The message can be delivered again"),
@@ -55,7 +55,7 @@ async fn return_lease(
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context, which is linked from the message's trace")
+            description = "The caller's trace context. The message's span gets a link to it")
     ),
     request_body(content = Option<RejectRequest>, description = "May be empty"),
     responses(
@@ -93,7 +93,7 @@ async fn reject_lease(
 #[utoipa::path(
     post, path = "/v1/leases/settle", tag = "leases",
     params(("traceparent" = Option<String>, Header,
-        description = "The caller's trace context, which is linked from the messages' traces")),
+        description = "The caller's trace context. Each message's span gets a link to it")),
     request_body = SettlementSchema,
     responses(
         (status = 200, description = "Everything is durable", body = UnitAnswerJson),

@@ -81,7 +81,7 @@ impl Manager {
         if let Some((moving, _)) = moves.iter().find(|(_, it)| it.record.other == name) {
             let text = format!(
                 "the move of queue \"{moving}\" needs channel \"{name}\"; wait for the move to \
-                 finish, or end it with --force"
+                 finish, or abandon it by running \"oncue queue move\" with --force"
             );
             return Err(ApiError::new(Code::QueueInUse, text));
         }
