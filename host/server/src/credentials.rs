@@ -66,9 +66,10 @@ pub fn session_cookie(id: Option<&str>, is_secure: bool) -> String {
 /// Returns the value of a cookie, if the request carries it exactly once.
 pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers.get_all(header::COOKIE).iter();
+    // Split first, because another application's cookie may contain any bytes.
     let pairs = lines
-        .filter_map(|line| line.to_str().ok())
-        .flat_map(|line| line.split(';'));
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'))
+        .filter_map(|pair| str::from_utf8(pair).ok());
     let mut found = pairs.filter_map(|pair| {
         let (its, value) = pair.split_once('=')?;
         (its.trim() == name).then(|| value.trim())

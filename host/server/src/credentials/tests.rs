@@ -212,3 +212,10 @@ fn a_cookie_that_stands_twice_is_none() {
     headers.append(header::COOKIE, HeaderValue::from_static("a=3"));
     check(&headers, None);
 }
+
+#[test]
+fn another_cookie_with_any_bytes_does_not_hide_the_session() {
+    let line = header::HeaderValue::from_bytes(b"name=\xe4; oncue-session=abc").unwrap();
+    let headers = HeaderMap::from_iter([(header::COOKIE, line)]);
+    assert_eq!(session_id(&headers, false), Some("abc"));
+}
