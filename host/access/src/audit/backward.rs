@@ -74,7 +74,8 @@ impl BackwardScan<'_> {
             if self.left == 0 {
                 return stop(end);
             }
-            let start = end.saturating_sub(CHUNK.min(self.left));
+            // Always read a whole chunk, because a shorter one might not hold a complete line.
+            let start = end.saturating_sub(CHUNK);
             let mut bytes = Vec::new();
             part.file.seek(SeekFrom::Start(start))?;
             (&part.file).take(end - start).read_to_end(&mut bytes)?;

@@ -12,7 +12,7 @@ mod retention;
 
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -69,6 +69,24 @@ struct AuditInner {
 struct Open {
     file: File,
     length: u64,
+    /// Whether the file may end with a partial line, left by a failed write or a power failure.
+    may_be_torn: bool,
+}
+
+impl Open {
+    /// Terminates a partial last line, which would otherwise make the next entry unreadable too.
+    fn end_partial_line(&mut self) -> io::Result<()> {
+        self.length = self.file.metadata()?.len();
+        let mut last = *b"\n";
+        if let Some(offset) = self.length.checked_sub(1) {
+            self.file.read_exact_at(&mut last, offset)?;
+        }
+        if last[0] != b'\n' {
+            self.file.write_all(b"\n")?;
+            self.length += 1;
+        }
+        Ok(())
+    }
 }
 
 impl Audit {
@@ -116,7 +134,11 @@ impl Audit {
         if open.length > 0 && open.length + length > self.0.file_bytes {
             *open = rotate(&self.0.directory, self.0.file_bytes)?;
         }
+        if std::mem::replace(&mut open.may_be_torn, true) {
+            open.end_partial_line()?;
+        }
         open.file.write_all(line)?;
+        open.may_be_torn = false;
         open.length += length;
         Ok(())
     }
@@ -129,9 +151,14 @@ impl Audit {
 
 fn open(path: &Path) -> io::Result<Open> {
     let mut options = File::options();
-    let file = options.append(true).create(true).mode(0o600).open(path)?;
+    options.read(true).append(true).create(true).mode(0o600);
+    let file = options.open(path)?;
     let length = file.metadata()?.len();
-    Ok(Open { file, length })
+    Ok(Open {
+        file,
+        length,
+        may_be_torn: true,
+    })
 }
 
 /// Returns the path of an audit file. Number 0 is the current file.
@@ -145,6 +172,12 @@ fn path_of(directory: &Path, number: usize) -> PathBuf {
 /// Rotates the audit files and opens a new current file. The two oldest files are merged into one
 /// of at most `file_bytes`.
 fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
+    let current = path_of(directory, 0);
+    // An earlier rotation renamed the files but could not create the new one, for example for lack
+    // of file descriptors. Renaming them again would drop one more file for every entry.
+    if !current.try_exists()? {
+        return open(&current);
+    }
     let [oldest, newer] = [FILES - 1, FILES - 2].map(|number| path_of(directory, number));
     if let Err(error) = retention::merge(&oldest, &newer, file_bytes) {
         // On a full disk, dropping the file is what makes room for new entries.
@@ -161,7 +194,7 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
             _ => {}
         }
     }
-    open(&path_of(directory, 0))
+    open(&current)
 }
 
 #[cfg(test)]

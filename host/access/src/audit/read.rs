@@ -222,6 +222,8 @@ fn forward(parts: &mut [AuditFile], offset: u64, query: &AuditQuery) -> io::Resu
             file: part.inode,
             offset: start,
         };
+        // Only whole lines are read, so `left` rarely reaches zero even if the limit is hit.
+        let exceeds_limit = part.length - start > left;
         let bytes = lines(part, start, left)?;
         left -= bytes.len() as u64;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -232,7 +234,7 @@ fn forward(parts: &mut [AuditFile], offset: u64, query: &AuditQuery) -> io::Resu
             let entry = entry(line).filter(|entry| time_of(entry) >= since);
             entries.extend(entry.filter(|entry| query.wanted.is(entry)));
         }
-        if next.offset < part.length && left == 0 {
+        if exceeds_limit {
             return Ok(AuditEntries::forward(entries, next, true));
         }
     }

@@ -240,3 +240,46 @@ fn a_flood_from_one_caller_displaces_only_its_own_entries() {
     assert!(newest.len() < 300, "{}", newest.len());
     assert_eq!(kept[3..], newest);
 }
+
+#[test]
+fn a_forward_query_resumes_where_it_reached_the_scan_limit() {
+    let folder = tempfile::tempdir().expect("a directory");
+    // The first two files together exceed what one query scans.
+    for (number, padding, time) in [(2, 9 << 20, 1), (1, 9 << 20, 2), (0, 0, 3)] {
+        let file = File::create(path_of(folder.path(), number)).expect("created");
+        let line = serde_json::to_string(&entry(time)).expect("encoded");
+        file.write_all_at(format!("\n{line}\n").as_bytes(), padding)
+            .expect("written");
+    }
+    let mut wanted = AuditQuery {
+        since: Some(0),
+        ..query(9)
+    };
+    let first = read(folder.path(), &wanted).expect("readable");
+    assert_eq!(objects(&first), ["q-1"]);
+    assert!(first.more);
+    wanted.cursor = Some(first.next);
+    let second = read(folder.path(), &wanted).expect("readable");
+    assert_eq!(objects(&second), ["q-2", "q-3"]);
+    assert!(!second.more);
+}
+
+#[test]
+fn an_entry_after_a_partial_line_is_readable() {
+    let folder = tempfile::tempdir().expect("a directory");
+    std::fs::write(folder.path().join(FILE), "{\"time\":").expect("written");
+    let audit = Audit::with(folder.path().to_owned(), 1 << 20).expect("opened");
+    audit.note(&entry(1));
+    let page = read(audit.directory(), &query(9)).expect("readable");
+    assert_eq!(objects(&page), ["q-1"]);
+}
+
+#[test]
+fn an_interrupted_rotation_does_not_shift_the_files_again() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let rotated = path_of(folder.path(), 1);
+    std::fs::write(&rotated, "{}\n").expect("written");
+    rotate(folder.path(), 200).expect("rotated");
+    assert!(rotated.exists());
+    assert!(folder.path().join(FILE).exists());
+}
