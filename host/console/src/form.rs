@@ -9,7 +9,7 @@ use oncue_server::web::{App, Payload, Problem, essence, parse};
 
 use super::frame::NOTE;
 use super::page::{PageError, not_done};
-use super::params::Params;
+use super::params::{MAX_FIELDS, Params};
 use super::viewer::Viewer;
 use super::{csrf, multipart};
 
@@ -73,8 +73,7 @@ impl Form {
             if kind == MULTIPART {
                 return Self::with_files(&bytes, &content_type);
             }
-            let fields = Params::parse(&bytes);
-            Ok(Self { fields, file: None })
+            Self::url_encoded(&bytes)
         });
         let form = form.await??;
         let carried = form.text(csrf::FIELD);
@@ -88,6 +87,19 @@ impl Form {
             return Err(Problem::new(Code::ForeignOrigin, detail).into());
         }
         Ok((form, payload))
+    }
+
+    /// Parses a URL-encoded body. A form with too many fields is rejected, because dropping a field
+    /// could widen the selection of messages to discard.
+    fn url_encoded(bytes: &[u8]) -> Result<Self, PageError> {
+        if Params::has_too_many_fields(bytes) {
+            let detail = format!(
+                "nothing was done: the form has more than {MAX_FIELDS} fields; select fewer items"
+            );
+            return Err(Problem::new(Code::InvalidParameter, detail).into());
+        }
+        let fields = Params::parse(bytes);
+        Ok(Self { fields, file: None })
     }
 
     /// Parses a `multipart/form-data` body.
@@ -189,6 +201,13 @@ mod tests {
             let form = Form::of(&format!("back={encoded}"));
             assert_eq!(return_path(&form, "/"), path, "{named}");
         }
+    }
+
+    #[test]
+    fn a_form_with_too_many_fields_is_rejected() {
+        let full = "id=1&".repeat(MAX_FIELDS);
+        assert!(Form::url_encoded(full.as_bytes()).is_ok());
+        assert!(Form::url_encoded(format!("{full}scope=picked").as_bytes()).is_err());
     }
 
     #[test]

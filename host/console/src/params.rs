@@ -9,7 +9,7 @@ use oncue_server::web::QUERY_VALUE;
 use percent_encoding::utf8_percent_encode;
 
 /// The maximum number of fields parsed. A redrive form has one field per selected message.
-const MAX_FIELDS: usize = 2_000;
+pub(super) const MAX_FIELDS: usize = 2_000;
 
 /// The name-value pairs of a query string or form.
 #[derive(Debug, Default)]
@@ -21,7 +21,12 @@ impl Params {
         Self(fields)
     }
 
-    /// Parses URL-encoded text such as `a=1&b=2`.
+    /// Returns whether [`Self::parse`] would drop some of the fields in `text`.
+    pub(super) fn has_too_many_fields(text: &[u8]) -> bool {
+        form_urlencoded::parse(text).nth(MAX_FIELDS).is_some()
+    }
+
+    /// Parses URL-encoded text such as `a=1&b=2`, up to [`MAX_FIELDS`] fields.
     pub(super) fn parse(text: &[u8]) -> Self {
         let fields = form_urlencoded::parse(text).take(MAX_FIELDS);
         Self(
