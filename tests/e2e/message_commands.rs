@@ -285,3 +285,26 @@ fn redrive_all_moves_a_message_that_fails_again_at_once_only_once() {
     let result: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!(result["redriven"], 21);
 }
+
+#[test]
+fn an_export_and_an_import_keep_a_group_in_order() {
+    let (_home, host) = with_queues();
+    for step in ["1", "2", "3"] {
+        let put = ["put", "q", step, "--group", "g", "--priority", step];
+        done(&host, &put);
+        let got = host.post("/v1/queues/q/get", &[]).expect(200);
+        let lease = got.header("oncue-lease").expect("a lease").to_owned();
+        host.post(&format!("/v1/leases/{lease}/nack"), &[])
+            .expect(204);
+    }
+    // A discard with `--max` takes the oldest, so an export must take the same messages.
+    let oldest = json_of(&host, &["dlq", "export", "--max", "1"]);
+    assert_eq!(oldest["body"], "1");
+    let export = done(&host, &["dlq", "export"]);
+    done(&host, &["dlq", "discard", "--all", "--yes"]);
+    assert_eq!(with_input(&host, &["dlq", "import", "-"], &export).0, 0);
+    done(&host, &["dlq", "redrive", "--all"]);
+    for step in ["1", "2", "3"] {
+        assert_eq!(done(&host, &["get", "q"]).trim_end(), step);
+    }
+}

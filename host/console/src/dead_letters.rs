@@ -1,6 +1,8 @@
 //! The dead letters page, which groups and lists dead letters, and can redrive, discard or export
 //! them.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
 use axum::Extension;
 use axum::body::Body;
@@ -9,7 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_access::identity::Right;
 use oncue_core::code::Code;
-use oncue_core::message::MessageId;
+use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_manager::api::{Browsed, DeadLetterFilter, DeadLettersDone};
@@ -39,6 +41,9 @@ const MAX_SCANNED: usize = 10_000;
 
 /// The number of dead letters read from the store per batch.
 const BATCH: usize = 500;
+
+/// The maximum number of message ids that an export holds in memory.
+const EXPORT_IDS: usize = 100_000;
 
 /// The number of export lines buffered for a slow client.
 const WAITING_LINES: usize = 2;
@@ -403,6 +408,35 @@ pub(super) async fn export(viewer: Viewer, params: Params) -> PageResult {
     Ok((headers, Body::from_stream(Parts(receiver))).into_response())
 }
 
+/// Returns the ids of the oldest [`EXPORT_IDS`] dead letters that match `filter` and arrived later
+/// than `after`, in arrival order.
+async fn oldest(
+    reader: &DeadLetterReader,
+    filter: &DeadLetterFilter,
+    after: Option<Sequence>,
+) -> Result<Vec<MessageId>, PageError> {
+    let (mut ids, mut cursor) = (BTreeMap::new(), None);
+    loop {
+        let (reader, from) = (reader.clone(), cursor);
+        let part = run_blocking(move || reader.page(from, BATCH)).await??;
+        for row in part.messages.iter().filter(|row| filter.wants(row)) {
+            let id = row.message.header.id;
+            if after.is_none_or(|after| id.sequence > after) {
+                ids.insert(id.sequence, id);
+            }
+            if ids.len() > EXPORT_IDS {
+                ids.pop_last();
+            }
+        }
+        cursor = part.next;
+        if cursor.is_none() {
+            return Ok(ids.into_values().collect());
+        }
+    }
+}
+
+/// Writes the dead letters in arrival order. The store lists them by priority, but an import
+/// assigns new ids in the order of the file, which would reorder the messages of a group.
 async fn write(
     viewer: &Viewer,
     reader: &DeadLetterReader,
@@ -410,11 +444,14 @@ async fn write(
     sender: &mpsc::Sender<Result<Bytes, std::io::Error>>,
 ) -> Result<(), PageError> {
     let filter = asked.filter();
-    let mut cursor = None;
+    let mut after = None;
     loop {
-        let (reader, from) = (reader.clone(), cursor);
-        let part = run_blocking(move || reader.page(from, BATCH)).await??;
-        for row in part.messages.iter().filter(|row| filter.wants(row)) {
+        let ids = oldest(reader, &filter, after).await?;
+        for &id in &ids {
+            let reader = reader.clone();
+            let Some(row) = run_blocking(move || reader.find(id)).await?? else {
+                continue;
+            };
             let place = MessageContext {
                 queue: &asked.queue,
                 state: Some(row.state),
@@ -423,7 +460,6 @@ async fn write(
             };
             let line = JsonAnswer::new(Shape::Line, [(&row.message, place)]);
             if line.omits_body() {
-                let id = row.message.header.id;
                 let detail = format!(
                     "message {id} is too large for the console's export; use \"oncue dlq export\""
                 );
@@ -434,9 +470,9 @@ async fn write(
                 return Ok(());
             }
         }
-        cursor = part.next;
-        if cursor.is_none() {
+        if ids.len() < EXPORT_IDS {
             return Ok(());
         }
+        after = ids.last().map(|id| id.sequence);
     }
 }

@@ -616,3 +616,19 @@ async fn dead_letters_are_exported_a_line_each() {
         .await
         .is(404);
 }
+
+#[tokio::test]
+async fn an_export_lists_dead_letters_in_arrival_order() {
+    let server = Server::start().await;
+    dead_letters(&server, "a", 0).await;
+    for step in ["1", "2", "3"] {
+        server.put("a", &[("oncue-priority", step)], step).await;
+        let got = server.post("/v1/queues/a/get").await.is(200);
+        let token = got.header("oncue-lease").to_owned();
+        server.post(&format!("/v1/leases/{token}/nack")).await;
+    }
+    let file = get(&server, "/dead-letters/export").await.is(200);
+    let parse = |line| serde_json::from_str::<serde_json::Value>(line).expect("JSON");
+    let bodies = Vec::from_iter(file.text.lines().map(|line| parse(line)["body"].clone()));
+    assert_eq!(bodies, ["1", "2", "3"]);
+}

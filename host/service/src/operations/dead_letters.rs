@@ -2,9 +2,13 @@
 
 use oncue_access::audit::Entry;
 use oncue_access::identity::Right;
+use oncue_core::code::Code;
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_manager::Handle;
-use oncue_manager::api::{DeadLetterFilter, DeadLettersDone, ExportedLetter, Imported, Page};
+use oncue_manager::api::{
+    Browsed, DeadLetterFilter, DeadLettersDone, ExportedLetter, Imported, Page,
+};
 use oncue_manager::contract::status::DeadLettersView;
 use tokio::sync::watch;
 
@@ -35,6 +39,14 @@ impl DeadLetterReader {
         self.handle
             .messages()
             .browse(&self.queue, cursor, max, false)
+    }
+
+    /// Reads one message. Returns `None` if it is no longer on the queue.
+    pub fn find(&self, id: MessageId) -> Result<Option<Browsed>> {
+        match self.handle.messages().peek(&self.queue, id) {
+            Err(error) if error.code == Code::UnknownMessage => Ok(None),
+            found => found.map(Some),
+        }
     }
 }
 

@@ -1,16 +1,18 @@
 //! `dlq export`: writes dead letters with their bodies as JSON lines.
 
+use std::collections::BinaryHeap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::Context as _;
+use oncue_core::message::{MessageId, Sequence};
 use oncue_core::printable::escape_json;
 use oncue_terminal::exit::{Exit, Failure};
 use serde_json::{Value, json};
 
 use super::{each, holders};
-use crate::args::dead_letters::ExportArgs;
+use crate::args::dead_letters::{ExportArgs, SelectionArgs};
 use crate::client::Request;
 use crate::commands::{Context, done, message, messages};
 
@@ -74,28 +76,50 @@ fn write_all(
     args: &ExportArgs,
     mut line: impl FnMut(&str) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
-    let selection = &args.selection;
-    let holders = holders::find(context, &selection.holder, selection.filter.from.as_ref())?;
-    let most = selection.filter.max.map_or(u64::MAX, u64::from);
-    let wanted: Vec<String> = selection.id.iter().map(ToString::to_string).collect();
     let mut exported = 0;
+    for (_, id, queue) in select(context, &args.selection)? {
+        if let Some(whole) = whole(context, &queue, &id)? {
+            line(&escape_json(&whole.to_string()))?;
+            exported += 1;
+        }
+        context
+            .screen
+            .progress(|| format!("exported {exported} ..."));
+    }
+    Ok(exported)
+}
+
+/// The position of a dead letter in arrival order, its id, and the queue that holds it.
+type Selected = (Option<Sequence>, String, String);
+
+/// Returns the selected dead letters in arrival order. The host lists them by priority, but an
+/// import assigns new ids in the order of the file, which would reorder the messages of a group.
+fn select(context: &Context, selection: &SelectionArgs) -> Result<Vec<Selected>, Failure> {
+    let holders = holders::find(context, &selection.holder, selection.filter.from.as_ref())?;
+    let most = selection.filter.max.map_or(usize::MAX, |max| max as usize);
+    let wanted: Vec<String> = selection.id.iter().map(ToString::to_string).collect();
+    let mut selected: Vec<Selected> = Vec::new();
     holders::each(context, &holders, |queue| {
+        // `--max` takes the oldest of each queue in turn, as a discard does. Otherwise a discard
+        // with the same arguments would delete messages that are not in the export.
+        let left = most - selected.len();
+        let mut oldest = BinaryHeap::new();
         let request = || Request::get(&["queues", queue, "messages"]);
         each(context, request, &selection.filter, |_, message| {
-            let is_wanted = wanted.is_empty() || wanted.contains(&message.id);
-            if is_wanted && exported < most {
-                if let Some(whole) = whole(context, queue, &message.id)? {
-                    line(&escape_json(&whole.to_string()))?;
-                    exported += 1;
+            if wanted.is_empty() || wanted.contains(&message.id) {
+                let sequence = message.id.parse::<MessageId>().ok().map(|id| id.sequence);
+                oldest.push((sequence, message.id.clone(), queue.to_owned()));
+                if oldest.len() > left {
+                    oldest.pop();
                 }
-                context
-                    .screen
-                    .progress(|| format!("exported {exported} ..."));
             }
-            Ok(exported < most)
-        })
+            Ok(left > 0)
+        })?;
+        selected.extend(oldest);
+        Ok(())
     })?;
-    Ok(exported)
+    selected.sort_unstable();
+    Ok(selected)
 }
 
 /// Fetches a message with its full body. Returns `None` if it has been removed in the meantime.
