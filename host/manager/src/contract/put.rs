@@ -29,10 +29,13 @@ pub const IMPORT_KEY_PREFIX: &str = "oncue-import:";
 /// could use one would make the schedule skip that run as a duplicate.
 pub(crate) const SCHEDULE_KEY_PREFIX: &str = "oncue.schedule/";
 
+/// The prefix of the idempotency key that a handler's request uses if its usual key is taken.
+pub(crate) const REQUEST_KEY_PREFIX: &str = "oncue.request/";
+
 /// Returns the prefix of an idempotency key if only the manager may use that prefix.
 #[must_use]
 pub fn reserved_key_prefix(key: &str) -> Option<&'static str> {
-    [IMPORT_KEY_PREFIX, SCHEDULE_KEY_PREFIX]
+    [IMPORT_KEY_PREFIX, SCHEDULE_KEY_PREFIX, REQUEST_KEY_PREFIX]
         .into_iter()
         .find(|prefix| key.starts_with(*prefix))
 }
@@ -248,10 +251,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_producer_may_use_the_key_of_an_import_or_a_schedule() {
+    fn no_producer_may_use_the_key_of_an_import_a_schedule_or_a_request() {
         for (key, is_valid) in [
             ("oncue-import:1", false),
             ("oncue.schedule/1800000000000", false),
+            ("oncue.request/7/1/charge", false),
             ("my-oncue-import:1", true),
         ] {
             let options = PutOptions {

@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use oncue_core::code::Code;
 use oncue_core::definition::{ProcessAttributes, QueueAttributes};
 use oncue_core::home::{Move, MovePhase};
-use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
-use oncue_store::StoreError;
+use oncue_store::{KnownKey, StoreError};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
@@ -141,14 +140,14 @@ impl ManagerState {
         &self,
         queue: &QueueName,
         key: &str,
-    ) -> Result<Option<MessageId>, StoreError> {
+    ) -> Result<Option<KnownKey>, StoreError> {
         let channels = self.channels.all();
         let abroad = channels
             .iter()
             .map(|it| (&it.queue, scoped_key(&queue.at(&it.name), key)));
         for (holder, key) in std::iter::once((queue, key.to_owned())).chain(abroad) {
             if let Some(known) = self.store.key(holder, &key, self.now())? {
-                return Ok(Some(known.id));
+                return Ok(Some(known));
             }
         }
         Ok(None)

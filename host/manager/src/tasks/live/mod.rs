@@ -10,6 +10,7 @@ mod mode;
 pub(super) mod pipeline;
 pub(super) mod polling;
 mod recording;
+mod request_keys;
 mod requests;
 mod rollout;
 pub(super) mod session;

@@ -18,6 +18,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
+use super::request_keys::Requester;
 use super::session::LiveSession;
 use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
@@ -217,33 +218,37 @@ impl LiveSession {
         }
         let (mut put, sending) =
             self.build_put(&unit, route, request, true, || self.next_put_id())?;
-        let key = match unit.input {
+        let name = match unit.input {
             Some(input) => {
                 unit.requests += 1;
-                format!("request/{input}/{}", unit.requests)
+                format!("{input}/{}", unit.requests)
             }
             None => {
                 let ordinal = self.requests.fetch_add(1, Ordering::Relaxed);
-                format!("request/task/{}/{ordinal}", self.spec.id)
+                format!("task/{}/{ordinal}", self.spec.id)
             }
         };
+        let requester = Requester {
+            process: self.spec.process.as_str(),
+            queue: self.spec.queue.as_str(),
+        };
         // Moving a queue changes its route, but a key stays on the queue that accepted the put.
-        let target = route.target().local();
-        if self.shared.homes.is_used() && self.shared.has_home(&target) {
-            let known = self.shared.find_key_on_any_route(&target, &key);
-            if let Some(id) = known? {
-                return Ok(PreparedRequest::Known(id));
-            }
-        }
-        let key = route.key(&key).into_owned();
-        if let Err(refusal) = check_accepts(route, attributes, put.header.size) {
+        let (shared, target) = (&self.shared, route.target().local());
+        let has_home = shared.homes.is_used() && shared.has_home(&target);
+        let (key, known) = requester.key(&name, |key| match has_home {
+            true => shared.find_key_on_any_route(&target, key),
+            false => shared.store.key(&put.queue, &route.key(key), shared.now()),
+        })?;
+        match &known {
+            Some(known) if has_home => return Ok(PreparedRequest::Known(known.id)),
             // An earlier attempt may have put the request before the queue was altered.
-            let known = self.shared.store.key(&put.queue, &key, self.shared.now());
-            known.ok().flatten().ok_or(refusal)?;
+            Some(_) => {}
+            None => check_accepts(route, attributes, put.header.size)?,
         }
         put.key = Some(IdempotencyKey {
-            key,
-            body_digest: None,
+            key: route.key(&key).into_owned(),
+            // A retry has no digest, so that it cannot conflict with the stored one.
+            body_digest: known.is_none().then(|| requester.digest()),
             until: self.shared.now().after(REQUEST_KEY_LIFE),
         });
         if put.dead_letter.is_none() {
