@@ -435,3 +435,15 @@ pub(crate) fn trusting(authority: &Path) -> ureq::tls::TlsConfig {
         ));
     tls.build()
 }
+
+#[test]
+fn a_revocation_addressed_to_a_url_leaves_the_local_token_alone() {
+    let home = Dirs::new();
+    let create = ["token", "create", "ci", "--role", "admin"];
+    assert_eq!(run(&home, &create, &[]).0, 0);
+    let url = crate::closed_port::url();
+    let (code, _, err) = run(&home, &["token", "revoke", "ci", "--url", &url], &[]);
+    assert!(code == 2 && err.contains("--data-dir"), "{err}");
+    let (code, _, err) = run(&home, &["token", "revoke", "ci"], &[]);
+    assert!(code == 0 && err.contains("data/tokens.toml"), "{err}");
+}

@@ -9,7 +9,7 @@ use oncue_core::code::Code;
 use oncue_daemon::config::{Config, TOKEN_VARIABLE};
 use oncue_daemon::home::make_data;
 use oncue_manager::{Clock as _, SystemClock};
-use oncue_terminal::exit::Failure;
+use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table};
 use oncue_terminal::render::time::format_timestamp;
 use serde_json::{Value, json};
@@ -22,8 +22,17 @@ use crate::args::token::{CreateArgs, DataArgs, TokenCommand};
 pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Result<(), Failure> {
     let path = |data: &DataArgs| -> Result<PathBuf, Failure> {
         let mut flags = cli.globals.flags();
+        let has_url = flags.iter().any(|(name, _)| *name == "url");
         flags.extend(data.flags());
         let config = Config::load(flags, cli.globals.config.as_deref())?;
+        // Revoking a token of the same name in ./data would report success while the token of the
+        // host at that URL keeps working.
+        if has_url && !config.is_set("data-dir") && matches!(command, TokenCommand::Revoke(_)) {
+            let message = "no token was revoked, because this command changes a data directory \
+                           and does not use --url; run it on the host's machine with --data-dir, \
+                           or revoke the token in the host's console";
+            return Err(Failure::new(Exit::Usage, message));
+        }
         Ok(Tokens::path(Path::new(config.text("data-dir"))))
     };
     match command {
@@ -218,8 +227,8 @@ fn revoke(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     } else {
         String::new()
     };
-    context
-        .screen
-        .say(&format!("token \"{name}\" is revoked{then}"));
+    let file = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let message = format!("token \"{name}\" is revoked in {}{then}", file.display());
+    context.screen.say(&message);
     Ok(())
 }
