@@ -107,7 +107,7 @@ const CONSUMER_SITUATIONS: [&str; 6] = [
     "lost twice",
     "redelivered",
     "rolled back",
-    "transaction refused",
+    "transaction waits",
 ];
 
 fn pass(mode: Mode, seed: u64) -> Run {

@@ -179,12 +179,7 @@ impl Manager {
             } => {
                 // The start is retried every second, so log only when the reason changes.
                 let known = self.cx.catalog.queues.get(queue).and_then(|it| it.reason);
-                // Clients consume the queues that they declare, and may declare thousands.
-                let is_expected = || {
-                    matches!(reason, oncue_core::trigger::HoldReason::NoProcess(None))
-                        && (self.shared.queue_state(queue)).is_some_and(|it| it.declared.is_some())
-                };
-                if known != Some(reason.as_str()) && !is_expected() {
+                if known != Some(reason.as_str()) && !self.is_expected(queue, &reason) {
                     tracing::info!(%queue, %reason, "a task cannot start yet");
                 }
                 (Some(reason.as_str()), Some(retry_at))
@@ -222,6 +217,12 @@ impl Manager {
         if let Some(at) = until {
             self.notes.set_timer(queue, at);
         }
+    }
+
+    /// Returns whether a queue is held only because a client declared it and consumes it itself.
+    fn is_expected(&self, queue: &QueueName, reason: &oncue_core::trigger::HoldReason) -> bool {
+        matches!(reason, oncue_core::trigger::HoldReason::NoProcess(None))
+            && (self.shared.queue_state(queue)).is_some_and(|it| it.declared.is_some())
     }
 
     fn started(

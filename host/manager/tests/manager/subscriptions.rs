@@ -319,7 +319,7 @@ fn a_rejection_and_a_transaction_wait_for_space() {
     receiver.flush();
     assert!(events(&mut rig, &mut receiver).is_empty());
     assert!(receiver.is_stalled());
-    rig.advance(1_000);
+    rig.ask(std::future::poll_fn(|cx| receiver.poll_flushed(cx)));
     assert!(events(&mut rig, &mut receiver).is_empty());
     assert!(!receiver.is_stalled());
     assert_eq!((rig.depth("in"), rig.depth("out")), (1, 1));

@@ -149,8 +149,11 @@ impl Client {
         let acked = jobs.iter().filter(|_| outcome == Outcome::Ack);
         let commit = self.receiver.commit(acked.map(receipt).collect(), None);
         let shared = Arc::clone(&self.shared);
+        let open = Arc::clone(&shared.transactions);
         manager.spawn(|_| async move {
-            match commit.await {
+            let result = commit.await;
+            drop(open);
+            match result {
                 Ok(_) => shared.ledger.lock().confirmed(&jobs),
                 Err(_) => shared.reach("transaction refused"),
             }

@@ -38,6 +38,8 @@ const MAX_BACKOFF: Millis = 3_000;
 struct Shared {
     ledger: Mutex<Ledger>,
     journal: SharedAuditor,
+    /// Each transaction that is being committed holds a clone.
+    transactions: Arc<()>,
 }
 
 impl Shared {
@@ -87,6 +89,7 @@ impl Consumers {
     pub(crate) fn new(plan: &Plan, layout: Layout, is_traced: bool) -> Self {
         let (setup, time) = (plan.setup, Arc::new(ManualClock::new(START)));
         let shared = Arc::new(Shared {
+            transactions: Arc::default(),
             ledger: Mutex::default(),
             journal: SharedAuditor::new(Auditor::new(setup, time.clone(), is_traced).into()),
         });
@@ -280,8 +283,15 @@ impl Consumers {
             && !self.paused.contains(queue)
             && self.clients.iter().any(|it| it.awaits(queue));
         let may_be_unread = self.clients.iter().any(|it| it.may_have_unread(queue));
+        // A transaction keeps its messages while it waits for disk space.
+        let is_committing = Arc::strong_count(&self.shared.transactions) > 1;
+        if is_committing {
+            self.shared.reach("transaction waits");
+        }
         for &(job, state) in contents {
-            let is_held = may_be_unread || self.shared.ledger.lock().job(job).holder.is_some();
+            let is_held = may_be_unread
+                || is_committing
+                || self.shared.ledger.lock().job(job).holder.is_some();
             let problem = match state {
                 MessageState::Ready if is_awaited => "waits although a consumer has credit",
                 MessageState::InUnit if !is_held => "is in flight although no client has it",
