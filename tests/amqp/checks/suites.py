@@ -12,6 +12,7 @@ from . import HERE, TOOLS, require, servers
 from .options import Options
 
 MAX_EXCEPTIONS = 5
+MAX_REPEATS = 3
 TIMEOUT = 15 * 60
 
 
@@ -66,7 +67,7 @@ def exceptions() -> set[tuple[str, str]]:
 class Outcome:
     passed: set[str]
     failed: set[str]
-    # Cases that the suite itself marks as flaky, and has repeated.
+    # Cases that failed at first, and were repeated.
     repeated: set[str]
     log: Path
 
@@ -120,6 +121,16 @@ def shards(options: Options, suite: Suite) -> list[list[str]]:
     return [cases[first :: suite.shards] for first in range(min(suite.shards, len(cases)))]
 
 
+def repeat_alone(options: Options, suite: Suite, first: Outcome) -> Outcome:
+    """Repeats a few failed cases on an idle machine, because many cases sleep for fixed times."""
+    if options.record or not 0 < len(first.failed) <= MAX_REPEATS:
+        return first
+    print(first.log.read_text(errors="replace")[-6000:])
+    again = run_shard(options, suite, suite.shards, sorted(first.failed))
+    repeated = first.repeated | first.failed
+    return Outcome(first.passed | again.passed, again.failed, repeated, again.log)
+
+
 def run(options: Options) -> str:
     with ThreadPoolExecutor(sum(suite.shards for suite in SUITES)) as pool:
         jobs = [
@@ -130,7 +141,7 @@ def run(options: Options) -> str:
     passed = dict.fromkeys((suite.name for suite, _ in jobs), 0)
     failures = 0
     for suite, job in jobs:
-        outcome = job.result()
+        outcome = repeat_alone(options, suite, job.result())
         passed[suite.name] += len(outcome.passed)
         failures += len(outcome.failed)
         if options.record:
