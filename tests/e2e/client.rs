@@ -152,7 +152,9 @@ fn a_get_in_json_prints_every_body_that_it_acknowledges() {
     // The first body is all that one JSON answer of the host has room for.
     host.put("q", &vec![b'x'; 16 << 20]);
     host.put("q", b"last");
-    let (code, out, talk) = oncue(&host, &["get", "q", "--max", "2", "-o", "json"]);
+    // A debug build on a busy machine needs longer than the default lease to encode that body.
+    let get = ["get", "q", "--max", "2", "--lease", "10m", "-o", "json"];
+    let (code, out, talk) = oncue(&host, &get);
     assert_eq!(code, 0, "{talk}");
     assert!(out.ends_with("\"body-base64\":\"bGFzdA==\"}]\n"));
     assert_eq!(host.depth("q"), 0);

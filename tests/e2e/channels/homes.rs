@@ -173,7 +173,7 @@ fn a_client_that_puts_notices_no_move_by_command_or_console() {
             berlin.says(
                 "queue move orders --to paris",
                 0,
-                "has its home at \"paris\"",
+                "stored at queue manager \"paris\"",
             );
             berlin.says("apply -f all.toml", 2, "would be left behind");
             let page = String::from_utf8(paris.get("/queues/orders").body).unwrap();

@@ -302,7 +302,7 @@ fn is_request(put: &Put) -> bool {
         && put
             .key
             .as_ref()
-            .is_some_and(|key| key.body_digest.is_none())
+            .is_some_and(|key| key.key.contains("request/"))
 }
 
 fn given_message(

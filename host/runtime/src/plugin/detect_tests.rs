@@ -279,7 +279,7 @@ fn the_sentence_names_the_exports_the_nearest_world_and_the_difference() {
     );
     check(
         &handler("acme:x/on-mesage@1.0.0", ON_MESSAGE),
-        &[near, "it has acme:x/on-mesage@1.0.0 in its place"],
+        &[near, "exports acme:x/on-mesage@1.0.0 instead"],
         "wrong-world",
     );
     check(
