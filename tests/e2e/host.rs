@@ -337,11 +337,15 @@ impl Host {
 
     pub fn wait_for_plugin(&self, plugin: &str, state: &str) -> Value {
         let path = format!("/v1/plugins/{plugin}");
+        let mut view = Value::Null;
         until(&format!("plugin {plugin} to be {state}"), || {
             let answer = self.get(&path);
-            answer.status == 200 && answer.json()["state"] == state
+            if answer.status == 200 {
+                view = answer.json();
+            }
+            view["state"] == state
         });
-        self.get(&path).expect(200).json()
+        view
     }
 
     /// Returns a queue's task records, newest first.

@@ -25,13 +25,13 @@ fn a_plugin_that_crashes_the_host_twice_is_quarantined_until_its_record_is_delet
     }
 
     let host = home.start_with(&["--plugin-rescan", "100ms"], &[]);
-    // The state can be visible a moment before its reason.
-    let quarantined = || host.wait_for_plugin("drain", "quarantined");
-    until("the reason", || quarantined()["reason"].is_string());
-    let plugin = quarantined();
+    let plugin = host.wait_for_plugin("drain", "quarantined");
     let reason = plugin["reason"].as_str().unwrap();
     assert!(reason.contains("plugin-crashes"), "{reason}");
-    assert_eq!(host.reason("drain"), "component-quarantined");
+    // A rescan can load the plugin again, to see whether its crash record is gone.
+    until("the hold", || {
+        host.reason("drain") == "component-quarantined"
+    });
     assert_eq!(host.depth("drain"), 1);
 
     std::fs::remove_dir_all(home.data().join("plugin-crashes")).unwrap();
