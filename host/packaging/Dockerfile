@@ -12,7 +12,7 @@
 # That is plain HTTP, published to this machine alone. For other machines mount a certificate, and set
 # ONCUE_TLS_CERT and ONCUE_TLS_KEY in the place of ONCUE_INSECURE_HTTP.
 #
-# For AMQP clients, add -p 127.0.0.1:5672:5672 -e ONCUE_AMQP_LISTEN=0.0.0.0:5672. The token is the password.
+# For AMQP clients, set ONCUE_AMQP_LISTEN to 0.0.0.0:5672 and publish that port. The token is the password.
 
 FROM rust:1.95.0-slim-bookworm AS build
 # The image's own toolchain. rust-toolchain.toml asks for targets and tools of tests beside it, which
