@@ -215,7 +215,7 @@ fn a_cookie_that_stands_twice_is_none() {
 
 #[test]
 fn another_cookie_with_any_bytes_does_not_hide_the_session() {
-    let line = header::HeaderValue::from_bytes(b"name=\xe4; oncue-session=abc").unwrap();
-    let headers = HeaderMap::from_iter([(header::COOKIE, line)]);
+    let line = header::HeaderValue::from_bytes(b"name=\xe4; oncue-session=abc");
+    let headers = HeaderMap::from_iter([(header::COOKIE, line.expect("a header"))]);
     assert_eq!(session_id(&headers, false), Some("abc"));
 }

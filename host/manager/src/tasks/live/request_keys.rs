@@ -83,9 +83,9 @@ mod tests {
             (USUAL, Some([1; 32]), (RESERVED, false)),
             (RESERVED, Some(digest("charge", "orders")), (RESERVED, true)),
         ] {
-            let id = "0".repeat(24).parse().unwrap();
+            let id = "0".repeat(24).parse().expect("an id");
             let look_up = |key: &str| Ok((key == stored).then_some(KnownKey { id, body_digest }));
-            let (key, known) = requester.key("7/1", look_up).unwrap();
+            let (key, known) = requester.key("7/1", look_up).expect("a key");
             assert_eq!((key.as_str(), known.is_some()), expected, "{body_digest:?}");
         }
     }
