@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 
 use super::handle::{Workers, stopping};
 use crate::contract::error::ApiError;
-use crate::contract::worker_protocol::{
-    Entrance, Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response,
-};
 use crate::contract::link;
 use crate::contract::waiting::FutureSet;
 use crate::contract::worker::WorkerRights;
+use crate::contract::worker_protocol::{
+    Entrance, Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response,
+};
 use crate::queues::Phase;
 use crate::tasks::remote::{Connection, RemoteHost};
 
