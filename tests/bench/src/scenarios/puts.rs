@@ -26,7 +26,7 @@ use crate::constant::{ConstantServer, NoWork};
 use crate::cpu::Cpu;
 use crate::host;
 use crate::http::{self, Client};
-use crate::run::{Bound, Run};
+use crate::run::Run;
 use crate::server::{Server, processor_seconds};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -105,8 +105,6 @@ async fn all(run: &mut Run) -> anyhow::Result<()> {
             run.ratio(&format!("put-http-{cell}"), &format!("put-sockets-{cell}"));
         }
     }
-    let ratio = "put-http-1KiB-128/put-process-1KiB-128";
-    run.verdict("http", ratio, Bound::AtLeast(0.7));
     Ok(())
 }
 

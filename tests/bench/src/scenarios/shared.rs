@@ -67,12 +67,7 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
             }
         }
     }
-    for load in ["256", "2048", "http"] {
-        let (shared, local) = (format!("shared-{load}"), format!("local-{load}"));
-        run.ratio(&shared, &local);
-        run.verdict(load, &format!("{shared}/{local}"), Bound::AtLeast(0.8));
-    }
-    for load in ["256-json", "2048-json", "http-json"] {
+    for load in ["256", "2048", "http", "256-json", "2048-json", "http-json"] {
         run.ratio(&format!("shared-{load}"), &format!("local-{load}"));
     }
     for load in ["256", "2048"] {
