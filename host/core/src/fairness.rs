@@ -5,13 +5,16 @@
 //! debt. Each round credits every queue a fixed amount of fuel, and no balance exceeds that amount.
 //! Rounds advance only when a queue in debt is actually served.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::names::QueueName;
 
 /// The amount of fuel (WebAssembly instructions) that each queue may use per scheduling round. It
 /// equals about 0.1 s of work on one core.
 pub const ROUND_PAY: i64 = 500_000_000;
+
+/// The maximum number of ready queues that are kept in a plain list, which is searched linearly.
+const UNSORTED_MAX: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
 struct Account {
@@ -36,6 +39,10 @@ struct LinePosition {
 /// each queue has used. Its memory use is bounded by the number of queues.
 #[derive(Debug, Default)]
 pub struct Fairness {
+    /// The ready queues in the order in which they became ready, as long as there are few of them.
+    /// This is the usual case, and the list is much cheaper than the B-trees below. Either this
+    /// list or `ready` is empty.
+    unsorted: VecDeque<QueueName>,
     ready: BTreeMap<QueueName, LinePosition>,
     /// Ready queues with a positive fuel balance, in the order in which they became ready.
     solvent: BTreeSet<(u64, QueueName)>,
@@ -51,9 +58,18 @@ pub struct Fairness {
 impl Fairness {
     /// Marks a queue as ready. Does nothing if it is ready already.
     pub fn push(&mut self, queue: &QueueName) {
+        if self.ready.is_empty() {
+            if self.unsorted.contains(queue) {
+                return;
+            }
+            if self.unsorted.len() < UNSORTED_MAX {
+                self.unsorted.push_back(queue.clone());
+                return;
+            }
+            self.sort();
+        }
         if !self.ready.contains_key(queue) {
-            self.arrivals += 1;
-            self.stand(queue, self.arrivals);
+            self.arrive(queue);
         }
     }
 
@@ -63,6 +79,13 @@ impl Fairness {
         reason = "the line grows between two calls, so it is no iterator"
     )]
     pub fn next(&mut self) -> Option<QueueName> {
+        if self.ready.is_empty() {
+            let first = self.unsorted.front()?;
+            if self.unsorted.len() == 1 || self.balance(first) > 0 {
+                return self.unsorted.pop_front();
+            }
+            self.sort();
+        }
         let solvent = self.solvent.pop_first().map(|(_, queue)| queue);
         let queue = solvent.or_else(|| self.debtors.pop_first().map(|(_, _, queue)| queue))?;
         self.ready.remove(&queue);
@@ -91,6 +114,7 @@ impl Fairness {
     /// Removes a deleted queue.
     pub fn forget(&mut self, queue: &QueueName) {
         self.accounts.remove(queue);
+        self.unsorted.retain(|other| other != queue);
         self.leave(queue);
     }
 
@@ -110,13 +134,13 @@ impl Fairness {
     /// Returns the number of ready queues.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.ready.len()
+        self.unsorted.len() + self.ready.len()
     }
 
     /// Returns whether no queue is ready.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.ready.is_empty()
+        self.unsorted.is_empty() && self.ready.is_empty()
     }
 
     /// Returns the scheduling round in which the queue will have a positive fuel balance again, or
@@ -127,6 +151,18 @@ impl Fairness {
             return 0;
         }
         self.round + balance.unsigned_abs() / ROUND_PAY.unsigned_abs() + 1
+    }
+
+    /// Moves the queues from the plain list to the B-trees.
+    fn sort(&mut self) {
+        while let Some(queue) = self.unsorted.pop_front() {
+            self.arrive(&queue);
+        }
+    }
+
+    fn arrive(&mut self, queue: &QueueName) {
+        self.arrivals += 1;
+        self.stand(queue, self.arrivals);
     }
 
     fn stand(&mut self, queue: &QueueName, arrival: u64) {

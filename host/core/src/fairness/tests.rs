@@ -110,6 +110,36 @@ fn nobody_saves_up() {
 }
 
 proptest! {
+    /// The order is the same as that of a scheduler which keeps every ready queue in the B-trees.
+    #[test]
+    fn the_plain_list_does_not_change_the_order(
+        steps in prop::collection::vec((0..8_u8, 0..7_u8, 0..2_000_000_000_u64), 0..80),
+    ) {
+        let (mut turns, mut sorted) = (Fairness::default(), Fairness::default());
+        for (action, index, fuel) in steps {
+            let name = queue(&format!("q{index}"));
+            match action {
+                0..=2 => {
+                    turns.push(&name);
+                    sorted.push(&name);
+                    sorted.sort();
+                }
+                3..=5 => {
+                    prop_assert_eq!(turns.next(), sorted.next());
+                }
+                6 => {
+                    turns.charge(&name, fuel);
+                    sorted.charge(&name, fuel);
+                }
+                _ => {
+                    turns.forget(&name);
+                    sorted.forget(&name);
+                }
+            }
+            prop_assert_eq!(turns.len(), sorted.len());
+        }
+    }
+
     /// Queues that are always ready burn alike, whatever their tasks cost: two of them never differ
     /// by more than the largest task and a round's pay each.
     #[test]
