@@ -112,7 +112,8 @@ impl Handle {
             let mut put = put::build(request, attributes, now, id, putter.clone())?;
             put.max_depth = Some(attributes.max_depth);
             if route.queue.declared.is_some() {
-                (self.shared).admit_put(&route.queue, &mut put, &mut queue_states.reservations)?;
+                let reservations = queue_states.reservations.get_or_insert_default();
+                (self.shared).admit_put(&route.queue, &mut put, reservations)?;
             }
             amend(&mut put, &mut unit);
             route.address(&mut put);
@@ -326,8 +327,9 @@ impl Messages<'_> {
 struct QueueStates {
     first: Option<Arc<QueueState>>,
     more: Vec<Arc<QueueState>>,
-    /// The room that the puts take up on declared queues with a length limit.
-    reservations: Reservations,
+    /// The room that the puts take up on declared queues with a length limit. It is `None` if no
+    /// put goes to a declared queue.
+    reservations: Option<Reservations>,
 }
 
 impl QueueStates {
