@@ -1,6 +1,8 @@
 //! Applies a unit of work to the model. All checks run before any change is made.
 
-use super::contents::Remembered;
+use std::cell::Cell;
+
+use super::contents::{Contents, Remembered};
 use super::entry::{Location, MessageEntry};
 use super::laid_out::{LaidOut, LaidPut};
 use super::{KnownKey, Model, TASK_ROWS_MAX_BYTES};
@@ -13,26 +15,46 @@ use crate::unit_of_work::{
     Settle, StateRead, StateWrite, TaskRow, Unit,
 };
 
-impl Lookup for &Model {
+/// Answers the queries of one unit's checks. A put is checked against its queue three times, so the
+/// most recently found queue is cached.
+struct ModelLookup<'a> {
+    model: &'a Model,
+    recent: Cell<Option<(&'a QueueName, &'a Contents)>>,
+}
+
+impl<'a> ModelLookup<'a> {
+    fn contents(&self, queue: &QueueName) -> Option<&'a Contents> {
+        if let Some((name, contents)) = self.recent.get()
+            && name == queue
+        {
+            return Some(contents);
+        }
+        let (name, contents) = self.model.queues.get_key_value(queue)?;
+        self.recent.set(Some((name, contents)));
+        Some(contents)
+    }
+}
+
+impl Lookup for ModelLookup<'_> {
     type Error = RefusedUnit;
 
     fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool {
-        Model::holds(self, owner, &settle.queue, settle.sequence)
+        self.model.holds(owner, &settle.queue, settle.sequence)
     }
 
     fn revision(&self, read: &StateRead) -> Result<Option<Revision>, RefusedUnit> {
         Ok(self
+            .model
             .state(&read.namespace, &read.key)
             .map(|(_, revision)| *revision))
     }
 
     fn has_queue(&self, queue: &QueueName) -> bool {
-        self.queues.contains_key(queue)
+        self.contents(queue).is_some()
     }
 
     fn depth(&self, queue: &QueueName) -> u64 {
-        self.queues
-            .get(queue)
+        self.contents(queue)
             .map_or(0, |contents| contents.len() as u64)
     }
 
@@ -42,11 +64,11 @@ impl Lookup for &Model {
         key: &str,
         now: Timestamp,
     ) -> Result<Option<KnownKey>, RefusedUnit> {
-        Ok(self.key(queue, key, now))
+        Ok(self.model.key(queue, key, now))
     }
 
     fn is_used(&self, queue: &QueueName, sequence: Sequence) -> Result<bool, RefusedUnit> {
-        let contents = self.queues.get(queue);
+        let contents = self.contents(queue);
         Ok(contents.is_some_and(|contents| contents.get(sequence).is_some()))
     }
 }
@@ -83,7 +105,11 @@ impl Model {
 
     fn apply(&mut self, laid: &mut LaidOut) -> Result<Receipt, RefusedUnit> {
         let puts = laid.puts.iter().map(LaidPut::view);
-        check_unit(&mut &*self, &laid.unit, puts, &mut laid.answers)?;
+        let mut lookup = ModelLookup {
+            model: self,
+            recent: Cell::new(None),
+        };
+        check_unit(&mut lookup, &laid.unit, puts, &mut laid.answers)?;
         self.check_room(laid)?;
 
         self.commit += 1;
