@@ -6,6 +6,7 @@
 //!
 //! For tests of the manager, it accepts several change sinks and can simulate a restart.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,6 +16,7 @@ use oncue_core::cursor;
 use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::message_limits::fitting_metadata;
 use oncue_core::names::QueueName;
+use oncue_core::queue::Counts;
 use oncue_core::queue::model::{self, LaidOut, Model, Over, Selection, State, Want};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit, UsedKey};
@@ -37,6 +39,11 @@ const QUEUES_PER_CALL: usize = 2;
 /// The maximum number of messages for which a take allocates space before it locks the store. Tasks
 /// take fewer than this at once.
 const MESSAGES_PER_TAKE: usize = 32;
+
+thread_local! {
+    /// An empty list of count changes, whose allocation the thread's next call reuses.
+    static SPARE_CHANGES: Cell<Vec<(QueueName, Counts)>> = const { Cell::new(Vec::new()) };
+}
 
 /// A store that keeps everything in memory.
 pub struct MemoryStore {
@@ -117,7 +124,9 @@ impl MemoryStore {
     /// A notified thread immediately tries to take the lock, so the lock is released first. This is
     /// safe because count changes may be reported in any order.
     fn run_open<T>(&self, call: impl FnOnce(&mut Inner) -> T) -> T {
-        let mut changes = Vec::with_capacity(QUEUES_PER_CALL);
+        // The spare list is unavailable while the thread exits.
+        let mut changes = SPARE_CHANGES.try_with(Cell::take).unwrap_or_default();
+        changes.reserve_exact(QUEUES_PER_CALL);
         let mut inner = self.inner.lock();
         let answer = call(&mut inner);
         inner.model.drain_changes_into(&mut changes);
@@ -129,6 +138,11 @@ impl MemoryStore {
                     sink.changed(queue, change);
                 }
             }
+        }
+        // A list that a large call has grown is freed instead.
+        if changes.capacity() <= QUEUES_PER_CALL {
+            changes.clear();
+            let _ = SPARE_CHANGES.try_with(|spare| spare.set(changes));
         }
         answer
     }
