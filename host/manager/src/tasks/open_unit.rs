@@ -270,18 +270,20 @@ impl OpenUnit {
             key,
             value,
         };
+        // Most units use no state, and even collecting an empty map is costly.
+        let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        if !self.reads.is_empty() {
+            reads.extend(std::mem::take(&mut self.reads).into_iter().map(read));
+        }
+        if !self.writes.is_empty() {
+            writes.extend(std::mem::take(&mut self.writes).into_iter().map(write));
+        }
         Unit {
             owner: Some(self.owner),
             settles,
             puts: std::mem::take(&mut self.puts),
-            reads: std::mem::take(&mut self.reads)
-                .into_iter()
-                .map(read)
-                .collect(),
-            writes: std::mem::take(&mut self.writes)
-                .into_iter()
-                .map(write)
-                .collect(),
+            reads,
+            writes,
             records,
             task: None,
             keep_tasks: None,
