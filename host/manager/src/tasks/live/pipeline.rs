@@ -543,7 +543,13 @@ impl Pipeline {
     /// Adds messages to the task's prefetch buffer. They must have been claimed under the owner id
     /// of the open unit of work.
     pub(crate) fn add_prefetched(&self, messages: Vec<Message>) {
-        self.state.lock().prefetched.extend(messages);
+        let mut state = self.state.lock();
+        if state.prefetched.is_empty() {
+            // The conversion reuses the vector's allocation and copies nothing.
+            state.prefetched = VecDeque::from(messages);
+        } else {
+            state.prefetched.extend(messages);
+        }
     }
 
     /// Returns the next prefetched message. A message that has expired meanwhile is released, so
