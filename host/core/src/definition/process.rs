@@ -295,7 +295,8 @@ impl ProcessAttributes {
     #[must_use]
     pub fn component_for(&self, process: &crate::names::ProcessName) -> String {
         if self.component.is_empty() {
-            format!("{process}.wasm")
+            let (name, extension) = (process.as_str(), ".wasm");
+            String::with_capacity(name.len() + extension.len()) + name + extension
         } else {
             self.component.clone()
         }

@@ -77,13 +77,15 @@ impl TriggerMessage {
             digest,
         } = application;
         let component = definition.component_for(process);
+        // This runs for every task, and `format!` would grow the string several times.
+        let application_id = String::with_capacity(component.len() + 1 + digest.len());
         Self {
             manager: manager.to_owned(),
             queue: queue.clone(),
             process: process.clone(),
             trigger_type: attributes.trigger,
             trigger_data: attributes.trigger_data.clone(),
-            application_id: format!("{component}@{digest}"),
+            application_id: application_id + component.as_str() + "@" + digest,
             environment_data: definition.environment_data.clone(),
             user_data: definition.user_data.clone(),
             depth: record.depth,

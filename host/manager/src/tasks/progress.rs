@@ -135,7 +135,7 @@ impl Progress {
             id: spec.id,
             queue: spec.queue.clone(),
             process: spec.process.clone(),
-            plugin: spec.component.plugin.to_string(),
+            plugin: spec.component.plugin.as_str().to_owned(),
             digest: spec.component.digest.clone(),
             worker: self.worker.clone(),
             outcome: self.outcome,
