@@ -108,7 +108,7 @@ pub struct Report {
 /// call this function again, because `max-tasks` may allow another task.
 pub fn run<S>(entry: &mut QueueEntry, ledger: &mut Ledger, ask: &Ask<'_>, start: S) -> Report
 where
-    S: FnOnce(&Start<'_>) -> Result<(), String>,
+    S: FnOnce(Start<'_>) -> Result<(), String>,
 {
     let mut trace = Trace::default();
     entry.lapse_if_empty();
@@ -207,7 +207,7 @@ enum Stop {
 impl Process<'_> {
     fn perform<S>(&mut self, mut pending: Pending<'_>, start: S) -> End
     where
-        S: FnOnce(&Start<'_>) -> Result<(), String>,
+        S: FnOnce(Start<'_>) -> Result<(), String>,
     {
         let Ask {
             processes,
@@ -266,7 +266,7 @@ impl Process<'_> {
         start: S,
     ) -> Result<Grant, (Grant, Stop)>
     where
-        S: FnOnce(&Start<'_>) -> Result<(), String>,
+        S: FnOnce(Start<'_>) -> Result<(), String>,
     {
         let Ask {
             host,
@@ -305,7 +305,7 @@ impl Process<'_> {
             self.attributes,
             application,
         );
-        match start(&Start {
+        match start(Start {
             task,
             message,
             process,

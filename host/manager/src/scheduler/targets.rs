@@ -62,16 +62,16 @@ impl Targets {
         ledger: &mut Ledger,
         ready: &mut Fairness,
         ask: &Ask<'_>,
-        start: impl FnOnce(&Start<'_>, Option<&SharedTarget>) -> Result<(), String>,
+        start: impl FnOnce(Start<'_>, Option<&SharedTarget>) -> Result<(), String>,
     ) -> Report {
         let Some(shared) = self.by_queue.get(&entry.name) else {
-            return trigger::run(entry, ledger, ask, |task: &Start<'_>| start(task, None));
+            return trigger::run(entry, ledger, ask, |task: Start<'_>| start(task, None));
         };
         // Hold the lock until the end, so that the new task is counted before it can see the
         // target.
         let mut target = shared.lock();
         let report = target.admit(entry, ledger, ask).unwrap_or_else(|| {
-            trigger::run(entry, ledger, ask, |task: &Start<'_>| {
+            trigger::run(entry, ledger, ask, |task: Start<'_>| {
                 start(task, Some(shared))
             })
         });

@@ -127,7 +127,7 @@ impl Manager {
                 process: start.message.process.clone(),
                 attributes: Arc::clone(&start.process.attributes),
                 component: start.version.clone(),
-                trigger: start.message.clone(),
+                trigger: start.message,
             };
             let session = TaskSession::new(Arc::clone(shared), Arc::clone(queue_state), spec);
             if let Some(event) = self.notes.by_queue.get(queue).and_then(|note| note.changed) {
