@@ -268,7 +268,7 @@ fn verify_and_repair_say_what_they_find_and_give_nothing_up_unasked() {
     for command in ["verify", "repair"] {
         let (code, text) = home.offline(&[command]);
         assert!(
-            code == 1 && text.contains("\"q\" counts 3 messages, but has 2"),
+            code == 1 && text.contains("\"q\" has a recorded depth of 3, but contains 2"),
             "{text}"
         );
         assert!(fs::read(&log).unwrap() == bytes);

@@ -73,13 +73,16 @@ pub enum CommitError {
     },
     /// Another commit has changed a state value that the unit read, or has used the idempotency key
     /// of a handler's put.
-    #[error("state \"{0}\" was changed by another unit of work; run again [state-conflict]")]
+    #[error(
+        "state \"{0}\" was changed by another unit of work; retry this unit of work \
+         [state-conflict]"
+    )]
     Conflict(String),
     /// The task that submitted the unit of work no longer holds one of the messages that the unit
     /// removes or updates.
     #[error(
-        "the messages of this unit of work were released or removed in the meantime \
-     [state-conflict]"
+        "the messages of this unit of work were released or removed before it could commit \
+         [state-conflict]"
     )]
     Fenced,
     /// The queue cannot be deleted because it still has messages.
@@ -87,15 +90,15 @@ pub enum CommitError {
     QueueNotEmpty(QueueName),
     /// An earlier unit of work that this one depends on was refused.
     #[error(
-        "an earlier unit of work of the same task was refused, so this one was rolled back too; \
-         run again [state-conflict]"
+        "an earlier unit of work of the same task was refused, so this unit of work was rolled \
+         back too; retry it [state-conflict]"
     )]
     Undone,
     /// Too many units of work are already waiting to be written. The unit was discarded.
     #[error(
         "the store is busy: {units} units of work with {bytes} bytes are waiting to be written, \
-         and the \
-         limit for puts is {units_max} units or {bytes_max} bytes; put it again later [store-busy]"
+         and the limit for puts is {units_max} units or {bytes_max} bytes; retry the put later \
+         [store-busy]"
     )]
     Busy {
         /// The number of units of work that are waiting.
@@ -109,8 +112,8 @@ pub enum CommitError {
     /// The unit of work is too large for the database of a shared store. Nothing was sent.
     #[error(
         "the unit of work has {bytes} bytes, but this shared store accepts at most {max}; split \
-         it, or raise store-lease, which allows 64 MiB per second of lease up to 960 MiB \
-         [too-large]"
+         the unit of work, or raise store-lease (each second of store-lease allows 64 MiB, up to \
+         960 MiB) [too-large]"
     )]
     TooLarge { bytes: u64, max: u64 },
     /// The disk is full. Nothing was written.
@@ -136,8 +139,8 @@ pub enum CommitError {
     Moved,
     /// A sync or the database connection failed, so the unit may or may not have been committed.
     #[error(
-        "it is unknown whether the unit of work was committed: {0}; check before repeating it \
-         [commit-unknown]"
+        "it is unknown whether the unit of work was committed: {0}; check whether it took effect \
+         before you retry [commit-unknown]"
     )]
     Unknown(String),
 }

@@ -24,8 +24,8 @@ const MAX_RESERVED: u64 = 1 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     #[error(
-        "is not a backup; give a file that `oncue backup` wrote, and decompress it if it is \
-         compressed"
+        "is not a backup; specify a file written by `oncue backup`, and decompress it first if it \
+         is compressed"
     )]
     Foreign,
     #[error(

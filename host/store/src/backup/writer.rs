@@ -117,7 +117,7 @@ impl Backup {
             let counted = self.summary.contents.messages;
             if messages != counted {
                 return Err(StoreError::Corrupt(format!(
-                    "the queues' depths add up to {counted} messages, but the backup found \
+                    "the recorded queue depths add up to {counted} messages, but the backup found \
                      {messages}"
                 )));
             }

@@ -28,7 +28,7 @@ pub(crate) enum Mismatch {
     Unreadable(u64),
     #[error("{0}")]
     Lost(String),
-    #[error("it holds another store")]
+    #[error("the database contains a different store")]
     OtherStore,
 }
 
@@ -149,8 +149,7 @@ impl SharedLog {
         }
         if end < known {
             let what = format!(
-                "the database's log ends with entry {end}, but entry {known} was \
-             acknowledged"
+                "the database's log ends with entry {end}, but entry {known} was acknowledged"
             );
             return Err(Mismatch::Lost(what).into());
         }

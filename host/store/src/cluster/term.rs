@@ -111,7 +111,10 @@ impl Term {
             Ok(true) => self.advance(entry.position, bytes),
             Ok(false) => {
                 self.recover(connection, None);
-                Appended::Absent(io::Error::new(WRITE_AGAIN, "the epoch has changed"))
+                Appended::Absent(io::Error::new(
+                    WRITE_AGAIN,
+                    "the store's lease changed before the commit was written",
+                ))
             }
             Err(error) => {
                 let number = entry.position.number;
@@ -130,10 +133,7 @@ impl Term {
 
     pub(super) fn settle(&mut self, connection: &mut dyn Connection) -> Appended {
         let Some(doubt) = self.doubt.take() else {
-            return Appended::Absent(io::Error::other(
-                "there is no commit whose outcome is \
-             unknown",
-            ));
+            return Appended::Absent(io::Error::other("no commit is in doubt"));
         };
         match self.recover(connection, Some(&doubt)) {
             Some(true) => self.advance(doubt.position, doubt.bytes),

@@ -86,9 +86,9 @@ impl Default for EmbeddedOptions {
 pub enum OpenError {
     /// Another process has the store open.
     #[error(
-        "data directory \"{}\" is in use by process {process}; stop that process or use another \
-         directory [store-in-use]",
-        path.display()
+        "data directory \"{directory}\" is in use by process {process}; stop that process or use \
+         another directory [store-in-use]",
+        directory = path.display()
     )]
     InUse {
         path: PathBuf,
@@ -97,9 +97,9 @@ pub enum OpenError {
     },
     /// The directory contains something other than the expected store.
     #[error(
-        "data directory \"{}\" contains other data ({found}); use an empty or a new directory \
-         [store-version]",
-        path.display()
+        "data directory \"{directory}\" contains other data ({found}); use an empty or a new \
+         directory [store-version]",
+        directory = path.display()
     )]
     Foreign {
         path: PathBuf,
@@ -108,10 +108,10 @@ pub enum OpenError {
     },
     /// The store has a format that this version cannot read.
     #[error(
-        "data directory \"{}\" has format {found}, but this version supports up to format {known}; \
-         open it with the version that wrote it or a later one; if no such version exists, its \
-         file \"format\" is damaged [store-version]",
-        path.display()
+        "data directory \"{directory}\" has format {found}, but this version supports up to format \
+         {known}; use the version of oncue that wrote it, or a later one. If no newer version has \
+         used the directory, its file \"format\" is damaged [store-version]",
+        directory = path.display()
     )]
     Version {
         path: PathBuf,
@@ -121,17 +121,17 @@ pub enum OpenError {
     },
     /// The `format` file does not contain a format version.
     #[error(
-        "\"{}\" is damaged: it contains no format version; unless a later version has used this \
-         directory, delete that one file, which holds no data and will be recreated \
+        "\"{file}\" is damaged: it contains no format version. Unless a later version of oncue has \
+         used this directory, delete only this file; it holds no data and will be recreated \
          [store-version]",
-        path.display()
+        file = path.display()
     )]
     FormatFile { path: PathBuf },
     /// Commits that were acknowledged are missing from the store.
     #[error(
-        "data directory \"{}\" has lost acknowledged commits: {what}; restore a backup, or \
-         continue without them: oncue repair --accept-loss [store-corrupt]",
-        path.display()
+        "data directory \"{directory}\" has lost acknowledged commits: {what}; restore a backup, \
+         or continue without those commits by running oncue repair --accept-loss [store-corrupt]",
+        directory = path.display()
     )]
     Lost {
         path: PathBuf,
@@ -140,18 +140,18 @@ pub enum OpenError {
     },
     /// The database of a shared store lacks commits that this host knows were acknowledged.
     #[error(
-        "the database lacks acknowledged commits that the copy in \"{}\" has seen: {what}; check \
-         --store, and restart the database server that has those commits. To continue without \
-         them, start each \
-         host once with --accept-loss [store-corrupt]",
-        path.display()
+        "the database lacks acknowledged commits that are in this host's copy of the store \
+         (\"{directory}\"): {what}; check --store, and restart the database server that has those \
+         commits. To continue without them, start each host once with --accept-loss \
+         [store-corrupt]",
+        directory = path.display()
     )]
     Diverged { path: PathBuf, what: String },
     /// A row or a file is damaged.
     #[error(
-        "data directory \"{}\" is damaged: {what}; restore a backup, or keep what can be read: \
-         oncue repair --accept-loss [store-corrupt]",
-        path.display()
+        "data directory \"{directory}\" is damaged: {what}; restore a backup, or keep the readable \
+         data by running oncue repair --accept-loss [store-corrupt]",
+        directory = path.display()
     )]
     Damaged {
         path: PathBuf,
@@ -160,22 +160,22 @@ pub enum OpenError {
     },
     /// The store has damage that `oncue repair` cannot fix.
     #[error(
-        "data directory \"{}\" is damaged beyond repair: {what}; keep it, and restore a backup \
-         into an empty directory [store-corrupt]",
-        path.display()
+        "data directory \"{directory}\" is damaged beyond repair: {what}; keep the directory, and \
+         restore a backup into an empty directory [store-corrupt]",
+        directory = path.display()
     )]
     BeyondRepair { path: PathBuf, what: String },
     /// The store's directory contains a file that does not belong to it.
     #[error(
-        "\"{}\" does not belong to the store; move it elsewhere [store-corrupt]",
-        path.display()
+        "\"{file}\" does not belong to the store; move it elsewhere [store-corrupt]",
+        file = path.display()
     )]
     Stray { path: PathBuf },
     /// An I/O operation failed.
     #[error(
-        "data directory \"{}\" cannot be opened: {error}; check that it exists, is writable and \
-         has free space [store-stopped]",
-        path.display()
+        "data directory \"{directory}\" cannot be opened: {error}; check that it exists, is \
+         writable and has free space [store-stopped]",
+        directory = path.display()
     )]
     Disk {
         /// The directory or file that could not be accessed.

@@ -137,7 +137,10 @@ impl StoreState {
                 self.maintenance.end()
             }
             StopReason::Unconfirmed => {
-                tracing::warn!("the lease renewal is overdue; no new work is started")
+                tracing::warn!(
+                    "this host has not renewed its lease on the store in time; it starts no new \
+                     work until the lease is renewed"
+                )
             }
             StopReason::Closed => {}
         }
@@ -195,7 +198,8 @@ impl StoreState {
         if let Some(log) = &self.shared_log {
             self.resign(log, error);
         } else if !self.stop_if_missing() && self.stop_reason() != Some(StopReason::SyncFailed) {
-            tracing::error!(%error, "a disk error stops all writes; check the disk and restart");
+            tracing::error!(%error, "the store has stopped writing after a disk error; check the \
+                disk and restart the host");
             self.failure
                 .get_or_init(|| format!("{error}; check the disk and restart the host"));
             self.stop(StopReason::SyncFailed);
@@ -215,7 +219,8 @@ impl StoreState {
         self.failure.get_or_init(|| {
             let why = "the store's directory or its files were deleted, moved or replaced; put \
                        them back or restore a backup, then restart the host";
-            tracing::error!(store = %self.dir.path().display(), "all writes stop: {why}");
+            tracing::error!(store = %self.dir.path().display(), "the store has stopped writing: \
+                {why}");
             why.to_owned()
         });
         self.stop(StopReason::Missing);
@@ -232,7 +237,10 @@ impl StoreState {
         let usable = free.saturating_sub(beyond_reserve);
         match self.stop_reason() {
             None if self.dir.is_full(usable) => {
-                tracing::error!(free, "the disk is nearly full: puts are refused");
+                tracing::error!(
+                    free,
+                    "the disk is nearly full, so puts are refused; free some disk space"
+                );
                 self.stop(StopReason::Full);
             }
             Some(StopReason::Full) if self.dir.has_room(usable) && !self.lacks_room() => {

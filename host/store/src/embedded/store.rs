@@ -151,7 +151,7 @@ impl Store for EmbeddedStore {
         match first {
             Ok(first) => first.map(|(time, _, _)| Timestamp(time)),
             Err(error) => {
-                tracing::warn!(%error, "could not read when the next message is due");
+                tracing::warn!(%error, "could not read the due time of the next delayed message");
                 None
             }
         }

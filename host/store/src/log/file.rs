@@ -246,7 +246,8 @@ impl Log for FileLog {
         let mut writer = self.writer.lock();
         // No real log gets this far, and a file with a longer name would never be read.
         if writer.tail.end.number > segment::NUMBER_MAX / 2 {
-            let what = "the log has an invalid batch number; look for a stray *.wal file";
+            let what = "the log has an invalid batch number; check the store's directory for a \
+                *.wal file that does not belong there";
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         match writer.tail.resume.take() {

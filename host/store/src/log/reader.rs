@@ -172,7 +172,8 @@ impl Reader {
         if bytes[at..].starts_with(&segment::continuation(self.salt, next)) {
             let name = segment::name(next);
             self.lose(format!(
-                "the log continues in \"{name}\", which is missing along with any batches in it"
+                "the log continues in \"{name}\", which is missing, so any batches in that file \
+                 are lost"
             ));
         } else if has_high_water && self.is_torn(bytes, at) {
             self.findings.remarks.push(format!(

@@ -333,19 +333,25 @@ impl Committer {
         if matches!(fault, WriteFault::Write(_)) {
             self.shared.index.lock().unmark(&prepared.batch);
         }
-        let error = self.shared.shared_refusal(fault).unwrap_or_else(|| match fault {
-            WriteFault::Sync(_) => {
-                self.shared.stop_permanently(fault);
-                CommitError::Unknown(format!("writing the log failed ({fault}); restart the host"))
-            }
-            WriteFault::Write(error) => {
-                if self.shared.stop_reason().is_none() {
-                    tracing::error!(%error, "a write failed; refusing puts until there is space");
+        let error = self
+            .shared
+            .shared_refusal(fault)
+            .unwrap_or_else(|| match fault {
+                WriteFault::Sync(_) => {
+                    self.shared.stop_permanently(fault);
+                    CommitError::Unknown(format!(
+                        "writing the log failed ({fault}); restart the host"
+                    ))
                 }
-                self.shared.stop(StopReason::Full);
-                CommitError::Full
-            }
-        });
+                WriteFault::Write(error) => {
+                    if self.shared.stop_reason().is_none() {
+                        tracing::error!(%error, "a write failed; refusing puts until there is free \
+                        disk space");
+                    }
+                    self.shared.stop(StopReason::Full);
+                    CommitError::Full
+                }
+            });
         self.shared.refuse_uncommitted(&prepared.tracked);
         for (answer, _) in prepared.answers {
             answer.send(Err(error.clone()));

@@ -20,8 +20,8 @@ pub(crate) const LIST_FILE: &str = "lost.txt";
 /// The name of the marker file that exists while a repair is unfinished.
 const UNFINISHED_FILE: &str = "unfinished";
 
-const MEANING: &str = "messages, state and definitions that the lost commits wrote may be missing, \
-    and messages that they removed may have reappeared";
+const MEANING: &str = "some commits were lost, so messages, state and definitions may be missing, \
+    and removed messages may have reappeared";
 
 /// The report of a repair, and the folder that keeps the damaged files. The default value keeps the
 /// report in memory only.

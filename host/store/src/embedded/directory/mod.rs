@@ -277,7 +277,8 @@ impl DataDir {
             Ok(())
         };
         if let Err(error) = make() {
-            tracing::warn!(%error, "could not reserve disk space with a ballast file");
+            tracing::warn!(%error, "could not create the ballast file, which reserves disk space \
+                for when the disk is full");
             self.drop_ballast();
         }
     }
@@ -302,7 +303,8 @@ impl DataDir {
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                tracing::error!(%error, "could not delete the ballast file")
+                tracing::error!(%error, "could not delete the ballast file to release its \
+                    reserved disk space")
             }
         }
     }

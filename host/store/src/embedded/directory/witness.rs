@@ -48,18 +48,19 @@ impl Witness {
         let known = HighWater::decode(&bytes, engine.salt());
         if known.is_none() && !bytes.is_empty() {
             remarks.push(format!(
-                "\"{}\" is damaged or describes another store, which is normal after a restore; an \
-                 older copy of the store cannot be detected until a host has rewritten the file",
-                path.display()
+                "\"{file}\" is damaged or describes another store, which is normal after a \
+                 restore; until a host rewrites this file, oncue cannot detect whether the store \
+                 was replaced by an older copy",
+                file = path.display()
             ));
         }
         let known = known.filter(|known| known.number > end);
         Ok(known.map(|HighWater { number, .. }| {
             format!(
-                "the log ends with batch {end}, but \"{}\" records batch {number}: the store or \
-                 its newest files were replaced by an older copy (put the newer one back if you \
-                 have it)",
-                path.display()
+                "the log ends with batch {end}, but \"{file}\" records batch {number}, so the \
+                 store or its newest files were replaced by an older copy (put the newer copy back \
+                 if you have it)",
+                file = path.display()
             )
         }))
     }

@@ -352,8 +352,8 @@ impl Index {
             Ok(counts) => counts,
             Err(error) => {
                 // The counts stay wrong for this group until the restart that the damage requires.
-                tracing::error!(%error, group = &*group.name, "could not count the messages of a \
-                    group");
+                tracing::error!(%error, group = &*group.name, "could not count the messages in a \
+                    message group");
                 return;
             }
         };

@@ -272,8 +272,10 @@ impl Index {
         let ready = self.queue(number).counts.counted(0);
         if ready != 0 && !self.may_hide_expired(engine) {
             let name = &self.queue(number).name;
-            let what =
-                format!("queue \"{name}\" counts {ready} ready messages, but its index has none");
+            let what = format!(
+                "queue \"{name}\" has a recorded count of {ready} ready messages, but its index \
+                 has none"
+            );
             engine.note(StoreError::Corrupt(what));
         }
     }

@@ -201,7 +201,8 @@ impl OldEngine {
         let (mut commit, durable) = (meta.commit, known.number);
         if commit < durable {
             losses.push(format!(
-                "the data ends at commit {commit}, but commit {durable} was durable"
+                "the data ends at commit {commit}, but commits up to {durable} had been synced to \
+                 disk"
             ));
         }
         let mut rows = Vec::new();
@@ -264,9 +265,9 @@ fn to_io(error: fjall::Error) -> io::Error {
     match error {
         fjall::Error::Io(error) => error,
         fjall::Error::Storage(error) => tables::to_io(error),
-        fjall::Error::Poisoned | fjall::Error::Locked => {
-            io::Error::other("the old journals cannot be written to tables")
-        }
+        fjall::Error::Poisoned | fjall::Error::Locked => io::Error::other(
+            "the journals of the old store format cannot be flushed to table files",
+        ),
         other => io::Error::new(
             io::ErrorKind::InvalidData,
             format!("a file under \"engine\" is missing or damaged ({other:?})"),

@@ -93,7 +93,8 @@ impl DiskGuard {
             Err(error) if !is_shortage(&error) => self.shared.stop_permanently(&error),
             Err(error) if !self.has_warned => {
                 self.has_warned = true;
-                tracing::warn!(%error, "could not write the high-water file");
+                tracing::warn!(%error, "could not write the high-water file, which records the \
+                    last durable commit");
             }
             Err(_) => {}
         }

@@ -163,8 +163,9 @@ fn compare_tables(
         if batch > known {
             suspects.ahead.insert(space);
             losses.push(format!(
-                "\"tables/{name}\" is newer than the log (it was written at batch {batch}), as in \
-                 a copy of a running host's files; its commits are incomplete"
+                "\"tables/{name}\" is newer than the log (it was written at batch {batch}), so \
+                 some commits are incomplete; this happens when the files of a running host are \
+                 copied"
             ));
         }
     }
@@ -298,7 +299,8 @@ fn accept_loss(
     }
     if dir.archive.lines().is_empty() {
         tracing::warn!(
-            "the queues' depths show that no message was lost; omit --accept-loss at the next start"
+            "the recorded queue depths show that no message was lost; omit --accept-loss at the \
+             next start"
         );
     }
     let format = FormatRow {

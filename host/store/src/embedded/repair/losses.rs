@@ -31,8 +31,8 @@ const KINDS: [(&str, &str); 4] = [
     ),
     (
         DOUBTFUL_KEY,
-        "idempotency keys kept although their messages may have been lost rather than handled \
-         (check each, and send a lost one again under a new key)",
+        "idempotency keys kept for messages that were either handled or lost (check each message, \
+         and resend it with a new key if it was lost)",
     ),
     (DEFINITION, "queues whose definitions are lost"),
 ];

@@ -106,7 +106,8 @@ impl Verdict {
         let is_unused = trees::is_log_unused(dir)?;
         if is_unused && !folder.exists() && legacy::exists(dir).map_err(disk)? {
             self.remarks.push(format!(
-                "only manifests and journals were read, as the store is older than format {FORMAT}"
+                "only manifests and journals were checked, because the store is older than format \
+                 {FORMAT}"
             ));
             self.faults.extend(legacy::find_loss(dir)?);
             return Ok(());
@@ -119,7 +120,8 @@ impl Verdict {
             self.fault("a repair was interrupted; the next start or repair finishes it".to_owned());
         }
         if !self.faults.is_empty() {
-            let remark = "the log and the messages were not checked, as the tables cannot be used";
+            let remark = "the log and the messages were not checked, because the tables cannot be \
+                used";
             self.remarks.push(remark.to_owned());
             return Ok(());
         }
@@ -168,7 +170,8 @@ impl Verdict {
             let found = depths.remove(&number).unwrap_or(0);
             if counted != found {
                 self.fault(format!(
-                    "queue \"{name}\" counts {counted} messages, but has {found}"
+                    "queue \"{name}\" has a recorded depth of {counted}, but contains {found} \
+                     messages"
                 ));
             }
             if !scan::is_defined(engine, &view, &name)? && self.remarks.len() < FAULTS_MAX {

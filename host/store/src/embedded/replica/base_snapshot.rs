@@ -252,8 +252,7 @@ fn each_part(
     }
     if found != counted {
         let what = format!(
-            "the queues' depths add up to {counted} messages, but {found} were \
-         found"
+            "the recorded queue depths add up to {counted} messages, but {found} were found"
         );
         return Err(damaged(StoreError::Corrupt(what)));
     }

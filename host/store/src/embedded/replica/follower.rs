@@ -132,7 +132,8 @@ impl Follower {
         }
         self.flush_all();
         if let Err(error) = self.checkpoint() {
-            tracing::warn!(%error, "could not write the high-water file");
+            tracing::warn!(%error, "could not write the high-water file, which records the last \
+                durable commit");
         }
         Ok(None)
     }
@@ -277,7 +278,8 @@ impl Follower {
             .observe(Some(lease), member.clock.stopwatch());
         if lease.epoch == 0 && state.base.is_none() && state.is_base_begun {
             return Err(io::Error::other(
-                "a restore into the store has not finished; wait for it, or run it again",
+                "a restore into the store has not finished; wait for it to finish, or run the \
+                 restore again",
             ));
         }
         self.first_end.get_or_insert(state.end.number);
@@ -303,8 +305,8 @@ impl Follower {
                 .member
                 .note(base_snapshot::WANTED, Some(next.to_string()));
             return Err(Fault::Database(io::Error::other(
-                "the base snapshot in the database is damaged; wait for an owner to replace it, or \
-                 restore a backup",
+                "the base snapshot in the database is damaged; wait for the host that owns the \
+                 store to write a new snapshot, or restore a backup",
             )));
         }
         let filling = match &mut self.copy.stage {
@@ -387,7 +389,7 @@ impl Follower {
             Fault::Disk(error) if is_shortage(&error) => {
                 self.copy.dir.drop_ballast();
                 Ok(format!(
-                    "its copy cannot be written: {error}; free disk space"
+                    "its copy of the store cannot be written: {error}; free disk space"
                 ))
             }
             Fault::Disk(error) if is_damage(&error) => {

@@ -69,7 +69,8 @@ impl EmbeddedStore {
             flush_before_closing(&self.shared.dir, engine);
         }
         if let Err(error) = log.checkpoint() {
-            tracing::warn!(%error, "could not write the high-water file");
+            tracing::warn!(%error, "could not write the high-water file, which records the last \
+                durable commit");
         }
     }
 }
@@ -171,7 +172,7 @@ impl StoreState {
     pub(crate) fn resign(&self, log: &SharedLog, fault: &dyn std::fmt::Display) {
         distrust_copy(&self.dir, log);
         if self.stop_reason() != Some(StopReason::Moved) {
-            let why = format!("its copy has failed ({fault})");
+            let why = format!("its local copy of the store has failed ({fault})");
             tracing::error!("this host is giving up the store: {why}; check its disk");
             self.stop(StopReason::Moved);
             log.member.set_role(Role::Waiting(why));

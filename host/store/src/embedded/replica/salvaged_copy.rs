@@ -77,20 +77,21 @@ impl SalvagedCopy {
         };
         let store = EmbeddedStore::open(&scratch.0, repairing)?;
         let mut warnings = vec![format!(
-            "this is one host's copy of a shared store, and it ends at {end} of the shared log: \
-             messages that were put later are missing, and those handled later have reappeared; if \
-             the database still has the store, back up through a running host instead"
+            "this is one host's copy of a shared store, and it ends at {end} of the shared log. \
+             Messages that were put later are missing, and messages that were handled later have \
+             reappeared. If the database still has the store, back up through a running host \
+             instead"
         )];
         if original.has_diverged() {
-            let warning = "the database once lost commits, and this copy stopped following it \
-             then. The copy lacks everything that was committed after that loss, even if its log \
-             is the longest. If you restore it, messages that were handled since then are handled \
-             again";
+            let warning = "this copy stopped replicating when the database lost commits. It lacks \
+                everything that was committed after that loss, even if its log is longer than \
+                those of other hosts. If you restore this copy, messages that were handled since \
+                the loss are handled again";
             warnings.push(warning.to_owned());
         }
         if !is_one_moment {
-            let warning = "the copy may contain parts of later entries: a handled message may be \
-                gone although the messages that its handler put are missing";
+            let warning = "the copy may contain parts of later entries of the shared log, so a \
+                handled message and the messages that its handler put may both be missing";
             warnings.push(warning.to_owned());
         }
         // Drop references to the report's files, which are deleted with the temporary store.

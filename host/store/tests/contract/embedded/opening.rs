@@ -61,7 +61,7 @@ fn a_newer_format_is_refused_with_the_way_forward_and_left_alone() {
         );
         let refused = refused.to_string();
         assert!(
-            refused.contains("open it with the version that wrote it"),
+            refused.contains("use the version of oncue that wrote it"),
             "{refused}"
         );
     }
@@ -108,7 +108,7 @@ fn a_damaged_format_file_is_refused_with_a_cure_that_works() {
         std::fs::write(&file, damaged).unwrap();
         let refused = refusal(&path).to_string();
         assert!(refused.contains("/format\" is damaged"), "{refused}");
-        assert!(refused.contains("delete that one file"), "{refused}");
+        assert!(refused.contains("delete only this file"), "{refused}");
         std::fs::remove_file(&file).unwrap();
         assert_eq!(open(&path).recovered().counts[0].1.depth(), 1);
     }
