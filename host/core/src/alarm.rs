@@ -267,9 +267,10 @@ impl Watch {
         };
         (age > limit).then(|| {
             format!(
-                "queue \"{}\": the oldest of {counted} waiting messages is {} old and {cause}",
-                seen.queue,
-                coarse(age)
+                "queue \"{queue}\": the oldest of {counted} waiting messages is {age} old, and \
+                 {cause}",
+                queue = seen.queue,
+                age = coarse(age)
             )
         })
     }
@@ -291,10 +292,10 @@ impl Watch {
         let counted = seen.facts.counted();
         (counted > 0).then(|| {
             format!(
-                "queue \"{}\": {} and no task can be started: {reason} [{}]",
-                seen.queue,
-                waiting(counted),
-                reason.as_str()
+                "queue \"{queue}\": {waiting} and no task can be started: {reason} [{code}]",
+                queue = seen.queue,
+                waiting = waiting(counted),
+                code = reason.as_str()
             )
         })
     }
@@ -319,10 +320,11 @@ impl Watch {
         let idle = self.idle(now);
         (interval > 0 && counted > 0 && idle >= interval).then(|| {
             format!(
-                "queue \"{}\": {} and none was taken for {}",
-                seen.queue,
-                waiting(counted),
-                coarse(idle)
+                "queue \"{queue}\": {waiting}, and no task or consumer has taken a message for \
+                 {idle_time}",
+                queue = seen.queue,
+                waiting = waiting(counted),
+                idle_time = coarse(idle)
             )
         })
     }
@@ -378,9 +380,9 @@ fn depth_high(seen: &AlarmInput<'_>, was: bool) -> Option<String> {
     (above || stays).then(|| {
         let text = filled(seen);
         format!(
-            "queue \"{}\" has reached {high} % of its max-depth ({text}); the alarm clears at \
+            "queue \"{queue}\" has reached {high} % of its max-depth ({text}); the alarm clears at \
              {low} %",
-            seen.queue
+            queue = seen.queue
         )
     })
 }
@@ -395,8 +397,8 @@ fn depth_low(seen: &AlarmInput<'_>) -> Option<String> {
     is_down_to(depth, low, attributes.max_depth).then(|| {
         let text = filled(seen);
         format!(
-            "queue \"{}\" is down to {low} % of its max-depth ({text})",
-            seen.queue
+            "queue \"{queue}\" is down to {low} % of its max-depth ({text})",
+            queue = seen.queue
         )
     })
 }
@@ -409,7 +411,10 @@ fn queue_full(seen: &AlarmInput<'_>, refused: bool, was: bool) -> Option<String>
     let has_room = depth < max && depth.saturating_mul(100) <= max.saturating_mul(room);
     (refused || (was && !has_room)).then(|| {
         let text = filled(seen);
-        format!("queue \"{}\" is full ({text}) and refuses puts", seen.queue)
+        format!(
+            "queue \"{queue}\" is full ({text}) and refuses puts",
+            queue = seen.queue
+        )
     })
 }
 

@@ -265,13 +265,13 @@ impl HomeChange<'_> {
     #[must_use]
     pub fn refusal(&self, queue: &QueueName, own: &str) -> Option<String> {
         Some(match (self.before, self.after) {
-            _ if self.is_moving => {
-                "cannot change while the queue moves; wait until it has finished moving".to_owned()
-            }
+            _ if self.is_moving => "cannot change while the queue moves to another queue manager; \
+                wait until the move has finished"
+                .to_owned(),
             (None, Some(after)) if self.depth > 0 => format!(
-                "would leave {} behind on this queue manager, where nothing would handle them; use \
-                 \"oncue queue move {queue} --to {after}\"",
-                number_of(self.depth, "message")
+                "would leave {messages} behind on this queue manager, where no handler would \
+                 receive them; use \"oncue queue move {queue} --to {after}\"",
+                messages = number_of(self.depth, "message")
             ),
             (None, Some(after)) if self.could_move => format!(
                 "is \"{own}\", and \"{after}\" would forward the queue's messages back here; leave \
@@ -283,10 +283,9 @@ impl HomeChange<'_> {
                  or run \"oncue queue move {queue} --to {own}\" there"
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
-                "is \"{before}\", and new puts would overtake the puts that are still waiting for \
-                 the channel to that queue manager; try \
-                 again when they have been delivered and no handler that may put to the queue is \
-                 running"
+                "is \"{before}\", and new puts would overtake earlier messages that are still on \
+                 their way to that queue manager; try again after those messages are delivered, \
+                 while no handler that can put to this queue is running"
             ),
             _ => return None,
         })

@@ -37,8 +37,8 @@ const TIME: [Unit; 5] = [
 /// The keyword for an unlimited duration.
 pub(crate) const NEVER: &str = "never";
 
-const SIZE_CURE: &str =
-    "write a whole number, alone or with K, M, G, T (thousands) or KiB, MiB, GiB, TiB (1024s)";
+const SIZE_CURE: &str = "write a whole number, alone or with K, M, G, T (powers of 1000) or KiB, \
+    MiB, GiB, TiB (powers of 1024)";
 const TIME_CURE: &str = "write a whole number with ms, s, m, h or d, such as \"250ms\" or \"5m\"";
 
 /// The maximum number of characters of an invalid value that an error message repeats.

@@ -206,8 +206,10 @@ impl Tally {
         let missing = u64::from(policy.messages).saturating_sub(self.next.handled);
         let is_worse = self.next.failure_rate() > self.current.failure_rate();
         Verdict::Wait(match policy.time {
-            _ if policy.share == 0 => "a share: rollout.share is 0".to_owned(),
-            _ if self.regressions > 0 && is_worse => format!("an operator: {}", regressions()),
+            _ if policy.share == 0 => "an operator to raise rollout.share, which is 0".to_owned(),
+            _ if self.regressions > 0 && is_worse => {
+                format!("an operator to decide, because {}", regressions())
+            }
             None => "an operator to promote it, because rollout.time is never".to_owned(),
             Some(_) if missing > 0 => number_of(missing, "more message"),
             Some(time) if self.time < time => {
@@ -237,10 +239,11 @@ impl Tally {
             format!(", the last {} in task {task}", outcome.as_str())
         });
         format!(
-            "{} calls failed{}; on the current version, {} failed",
-            failed(&self.next),
-            last.unwrap_or_default(),
-            failed(&self.current)
+            "{new_failures} calls failed{last_failure}; on the current version, {current_failures} \
+             failed",
+            new_failures = failed(&self.next),
+            last_failure = last.unwrap_or_default(),
+            current_failures = failed(&self.current)
         )
     }
 }

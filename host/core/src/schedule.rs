@@ -228,11 +228,12 @@ const NICKNAMES: &str = "@yearly, @annually, @monthly, @weekly, @daily, @midnigh
 /// Explains why a cron expression is invalid. If a single field is invalid, the explanation names
 /// that field.
 fn fault(text: &str) -> String {
-    const CURE: &str = "write minute, hour, day of month, month and day of week, such as \
-                        0 6 * * MON-FRI, and a time zone after them unless it is UTC";
+    const CURE: &str = "write minute, hour, day of month, month and day of week, such as 0 6 * * \
+        MON-FRI, optionally followed by a time zone (the default is UTC)";
     let fields: Vec<&str> = text.split_whitespace().collect();
     if text.eq_ignore_ascii_case("@reboot") {
-        return "is not a calendar time; put the message from the script that starts the host"
+        return "is not supported, because a schedule needs a calendar time; to put a message at \
+            startup, use the script that starts the host"
             .to_owned();
     }
     if text.starts_with('@') {

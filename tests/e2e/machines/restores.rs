@@ -48,7 +48,7 @@ impl Scene {
         let lost = received[0].as_u64().unwrap() + 1;
         self.expect_stop(
             "receiver-restored",
-            &format!("batches {lost} to {lost} may be lost"),
+            &format!("may have lost batches {lost} to {lost}"),
         );
         assert_eq!(self.received(), received);
 

@@ -40,7 +40,7 @@ alarms! {
          running";
     /// The queue is nearly full.
     DepthHigh = "depth-high",
-        "drain the queue faster (raise max-tasks), or raise max-depth; alarm-depth-high sets this \
+        "raise max-tasks to drain the queue faster, or raise max-depth; alarm-depth-high sets this \
          alarm's threshold";
     /// The queue has drained after being nearly full. This is only a notification.
     DepthLow = "depth-low",
@@ -72,11 +72,12 @@ alarms! {
          the time limit";
     /// Alarm notifications cannot be put to a queue that is configured to receive them.
     AlarmsUndelivered = "alarms-undelivered",
-        "check the queue that receives alarms (oncue queue show {name}), then enable put, make \
-         room or raise max-message-length";
+        "check the queue that receives alarms (oncue queue show {name}), then enable puts on it, \
+         drain it, or raise its max-message-length";
     /// A scheduled put was refused.
     ScheduleRefused = "schedule-refused",
-        "enable put, or make room in the queue; the put is retried until the next scheduled time";
+        "enable puts on the queue, or drain it; the scheduled put is retried until the next \
+         scheduled time";
     /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
         "see oncue plugin show {name} for the reason, and deploy a corrected version";
@@ -87,7 +88,8 @@ alarms! {
          it";
     /// An exchange or a binding that a plugin's manifest lists is not in effect.
     BindingMissing = "binding-missing",
-        "define the exchange with {name} among its subscribers, or add the binding";
+        "define the exchange and list plugin {name} in its subscribers, or add the missing binding \
+         yourself";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
         "free disk space or inodes (for a shared store, also on the database server); after a disk \
@@ -95,15 +97,15 @@ alarms! {
          restore a backup";
     /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
-        "check the disk and stop the host; restore a backup, or keep what can be read: oncue \
-         repair --accept-loss";
+        "check the disk and stop the host; then restore a backup, or keep the readable data by \
+         running oncue repair --accept-loss";
     /// The tokens file exists but cannot be read or parsed.
     TokensUnusable = "tokens-unusable",
         "fix the owner, permissions or content of tokens.toml; the host rereads it automatically";
     /// The wall clock was set within the last hour.
     ClockStepped = "clock-stepped",
-        "check that the clock is right, and let a time service adjust it gradually; this clears \
-         after an hour";
+        "check that the clock is right, and let a time service adjust it gradually; this alarm \
+         clears after an hour";
     /// A schedule puts messages on a queue, but no handler can be started to process them.
     ScheduleUnserved = "schedule-unserved",
         "run oncue explain {name}; bind a process to the queue, or set its trigger to none if \
@@ -116,24 +118,25 @@ alarms! {
     /// Messages are waiting, but neither the host nor any worker meets the requirements for running
     /// their handler.
     NoWorker = "no-worker",
-        "start a suitable worker, undo a drain, or change the process's runs-on; oncue explain \
-         {name} says what each machine lacks";
+        "start a worker that can run the process, put a drained worker back in service, or change \
+         the process's runs-on labels; oncue explain {name} shows what each machine lacks";
     /// A worker disappeared without a clean shutdown.
     WorkerLost = "worker-lost",
         "restart the worker, or fix its connection to the host; this alarm clears after an hour, \
          or when the worker is drained";
     /// A channel stopped because of an error.
     ChannelStopped = "channel-stopped",
-        "oncue explain {name} says what is at risk; fix the cause and start the channel, or \
-         reset it";
+        "run oncue explain {name} to see why the channel stopped and which messages are at risk; \
+         then fix the cause and start the channel, or reset it";
     /// A channel has been failing to deliver for a minute.
     ChannelRetrying = "channel-retrying",
-        "oncue explain {name} says why the channel is failing; its messages are kept, and delivery \
-         resumes automatically";
+        "run oncue explain {name} to see why the channel is failing; its messages are kept, and \
+         delivery resumes automatically";
     /// The receiving end of a channel has dead-lettered messages within the last hour.
     ChannelDeadLetters = "channel-dead-letters",
         "at the receiving queue manager, inspect the dead letters (oncue dlq list), fix the cause \
-         and redrive them; until then, later messages of their groups become dead letters too";
+         and redrive them; until you do, later messages in the same message groups also become \
+         dead letters";
     /// Moving a queue to another queue manager has made no progress for a minute.
     MoveStalled = "move-stalled",
         "run oncue queue home {name} on the source queue manager, then fix the reported cause or \
@@ -160,8 +163,8 @@ alarms! {
          hosts after an hour";
     /// A running host could not forward requests to another host.
     HostUnreachable = "host-unreachable",
-        "check the network, and the certificate and the advertise, ca-file and auth settings of \
-         both hosts";
+        "check the network between the two hosts, their certificates, and their advertise, ca-file \
+         and auth settings";
     /// Two or more running hosts have the same name.
     DuplicateHostName = "duplicate-host-name",
         "restart one of the hosts with a different host-name";
@@ -175,8 +178,8 @@ alarms! {
     /// A host has a problem that would keep it from serving properly if it took over the shared
     /// store.
     HostUnfit = "host-unfit",
-        "fix the cause on that host; until then it is the last choice for a failover, and hands \
-         the store over as soon as another host is ready";
+        "fix the cause on that host; until you do, that host is the last choice in a failover, and \
+         it hands the store over as soon as another host is ready";
     /// The database of a shared store rejects commits.
     DatabaseRefusing = "database-refusing",
         "fix the cause in the database; the host that owns the store retries every second and \
@@ -190,13 +193,13 @@ alarms! {
          transaction or drop that slot; also check that the hosts' database user owns the tables";
     /// A database that handlers use cannot be reached, or cannot begin a transaction.
     HandlerDatabaseDown = "handler-database-down",
-        "check the database, the network and its definition (oncue doctor); messages wait without \
-         failed attempts, and processing resumes automatically";
+        "check the database, the network and the database definition (oncue doctor); waiting \
+         messages do not use up their attempts, and processing resumes automatically";
     /// Messages are held because it is unknown whether a handler's database committed their
     /// transaction, or because the store refuses the effects of a committed transaction.
     MessagesInDoubt = "messages-in-doubt",
-        "make the database that the handler used reachable again; the messages are then settled \
-         automatically";
+        "restore the connection to the handler's database; the host then finds out whether the \
+         transaction committed, and completes or retries the messages";
     /// A queue has refused a put within the last minute, because it has used up its share of the
     /// disk or of the memory for non-persistent messages.
     ShareFull = "share-full",

@@ -120,12 +120,12 @@ impl Stall {
                 false => "",
             };
             format!(
-                "queue \"{}\": attempts have failed for {} and none has succeeded ({}, {} waiting \
-                 for a retry){expired}",
-                seen.queue,
-                coarse(lasted),
-                number_of(unsigned(counts.depth()), "message"),
-                counts.retrying
+                "queue \"{queue}\": attempts have failed for {duration} and none has succeeded \
+                 ({messages}, {retrying} waiting for a retry){expired}",
+                queue = seen.queue,
+                duration = coarse(lasted),
+                messages = number_of(unsigned(counts.depth()), "message"),
+                retrying = counts.retrying
             )
         })
     }
@@ -145,13 +145,13 @@ impl Stall {
         }
         let counts = seen.facts.counts;
         Some(format!(
-            "queue \"{}\": no message has been completed for at least {} ({} ready, {} in tasks, \
-             {} leased)",
-            seen.queue,
-            coarse(lasted),
-            counts.counted(0),
-            counts.in_unit,
-            counts.leased
+            "queue \"{queue}\": no message has been completed for at least {duration} ({ready} \
+             ready, {in_tasks} in tasks, {leased} leased)",
+            queue = seen.queue,
+            duration = coarse(lasted),
+            ready = counts.counted(0),
+            in_tasks = counts.in_unit,
+            leased = counts.leased
         ))
     }
 }

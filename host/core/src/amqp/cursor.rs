@@ -6,13 +6,13 @@ pub(super) const MAX_SHORT: usize = u8::MAX as usize;
 /// The reason why bytes are not a valid field table or property list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("a value is longer than the data that contains it")]
+    #[error("a value's declared length exceeds the remaining data")]
     Truncated,
     #[error("extra bytes follow the last property")]
     Trailing,
     #[error("a field has the unknown type 0x{0:02x}")]
     UnknownType(u8),
-    #[error("the property flags name a property that the basic class does not have")]
+    #[error("the property flags include a property that the AMQP basic class does not define")]
     UnknownProperty,
     #[error(
         "tables and arrays are nested more than {} deep",

@@ -250,16 +250,15 @@ impl Progress {
         };
         let lost = match there < here {
             true => format!(
-                "batches {} to {here} may be lost at the receiver (everything sent after the time \
-                 that \
-                 \"oncue channel list\" shows at the receiver), and ",
-                there + 1
+                "the receiver may have lost batches {first_lost} to {here} (everything sent after \
+                 the time that \"oncue channel list\" shows there), and ",
+                first_lost = there + 1
             ),
             false => String::new(),
         };
         let doubled = match self.doubts_backlog(cause, theirs) {
             true => "messages put before this host started",
-            false => "a batch in doubt",
+            false => "the messages of an unconfirmed batch",
         };
         format!(
             "because {fact} (the last batch is number {here} here and number {there} at \

@@ -138,7 +138,10 @@ pub enum DeclarationError {
     WrongKind(String, QueueKind),
     #[error("invalid arg '{0}': it is not supported; remove it")]
     Unsupported(String),
-    #[error("invalid arg 'x-dead-letter-routing-key': it needs x-dead-letter-exchange; add that")]
+    #[error(
+        "invalid arg 'x-dead-letter-routing-key': it needs x-dead-letter-exchange; set both \
+         arguments"
+    )]
     KeyWithoutExchange,
     #[error("invalid property '{0}' for queue type quorum; declare a classic queue instead")]
     QuorumFlag(&'static str),

@@ -24,8 +24,8 @@ pub(super) fn read_list<T>(
     };
     if values.len() > MAX_ENTRIES {
         reader.fault(format!(
-            "has {} entries; use at most {MAX_ENTRIES}",
-            values.len()
+            "has {count} entries; use at most {MAX_ENTRIES}",
+            count = values.len()
         ));
         return None;
     }
@@ -194,12 +194,15 @@ impl TextTable {
     fn read_entry(&self, key: &str, value: &Raw, reader: &mut Reader) -> Option<String> {
         if key.is_empty() || key.len() > MAX_KEY || key.contains('\0') {
             reader.fault(format!(
-                "has a key of {} bytes; use 1 to {MAX_KEY}, no NUL",
-                key.len()
+                "has a key of {length} bytes; use 1 to {MAX_KEY} bytes, without NUL characters",
+                length = key.len()
             ));
         }
         if self.environment && key.contains('=') {
-            reader.fault("has = in its name, which an environment variable cannot have; rename it");
+            reader.fault(
+                "has \"=\" in its name, which is not allowed for an environment variable; rename \
+                 it",
+            );
         }
         match value {
             Raw::Text(text) if text.len() > MAX_VALUE => {
@@ -208,7 +211,7 @@ impl TextTable {
             }
             Raw::Text(text) if self.environment && text.contains('\0') => {
                 reader.fault(
-                    "holds a NUL byte, which an environment variable cannot contain; remove it",
+                    "contains a NUL byte, which an environment variable cannot contain; remove it",
                 );
                 None
             }
@@ -217,7 +220,8 @@ impl TextTable {
             Raw::Table(entries) if !entries.is_empty() => {
                 let key = dotted(key, value);
                 reader.fault(format!(
-                    "is a table; put a key with dots in quotes: {key:?} = \"...\""
+                    "is a table; if the key contains dots, put it in quotes, as in {key:?} = \
+                     \"...\""
                 ));
                 None
             }
@@ -240,8 +244,8 @@ impl ValueKind<BTreeMap<String, String>> for TextTable {
         };
         if entries.len() > MAX_ENTRIES {
             reader.fault(format!(
-                "has {} entries; use at most {MAX_ENTRIES}",
-                entries.len()
+                "has {count} entries; use at most {MAX_ENTRIES}",
+                count = entries.len()
             ));
             return None;
         }

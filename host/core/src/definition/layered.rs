@@ -145,15 +145,19 @@ impl QueueDefinition {
         {
             faults.push(Fault::new(
                 "home",
-                "is set for a queue that belongs to this manager; remove it",
+                "cannot be set on a system queue or a transmission queue; remove it",
             ));
         }
         if attributes.backout_queue.as_ref() == Some(queue) {
-            let message = format!("is \"{queue}\", the queue itself; name another, or \"\"");
+            let message = format!(
+                "is \"{queue}\", the queue itself; name another queue, or use \"\" for the \
+                 dead-letter queue"
+            );
             faults.push(Fault::new("backout-queue", message));
         }
         if queue.is_remote() {
-            let message = "names another queue manager; define the queue there".to_owned();
+            let message =
+                "names a queue on another queue manager; define the queue there".to_owned();
             faults.push(Fault {
                 path: Vec::new(),
                 message,
@@ -165,7 +169,7 @@ impl QueueDefinition {
         {
             faults.push(Fault::new(
                 "backout-queue",
-                "names another queue manager; use a local queue",
+                "names a queue on another queue manager; use a local queue",
             ));
         }
         let has_other_use = queue.is_reserved()
@@ -173,8 +177,9 @@ impl QueueDefinition {
             || attributes.schedule.is_some()
             || attributes.receives_alarms;
         if attributes.usage == Usage::Transmission && has_other_use {
-            let message = "is \"transmission\", which is reserved for a channel's queue; such a \
-             queue cannot be a system queue, or have a process, a schedule or alarms";
+            let message = "is \"transmission\", which is reserved for a channel's queue; a \
+                transmission queue cannot be a system queue, have a process or a schedule, or \
+                receive alarms";
             faults.push(Fault::new("usage", message));
         }
         faults

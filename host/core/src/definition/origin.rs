@@ -156,14 +156,16 @@ pub(super) fn hosts(text: &str, form: &str) -> Result<Hosts, String> {
         }
         if !domain.contains('.') {
             return Err(format!(
-                "which covers all of \"{domain}\"; put at least two labels after the *"
+                "which covers all of \"{domain}\"; put at least two labels after the *, as in \
+                 *.example.com"
             ));
         }
         return Ok(Hosts::Under(format!(".{domain}")));
     }
     if host.contains('*') {
         return Err(
-            "whose * is not the whole first label; write *.example.com, or name each host"
+            "whose * does not stand alone before the first dot; write *.example.com, or \
+            name each host"
                 .to_owned(),
         );
     }
@@ -288,8 +290,11 @@ mod tests {
             ("https://a..b", "not a valid name or address"),
             ("https://a b", "not a valid name or address"),
             ("https://-a.b", "not a valid name or address"),
-            ("https://*", "is not the whole first label"),
-            ("https://a.*.com", "is not the whole first label"),
+            ("https://*", "does not stand alone before the first dot"),
+            (
+                "https://a.*.com",
+                "does not stand alone before the first dot",
+            ),
             ("https://*.com", "covers all of \"com\""),
             ("https://*.", "no valid domain after the *"),
             ("https://*.1.2.3.4", "no valid domain after the *"),

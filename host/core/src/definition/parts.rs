@@ -140,7 +140,7 @@ pub fn dropped_parts(
             _ if kept.is_empty() => String::new(),
             SCHEDULE => "; to change one part, pass schedule.cron=VALUE to the command".to_owned(),
             table if TABLES.contains(&table) => {
-                format!("; the command line changes one entry with {table}.KEY=VALUE")
+                format!("; to change one entry, pass {table}.KEY=VALUE to the command")
             }
             _ => "; list every entry that should stay".to_owned(),
         };

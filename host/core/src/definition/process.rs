@@ -234,14 +234,16 @@ impl ProcessAttributes {
         }
         if self.is_host_only() && self.runs_on.iter().any(|label| label.as_str() == WORKER) {
             let message = "requires both labels host and worker, but no machine has both; leave it \
-             empty to run \
-                on any machine";
+                empty to run on any machine";
             faults.push(Fault::new("runs-on", message));
         }
         if let Some(database) = &self.grants.database
             && self.grants.databases_at_least_once.contains(database)
         {
-            let message = format!("has \"{database}\", which is also grants.database; remove one");
+            let message = format!(
+                "lists \"{database}\", which grants.database also names; remove it from one of the \
+                 two grants"
+            );
             faults.push(Fault::new("grants.databases-at-least-once", message));
         }
         faults

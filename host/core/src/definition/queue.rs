@@ -188,9 +188,10 @@ impl QueueAttributes {
         }
         if self.trigger == TriggerType::Depth && self.trigger_depth > self.max_depth {
             let message = format!(
-                "is {}, which the queue can never reach with max-depth {}; lower it or raise \
-                 max-depth",
-                self.trigger_depth, self.max_depth
+                "is {depth}, which the queue can never reach with max-depth {max_depth}; lower it \
+                 or raise max-depth",
+                depth = self.trigger_depth,
+                max_depth = self.max_depth
             );
             faults.push(Fault::new("trigger-depth", message));
         }
@@ -215,9 +216,9 @@ impl QueueAttributes {
         }
         if self.target.pause > self.target.max_pause {
             let message = format!(
-                "is {}, above target.max-pause {}; lower it or raise max-pause",
-                format_millis(self.target.pause),
-                format_millis(self.target.max_pause)
+                "is {pause}, above target.max-pause {max_pause}; lower it or raise max-pause",
+                pause = format_millis(self.target.pause),
+                max_pause = format_millis(self.target.max_pause)
             );
             faults.push(Fault::new("target.pause", message));
         }
@@ -225,9 +226,9 @@ impl QueueAttributes {
             && schedule.body.len() as u64 > self.max_message_length
         {
             let message = format!(
-                "has {} bytes, more than max-message-length {}; shorten it",
-                schedule.body.len(),
-                format_bytes(self.max_message_length)
+                "has {length} bytes, more than max-message-length {limit}; shorten it",
+                length = schedule.body.len(),
+                limit = format_bytes(self.max_message_length)
             );
             faults.push(Fault::new("schedule.body", message));
         }

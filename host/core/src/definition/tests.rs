@@ -46,7 +46,8 @@ fn every_fault_is_named_at_once() {
             "\"trigger-depth\" is 0; use a whole number from 1 to 999999999",
             "\"default-priority\" is 10; use a whole number from 0 to 9",
             "\"max-message-length\" is \"16 MB\", which has the unknown unit \"MB\"; write a whole \
-             number, alone or with K, M, G, T (thousands) or KiB, MiB, GiB, TiB (1024s)",
+             number, alone or with K, M, G, T (powers of 1000) or KiB, MiB, GiB, TiB \
+             (powers of 1024)",
         ],
     );
 }
@@ -91,14 +92,14 @@ fn wrong_types_and_ranges_are_refused() {
             "\"reuse\" is 0; use a whole number from 1 to 1000000",
             "\"component\" is \"../a.wasm\"; use a file name of at most 255 bytes without / or \\",
             "\"config.a\" is 1; use a string in quotes",
-            "\"config.\" has a key of 0 bytes; use 1 to 256, no NUL",
+            "\"config.\" has a key of 0 bytes; use 1 to 256 bytes, without NUL characters",
             "\"description\" is 5; use a string of at most 4096 bytes",
             "\"grants.put.1\" is \"a b\"; use 1 to 128 of A-Z a-z 0-9 . _ - and *",
             "\"grants.put.2\" is 7; use a string",
             "\"grants.get\" is \"orders\"; use a list of queue names, in which * matches any \
              characters",
-            "\"grants.environment.A=B\" has = in its name, which an environment variable cannot \
-             have; rename it",
+            "\"grants.environment.A=B\" has \"=\" in its name, which is not allowed for an \
+             environment variable; rename it",
             "\"grants.http.1\" is \"https://a.b/c\", which has a path or query; end it after the \
              host or port, because a grant covers all paths",
         ],
@@ -189,8 +190,8 @@ fn every_fault_of_a_schedule_and_of_the_alarms_is_named() {
         r#"{"schedule": {"cron": "0 6 * *"}}"#,
         &[
             "\"schedule.cron\" is not a cron expression (it has 4 fields); write minute, hour, day \
-             of month, month and day of week, such as 0 6 * * MON-FRI, and a time zone after them \
-             unless it is UTC",
+             of month, month and day of week, such as 0 6 * * MON-FRI, optionally followed by a \
+             time zone (the default is UTC)",
         ],
     );
 }
@@ -352,7 +353,8 @@ fn rules_between_attributes_name_both() {
             "\"retry.initial\" is 1h, above retry.max 10s; lower it or raise max",
             "\"trigger-depth\" is 11, which the queue can never reach with max-depth 10; lower it \
              or raise max-depth",
-            "\"backout-queue\" is \"orders\", the queue itself; name another, or \"\"",
+            "\"backout-queue\" is \"orders\", the queue itself; name another queue, or use \"\" \
+             for the dead-letter queue",
         ]
     );
     let waits = |trigger| {

@@ -36,7 +36,7 @@ pub enum RoutingError {
     Reserved(ExchangeName),
     #[error(
         "inequivalent arg '{attribute}' for exchange \"{name}\": received '{wanted}' but current \
-         is '{current}'; declare it as it is, or delete it first"
+         is '{current}'; declare it with its current settings, or delete it first"
     )]
     Mismatch {
         name: ExchangeName,
@@ -44,7 +44,7 @@ pub enum RoutingError {
         current: String,
         wanted: String,
     },
-    #[error("exchange \"{0}\" is in use by {1} of its bindings; remove them first")]
+    #[error("exchange \"{0}\" is in use by {1} of its bindings; remove the bindings first")]
     InUse(ExchangeName, usize),
     #[error("the binding's key has {0} bytes; use at most {MAX_KEY_LENGTH}")]
     KeyTooLong(usize),
@@ -53,7 +53,7 @@ pub enum RoutingError {
     #[error("the binding's x-match is not valid; use all, any, all-with-x or any-with-x")]
     InvalidMode,
     #[error(
-        "the caller's exchanges and bindings take {used} bytes of the {limit} that it may use; \
+        "the caller's exchanges and bindings take {used} bytes, but its quota is {limit} bytes; \
          delete some of them"
     )]
     Quota { used: usize, limit: usize },

@@ -155,9 +155,12 @@ impl fmt::Display for Unfit<'_> {
         match *self {
             Self::LacksLabel(label) => write!(f, "lacks the label \"{label}\""),
             Self::QueueWithheld => {
-                f.write_str("has a token without the work permission for this queue")
+                f.write_str("uses a token that lacks the work permission for this queue")
             }
-            Self::SecretWithheld(name) => write!(f, "has a token without the secret \"{name}\""),
+            Self::SecretWithheld(name) => write!(
+                f,
+                "uses a token that has no access to the secret \"{name}\""
+            ),
             Self::TooSmall(Shortage::Slots { .. }) => f.write_str("has no task slots"),
             Self::TooSmall(Shortage::Fuel { wanted, free }) => {
                 let (wanted, all) = (format_count(wanted), format_count(free));
@@ -170,7 +173,7 @@ impl fmt::Display for Unfit<'_> {
                 write!(f, "has only {all} of memory, and a task needs {wanted}")
             }
             Self::TooOld => f.write_str(
-                "runs a version of oncue that lacks a feature of this process; upgrade it",
+                "runs a version of oncue that lacks a feature that this process needs; upgrade it",
             ),
             Self::Drained => f.write_str("is drained"),
             Self::Leaving => f.write_str("is stopping"),

@@ -101,5 +101,10 @@ fn a_promotion_needs_messages_time_and_a_share() {
         None,
         "an operator to promote it, because rollout.time is never",
     );
-    check(100, 0, Some(0), "a share: rollout.share is 0");
+    check(
+        100,
+        0,
+        Some(0),
+        "an operator to raise rollout.share, which is 0",
+    );
 }

@@ -109,7 +109,7 @@ fn the_nicknames_of_crontab_are_known() {
     check("@annually", after, &["2027-01-01T00:00:00+00:00"]);
     refused(
         "@reboot",
-        "put the message from the script that starts the host",
+        "to put a message at startup, use the script that starts the host",
     );
 }
 
@@ -135,7 +135,7 @@ fn what_never_comes_or_cannot_be_read_is_refused() {
     refused("0 24 * * *", "(hour is \"24\"; use 0 to 23, ");
     refused("0 6 * * MON-FRY", "(day of week is \"MON-FRY\"; use 0 to 7");
     refused("0 6 * * * berlin", "(day of week is \"berlin\"; ");
-    refused("0 6 * * * berlin", "and a time zone after them");
+    refused("0 6 * * * berlin", "optionally followed by a time zone");
     refused("*/0 * * * *", "(minute is \"*/0\"; ");
     refused("@dayly", "(\"@dayly\" is not known); use @yearly");
     refused(

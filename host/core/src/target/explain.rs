@@ -81,16 +81,17 @@ impl Target {
             );
         };
         let next = match outage.probe {
-            Some(task) => format!("task {task} probes now"),
+            Some(task) => format!("task {task} is probing the target"),
             None if outage.next_probe <= now => "the next message will probe the target".to_owned(),
             None => format!("next probe in {}", coarse(outage.next_probe.since(now))),
         };
         format!(
-            "open for {}, {}; task {} was the last to fail ({}); {next}",
-            coarse(now.since(outage.since)),
-            number_of(outage.failed_probes.into(), "failed probe"),
-            outage.last.task,
-            outage.last.outcome.as_str(),
+            "open for {duration}, {failed_probes}; task {task} was the last to fail ({outcome}); \
+             {next}",
+            duration = coarse(now.since(outage.since)),
+            failed_probes = number_of(outage.failed_probes.into(), "failed probe"),
+            task = outage.last.task,
+            outcome = outage.last.outcome.as_str(),
         )
     }
 }

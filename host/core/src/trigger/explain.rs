@@ -278,7 +278,7 @@ fn messages(facts: &Facts<'_>) -> Condition {
             "below the trigger priority",
             unsigned(ready) - counted.min(unsigned(ready)),
         ),
-        ("in open units", unsigned(counts.in_unit)),
+        ("in open units of work", unsigned(counts.in_unit)),
         ("leased", unsigned(counts.leased)),
         ("delayed", unsigned(counts.delayed)),
         ("waiting to be retried", unsigned(counts.retrying)),
@@ -306,8 +306,9 @@ fn pace(facts: &Facts<'_>, now: Timestamp) -> [Condition; 2] {
         |held| {
             let again = format_duration(held.retry_at.since(now));
             format!(
-                "held at step {}: {}; next attempt in {again}",
-                held.step, held.reason
+                "held at step {step}: {reason}; next attempt in {again}",
+                step = held.step,
+                reason = held.reason
             )
         },
     );
@@ -347,12 +348,15 @@ fn of_type(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
             let value = match &open {
                 None => "no consumer".to_owned(),
                 Some((_, Some(end))) => {
-                    format!("left; lingers for {}", format_duration(end.since(now)))
+                    format!(
+                        "a consumer has left, but counts as active for another {}",
+                        format_duration(end.since(now))
+                    )
                 }
                 Some((_, None)) => format!(
-                    "{} waiting gets, {} unsettled leases",
-                    facts.waiting_inputs,
-                    unsigned(facts.counts.leased_open)
+                    "{gets} waiting gets, {leases} unsettled leases",
+                    gets = facts.waiting_inputs,
+                    leases = unsigned(facts.counts.leased_open)
                 ),
             };
             vec![
@@ -372,7 +376,7 @@ fn of_type(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
         }
         TriggerType::Every => {
             let owed = counted.saturating_sub(u64::from(starting));
-            let value = format!("{owed} ({counted} counted, {starting} starts under way)");
+            let value = format!("{owed} ({counted} eligible, {starting} starts under way)");
             vec![condition(
                 "starts-owed",
                 owed > 0,

@@ -346,7 +346,10 @@ fn a_process_past_the_capacity_is_refused_with_the_numbers() {
         &[("big", &[])],
     );
     let refused = rig.update(big).unwrap_err();
-    assert!(refused.contains("fuel 2 T wanted, 1 T free"), "{refused}");
+    assert!(
+        refused.contains("needs 2 T of fuel, but only 1 T is free"),
+        "{refused}"
+    );
     assert!(refused.ends_with("[over-capacity]"), "{refused}");
     assert!(
         rig.try_define("big", &[]).is_ok(),

@@ -83,7 +83,7 @@ fn no_capacity_holds_with_the_numbers_and_starts_when_it_is_freed() {
     rig.put("two", "2");
     assert_eq!(rig.waiting(), 1);
     let said = rig.explain("two").sentence;
-    let wanted = "insufficient resources: memory 64 MiB wanted, 12 MiB free";
+    let wanted = "insufficient resources: a task needs 64 MiB of memory, but only 12 MiB is free";
     assert!(said.contains(wanted), "{said}");
     assert_eq!(rig.run(|_| CallEnd::Ok), ["1"]);
     // No put and no time in between.

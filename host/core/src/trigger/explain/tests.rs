@@ -84,7 +84,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
             scene.held = Some(held(Step::NoResources, reason, later(9)));
         },
         "resources",
-        "insufficient resources: memory 64 MiB wanted, 12 MiB free",
+        "insufficient resources: a task needs 64 MiB of memory, but only 12 MiB is free",
     );
     check(
         first,
@@ -111,7 +111,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
         TriggerType::Every,
         |scene| (scene.running, scene.starting) = (1, 1),
         "starts-owed",
-        "0 (1 counted, 1 starts under way)",
+        "0 (1 eligible, 1 starts under way)",
     );
 }
 

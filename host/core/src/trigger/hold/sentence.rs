@@ -126,21 +126,22 @@ impl HoldReason {
         match self {
             Self::InsufficientMemory { wanted, free } => write!(
                 f,
-                "insufficient resources: memory {} wanted, {} free",
-                shown_bytes(*wanted),
-                shown_bytes(*free)
+                "insufficient resources: a task needs {needed} of memory, but only {free} is free",
+                needed = shown_bytes(*wanted),
+                free = shown_bytes(*free)
             ),
             Self::InsufficientHostMemory { wanted, free } => write!(
                 f,
-                "insufficient resources: memory {} wanted, {} free on the machine",
-                shown_bytes(*wanted),
-                shown_bytes(*free)
+                "insufficient resources: a task needs {needed} of memory, but only {free} is \
+                 free on the machine",
+                needed = shown_bytes(*wanted),
+                free = shown_bytes(*free)
             ),
             Self::InsufficientFuel { wanted, free } => write!(
                 f,
-                "insufficient resources: fuel {} wanted, {} free",
-                shown_fuel(*wanted),
-                shown_fuel(*free)
+                "insufficient resources: a task needs {needed} of fuel, but only {free} is free",
+                needed = shown_fuel(*wanted),
+                free = shown_fuel(*free)
             ),
             Self::NoTaskSlot { slots } => write!(
                 f,
@@ -170,11 +171,11 @@ impl HoldReason {
             Self::TargetBusy(target) => write!(
                 f,
                 "target \"{target}\" has reached its target.max-tasks limit, so its queues wait \
-                 for a free task"
+                 until a task ends"
             ),
             Self::RateLimited(target) => write!(
                 f,
-                "target \"{target}\" already gets messages as fast as target.rate allows"
+                "target \"{target}\" has reached its target.rate limit, so messages wait"
             ),
             Self::CircuitOpen(target) => write!(
                 f,
@@ -220,14 +221,13 @@ impl fmt::Display for HoldReason {
             | Self::DatabaseBusy(_)
             | Self::DatabaseUnavailable(_)
             | Self::StartFailed(_) => self.fmt_start(f),
-            Self::NoWorker(why) => write!(f, "no machine can run it: {why}; see \"oncue workers\""),
+            Self::NoWorker(why) => write!(f, "no machine can run a task: {why}; see oncue workers"),
             Self::NoChannel => f.write_str("no channel uses this transmission queue; define one"),
             Self::ChannelStopped(text) | Self::ChannelRetrying(text) => f.write_str(text),
             Self::HomeElsewhere(_) | Self::Moving | Self::UsesMovingQueue => self.fmt_home(f),
-            Self::TriggerPending => f.write_str(
-                "the queue's trigger has already fired and is \
-             waiting to be processed",
-            ),
+            Self::TriggerPending => {
+                f.write_str("the queue's trigger has already fired and is waiting to be processed")
+            }
             Self::TriggerOffByOperator => {
                 f.write_str("an operator turned the trigger off; turn it on to start tasks")
             }

@@ -117,21 +117,21 @@ fn the_sentence_of_a_hold_for_memory() {
             wanted: 64 << 20,
             free: 12 << 20,
         },
-        "insufficient resources: memory 64 MiB wanted, 12 MiB free",
+        "insufficient resources: a task needs 64 MiB of memory, but only 12 MiB is free",
     );
     check(
         HoldReason::InsufficientMemory {
             wanted: 64 << 20,
             free: (63 << 20) + 12_345,
         },
-        "insufficient resources: memory 64 MiB wanted, 63 MiB free",
+        "insufficient resources: a task needs 64 MiB of memory, but only 63 MiB is free",
     );
     check(
         HoldReason::InsufficientFuel {
             wanted: 10_000_000_000,
             free: 1_234_567,
         },
-        "insufficient resources: fuel 10 G wanted, 1234 K free",
+        "insufficient resources: a task needs 10 G of fuel, but only 1234 K is free",
     );
     check(
         HoldReason::NoTaskSlot { slots: 4 },

@@ -102,7 +102,7 @@ fn step_50_stops_at_52_and_starts_when_capacity_is_freed() {
         free: 12 << 20,
     };
     world.check_held(&[10, 12, 14, 50, 52], &reason);
-    let sentence = "insufficient resources: memory 64 MiB wanted, 12 MiB free";
+    let sentence = "insufficient resources: a task needs 64 MiB of memory, but only 12 MiB is free";
     assert_eq!(reason.to_string(), sentence);
     assert_eq!(
         world.ledger.waiting().collect::<Vec<_>>(),

@@ -95,8 +95,8 @@ fn no_definition_strands_messages_and_no_manifest_sets_a_home() {
         (B, "q", "b", "would be left behind"),
         (B, "q", "", "would be left behind"),
         (C, "q", "b", "would overtake"),
-        (C, DEAD, "a", "belongs to this manager"),
-        (C, "to.b", "a", "belongs to this manager"),
+        (C, DEAD, "a", "a system queue or a transmission queue"),
+        (C, "to.b", "a", "a system queue or a transmission queue"),
     ] {
         refused(net.at[site].try_define(queue, &[("home", home)]), words);
     }

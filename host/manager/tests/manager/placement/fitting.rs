@@ -26,9 +26,9 @@ fn explain_says_what_each_machine_lacks_until_one_fits() {
         it.offer.capacity.memory = 1 << 20;
         (it.rights.queues, it.rights.secrets) = (patterns("other"), patterns("other"));
     });
-    explains(rig, "without the work permission for this queue");
+    explains(rig, "lacks the work permission for this queue");
     worker.change(rig, |it| it.rights.queues = patterns("q"));
-    explains(rig, "without the secret \"key\"");
+    explains(rig, "has no access to the secret \"key\"");
     assert!(!worker.seat.has_changed());
     worker.change(rig, |it| it.rights.secrets = patterns("k*"));
     rig.drive(worker.seat.changed());
