@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, Declaration, SERVER_PREFIX};
 use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::Unit;
 use tokio::sync::oneshot;
 
 use super::handle::{Declared, stopping};
@@ -172,6 +173,11 @@ impl Declared<'_> {
         only_if: DeleteIf,
         by: &Connection,
     ) -> Result<u64, ApiError> {
+        if only_if.empty && self.shared.consumers.usage(name).unacked > 0 {
+            // The store commits in order, so the check below sees the puts that were submitted.
+            let earlier = self.shared.store.commit(Unit::default()).await;
+            earlier.map_err(|error| self.refusal(ApiError::from(error)))?;
+        }
         let Some(queue) = self.open(name, by)? else {
             return self.await_deletion(name).await.map(|()| 0);
         };
@@ -180,14 +186,22 @@ impl Declared<'_> {
             let text = format!("queue \"{name}\" is in use by consumers; cancel them first");
             return Err(ApiError::new(Code::QueueInUse, text));
         }
-        let unacked = self.shared.consumers.usage(name).unacked;
+        let subscribers = self.shared.consumers.get(name);
+        let held = subscribers.map(|it| it.held()).unwrap_or_default();
+        let unacked = held.len() as u64;
         let has_others = found.messages > 0 || (unacked > 0 && queue.depth() > unacked);
         if only_if.empty && has_others {
             let text = format!("queue \"{name}\" is not empty; purge it first");
             return Err(ApiError::new(Code::QueueNotEmpty, text));
         }
         // Where possible the store checks for emptiness, so that no concurrent put is lost.
-        let must_be_empty = only_if.empty && unacked == 0;
+        let must_be_empty = only_if.empty && (unacked == 0 || queue.declared.is_none());
+        if let Some(declared) = &queue.declared
+            && only_if.empty
+            && !must_be_empty
+        {
+            declared.deletable.get_or_init(|| held);
+        }
         let queues = self.handle.queues();
         let mut deleted = match queue.declared.is_some() && !must_be_empty {
             true => self.delete_declared(&queue).await,

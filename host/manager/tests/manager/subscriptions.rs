@@ -360,6 +360,44 @@ fn deleting_a_queue_cancels_its_consumers_and_their_acks_do_nothing() {
 }
 
 #[test]
+fn a_deletion_with_if_empty_loses_no_concurrent_put() {
+    for is_put_first in [true, false] {
+        let (mut rig, faulty) = Rig::faulty();
+        crate::declared::declare(&mut rig, "in", &[]);
+        put(&mut rig, "a");
+        let mut receiver = subscribed(&mut rig, request(1));
+        assert_eq!(received(&mut rig, &mut receiver), "a");
+        let (handle, queue, connection) = (rig.handle.clone(), name("in"), Connection::default());
+        let if_empty = DeleteIf {
+            empty: true,
+            ..DeleteIf::default()
+        };
+        let mut late = Box::pin(handle.put(vec![plain("in", "b")], None));
+        let mut delete = Box::pin(handle.declared().delete(&queue, if_empty, &connection));
+        faulty.stall();
+        if is_put_first {
+            assert!(rig.poll(&mut late).is_none());
+            assert!(rig.poll(&mut delete).is_none());
+        } else {
+            assert!(rig.poll(&mut delete).is_none());
+            assert!(rig.poll(&mut late).is_none());
+            // The deletion finds the queue empty, and only then does the put arrive.
+            assert!(faulty.resume_one());
+            assert!(rig.poll(&mut delete).is_none());
+        }
+        faulty.resume();
+        assert!(rig.ask(late).is_ok());
+        let deleted = rig.ask(delete).map_err(|error| error.code);
+        if is_put_first {
+            assert_eq!((deleted, rig.depth("in")), (Err(Code::QueueNotEmpty), 2));
+        } else {
+            assert_eq!(deleted, Ok(0));
+            assert_eq!(rig.bodies(DEAD), ["b"]);
+        }
+    }
+}
+
+#[test]
 fn a_consumer_keeps_trigger_first_from_starting_a_task_until_it_leaves() {
     let mut rig = Rig::new();
     let attributes = [("trigger", "first"), ("input-linger", "1s")];

@@ -180,6 +180,13 @@ impl Subscribers {
         self.count.load(Ordering::SeqCst)
     }
 
+    /// Returns the messages that clients hold, in ascending order.
+    pub(crate) fn held(&self) -> Vec<Sequence> {
+        let mut held = Vec::from_iter(self.state.lock().held.keys().copied());
+        held.sort_unstable();
+        held
+    }
+
     pub(super) fn unacked(&self) -> u64 {
         self.state.lock().held.len() as u64
     }

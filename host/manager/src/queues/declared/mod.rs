@@ -13,11 +13,11 @@ mod share;
 mod undeliverable;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use oncue_core::declared::{DeathReason, Declaration};
-use oncue_core::message::{Body, Message};
+use oncue_core::message::{Body, Message, Sequence};
 use oncue_core::message_limits::metadata_bytes;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
@@ -70,6 +70,9 @@ pub(crate) struct DeclaredQueue {
     /// Whether the queue's creation is durable.
     pub(crate) is_created: AtomicBool,
     pub(crate) is_deleting: AtomicBool,
+    /// The only messages that a deletion with `if-empty` may remove, in ascending order. They are
+    /// those that consumers held when the queue was found empty.
+    pub(crate) deletable: OnceLock<Vec<Sequence>>,
     /// When a client last used the queue, for `x-expires`.
     last_used: AtomicU64,
     /// Whether messages have been put with a time to live of at most [`SHORT_TTL`].
@@ -96,6 +99,7 @@ impl DeclaredQueue {
             owner,
             is_created: AtomicBool::new(false),
             is_deleting: AtomicBool::new(false),
+            deletable: OnceLock::new(),
             last_used: AtomicU64::new(0),
             has_short_ttl: AtomicBool::new(has_short_ttl),
             account: None,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use oncue_core::code::Code;
-use oncue_core::message::Sequence;
+use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle};
@@ -182,11 +182,32 @@ impl Deletion {
         let settles = claimed.iter().map(|sequence| Settle {
             queue: name.clone(),
             sequence: *sequence,
-            disposition: Disposition::Remove,
+            disposition: self.disposition(shared, *sequence, now),
         });
         let commit = shared.store.commit(settlement(owner, settles.collect()));
         let places = claimed.into_iter().map(|it| (name.clone(), it));
         Step::Clearing(commit, (owner, places.collect()))
+    }
+
+    /// Returns how a message leaves the queue. A deletion with `if-empty` keeps a message that
+    /// arrived after the check as a dead letter, because its put has been confirmed.
+    fn disposition(&self, shared: &ManagerState, message: Sequence, now: Timestamp) -> Disposition {
+        let declared = self.queue.declared.as_ref();
+        let deletable = declared.and_then(|it| it.deletable.get());
+        if deletable.is_none_or(|it| it.binary_search(&message).is_ok()) {
+            return Disposition::Remove;
+        }
+        let (queue, reason) = (self.queue.name.clone(), DeadLetterReason::Undeliverable);
+        let detail = format!(
+            "the message arrived while queue \"{queue}\" was being deleted with if-empty; declare \
+             the queue again, and then redrive the message"
+        );
+        shared.metrics.dead_letters(reason, 1);
+        Disposition::Move {
+            to: QueueName::dead_letter(),
+            record: Some(DeadLetter::of_channel(reason, queue, detail, now)),
+            attempts: Attempts::default(),
+        }
     }
 
     /// Returns the step that waits for messages which a task or another commit still holds.
