@@ -208,6 +208,11 @@ alarms! {
     RepeatedReturns = "repeated-returns",
         "fix the queue's consumers, or remove the message (oncue browse {name}); this alarm clears \
          after five minutes";
+    /// A declared queue has dropped a message within the last hour, although no client asked for
+    /// that.
+    MessagesDropped = "messages-dropped",
+        "declare and bind the dead-letter exchange of queue {name}, or drain its token's private \
+         queues; this alarm clears an hour after the last drop";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -272,6 +277,7 @@ impl Alarm {
             | Self::MessagesInDoubt
             | Self::ShareFull
             | Self::RepeatedReturns
+            | Self::MessagesDropped
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

@@ -122,6 +122,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "messages-in-doubt",
             "share-full",
             "repeated-returns",
+            "messages-dropped",
         ]
     );
     for alarm in Alarm::ALL {

@@ -129,4 +129,7 @@ pub(super) fn check_share_alarms(cx: &mut Context, now: Timestamp) {
     for (queue, detail) in cx.shared.consumers.repeated_returns.alarms(now) {
         cx.set_alarm(Subject::Queue(queue), Alarm::RepeatedReturns, detail, now);
     }
+    for (queue, detail) in cx.shared.declared.losses.alarms(now) {
+        cx.set_alarm(Subject::Queue(queue), Alarm::MessagesDropped, detail, now);
+    }
 }

@@ -270,6 +270,30 @@ fn dead_lettering_splits_a_message_only_so_far() {
     let counts = queues.map(|it| discarded(&mut rig, it));
     assert_eq!(counts.iter().map(|it| it.0).sum::<u64>(), 1 + 6);
     assert_eq!(counts.iter().map(|it| it.1).sum::<u64>(), 30);
+    assert!(loss(&mut rig).is_some_and(|it| it.contains("too many copies")));
+}
+
+/// Returns the description of the alarm `messages-dropped`, after the next periodic check.
+fn loss(rig: &mut Rig) -> Option<String> {
+    rig.advance(2_000);
+    rig.alarm("messages-dropped").map(|it| it.detail)
+}
+
+#[test]
+fn only_a_drop_that_no_client_asked_for_raises_an_alarm() {
+    let (mut rig, limit) = (Rig::new(), ("x-max-length", Integer(0)));
+    declare(&mut rig, "asked", &[limit]);
+    rig.put("asked", "x");
+    assert_eq!(loss(&mut rig), None);
+    for (exchange, cause) in [("missing", "does not exist"), ("amq.direct", "no queue")] {
+        let arguments = [limit, ("x-dead-letter-exchange", Text(exchange))];
+        declare(&mut rig, "q", &arguments);
+        rig.put("q", "x");
+        assert_eq!(delete(&mut rig, "q", DeleteIf::default()), Ok(0));
+        assert!(loss(&mut rig).is_some_and(|it| it.contains(cause)));
+    }
+    rig.advance(3_600_000);
+    assert_eq!(loss(&mut rig), None);
 }
 
 #[test]
@@ -324,6 +348,7 @@ fn a_tokens_private_queues_share_a_limit_that_stops_no_exchange() {
     assert!(published.is_ok());
     assert_eq!(rig.depth("other"), 1);
     assert_eq!(discarded(&mut rig, "amq.gen-b"), (0, 1));
+    assert!(loss(&mut rig).is_some_and(|it| it.contains("private queues")));
     let handle = rig.handle.clone();
     let purge = async {
         handle

@@ -15,6 +15,7 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Unit};
 
 use super::dead_letter_limits::branches_of;
+use super::losses::Loss;
 use super::{Admission, DeclaredQueue, Reservations};
 use crate::contract::error::ApiError;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES};
@@ -83,12 +84,15 @@ impl ManagerState {
         hops: u8,
     ) -> Vec<Put> {
         let mut puts = Vec::new();
-        let (branches, mut is_whole) = (branches_of(header, reason), true);
-        if hops <= MAX_HOPS
-            && reservations.passed_on <= MAX_FAN_OUT_BYTES
-            && let Some((mut header, mut queues)) = self.route_dead_letter(source, header, reason)
+        let (branches, mut loss) = (branches_of(header, reason), None);
+        if hops > MAX_HOPS || reservations.passed_on > MAX_FAN_OUT_BYTES {
+            loss = Some(Loss::TooManyCopies);
+        } else if let Some((mut header, mut queues)) =
+            self.route_dead_letter(source, header, reason)
         {
-            is_whole = self.limit_branches(branches, &mut header, &mut queues);
+            if !self.limit_branches(branches, &mut header, &mut queues) {
+                loss = Some(Loss::TooManyCopies);
+            }
             // Full queues that dead-letter to each other multiply the copies at every hop, so all
             // of them share the fan-out limit of one publish.
             if hops > 0 {
@@ -98,11 +102,20 @@ impl ManagerState {
                 for queue in &queues {
                     puts.extend(self.copy_to(queue, (&header, body), reservations, hops));
                 }
+            } else {
+                loss = Some(Loss::TooManyCopies);
             }
+        } else {
+            loss = Some(Loss::NoExchange);
         }
         if !reservations.is_retry && reservations.switching.is_none() {
-            self.declared
-                .count(source.1, reason, is_whole && !puts.is_empty());
+            let loss = loss.or(puts.is_empty().then_some(Loss::NoQueue));
+            self.declared.count(source.1, reason, loss.is_none());
+            // Without a dead-letter exchange, the client has asked for the message to be dropped.
+            let arguments = &source.1.declaration.arguments;
+            if let Some(loss) = loss.filter(|_| arguments.dead_letter_exchange.is_some()) {
+                self.declared.losses.note(&source.0.name, loss, self.now());
+            }
         }
         puts
     }

@@ -8,6 +8,7 @@ mod admission;
 mod dead_letter_limits;
 mod dead_lettering;
 mod length;
+mod losses;
 mod restored;
 mod share;
 mod undeliverable;
@@ -29,6 +30,7 @@ use parking_lot::Mutex;
 pub(crate) use admission::Admission;
 use length::Limit;
 pub(crate) use length::Reservations;
+use losses::Losses;
 use share::{Account, Shares};
 
 use super::event::Event;
@@ -204,6 +206,7 @@ pub(crate) struct DeclaredQueues {
     /// memory is full, because a copy could otherwise never replace its original.
     pub(crate) spills: AtomicBool,
     pub(crate) shares: Shares,
+    pub(crate) losses: Losses,
     dead_lettered: [Count; DeathReason::ALL.len()],
     dropped: [Count; DeathReason::ALL.len()],
 }

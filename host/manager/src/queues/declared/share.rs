@@ -9,6 +9,7 @@ use oncue_core::message::Header;
 use oncue_core::queue::Counts;
 use parking_lot::Mutex;
 
+use super::losses::Loss;
 use crate::queues::{ManagerState, QueueState};
 
 /// The total size at which a token's private queues take no further message, in bytes.
@@ -118,5 +119,7 @@ impl ManagerState {
             tracing::warn!(%queue, %token, "the token's private queues are full and drop messages");
         }
         self.declared.count(declared, DeathReason::MaxLength, false);
+        let losses = &self.declared.losses;
+        losses.note(&queue.name, Loss::OverShare, self.now());
     }
 }

@@ -1,0 +1,70 @@
+//! The declared queues that have recently dropped a message although no client asked for that.
+//!
+//! An entry outlives its queue, because deleting the queue does not bring the messages back.
+
+use std::collections::BTreeMap;
+
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use parking_lot::Mutex;
+
+/// How long the alarm stays raised after the last loss, in milliseconds.
+const ALARM_TIME: Millis = 3_600_000;
+
+/// The maximum number of queues that have the alarm at once. Further losses are only counted.
+const MAX_QUEUES: usize = 1_000;
+
+/// Why a message was dropped.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Loss {
+    /// The private queues of the queue's token are full.
+    OverShare,
+    /// The dead-letter exchange does not exist.
+    NoExchange,
+    /// No queue took the dead letter.
+    NoQueue,
+    /// The dead letter exceeded a limit on its branches or copies.
+    TooManyCopies,
+}
+
+impl Loss {
+    fn cause(self) -> &'static str {
+        match self {
+            Self::OverShare => "the private queues of its token are full",
+            Self::NoExchange => "its dead-letter exchange does not exist",
+            Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",
+            Self::TooManyCopies => "dead-lettering would have made too many copies",
+        }
+    }
+}
+
+/// The number of each queue's losses, with the cause and the time of the last one.
+#[derive(Debug, Default)]
+pub(crate) struct Losses(Mutex<BTreeMap<QueueName, (u64, Loss, Timestamp)>>);
+
+impl Losses {
+    #[cold]
+    pub(super) fn note(&self, queue: &QueueName, loss: Loss, now: Timestamp) {
+        let mut queues = self.0.lock();
+        if let Some(entry) = queues.get_mut(queue) {
+            *entry = (entry.0 + 1, loss, now);
+        } else if queues.len() < MAX_QUEUES {
+            queues.insert(queue.clone(), (1, loss, now));
+        }
+    }
+
+    /// Returns each queue with the description of its alarm. A queue whose alarm must be cleared is
+    /// returned once with `None`.
+    pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
+        let mut alarms = Vec::new();
+        self.0.lock().retain(|queue, (count, loss, time)| {
+            let (is_recent, cause) = (now.since(*time) < ALARM_TIME, loss.cause());
+            let detail = is_recent.then(|| {
+                format!("queue \"{queue}\" dropped a message because {cause} ({count} in all)")
+            });
+            alarms.push((queue.clone(), detail));
+            is_recent
+        });
+        alarms
+    }
+}
