@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::Value;
 
 use super::client::{Client, Kind, Result};
-use super::frames::Properties;
+use super::frames::{Field, Properties};
 use super::start;
 use crate::auth::token;
 use crate::host::Dirs;
@@ -102,6 +102,36 @@ fn each_use_of_an_exchange_needs_its_own_grant() {
             "operator exchange-delete not-permitted",
         ]
     );
+}
+
+#[test]
+fn a_subscriber_cannot_stall_an_exchange_through_a_second_one() {
+    let home = Dirs::new();
+    let grants = "reader --role application --subscribe * --define-exchange own* --publish own*";
+    let reader = token(&home, &Vec::from_iter(grants.split(' ')));
+    let root = token(&home, &["root", "--role", "admin"]);
+    let (_host, address) = start(&home, &[]);
+    let reader = &mut Client::login(&address, "reader", &reader).expect("a login");
+    let root = &mut Client::login(&address, "root", &root).expect("a login");
+    for exchange in ["orders", "own-a", "own-b"] {
+        let declared = root.declare_exchange(exchange, "fanout", &[]);
+        declared.expect("an exchange");
+    }
+    let result = reader.bind_exchange("own-a", "orders", "");
+    assert_refused(reader, result, "\"publish\"");
+    let bound = reader.bind_exchange("own-b", "own-a", "");
+    bound.expect("both exchanges are the token's own");
+    root.bind_exchange("own-a", "orders", "").expect("a binding");
+
+    let rejecting = [
+        ("x-max-length", Field::Int(1)),
+        ("x-overflow", "reject-publish".into()),
+    ];
+    let queue = reader.declare_with("", Kind::Exclusive, &rejecting);
+    let result = reader.bind(&queue.expect("a queue").name, "own-b", "");
+    assert_refused(reader, result, "exchange \"orders\"");
+    let queue = reader.declare("", Kind::Exclusive).expect("a queue");
+    reader.bind(&queue.name, "own-b", "").expect("a binding");
 }
 
 #[test]

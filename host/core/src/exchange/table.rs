@@ -228,6 +228,30 @@ impl ExchangeTable {
         bindings.into_iter().flatten().map(|it| &**it)
     }
 
+    /// Returns the other exchanges whose messages can reach `name`, through any number of bindings
+    /// and alternate exchanges.
+    #[must_use]
+    pub fn upstream(&self, name: &ExchangeName) -> Vec<ExchangeName> {
+        let mut by_alternate: BTreeMap<&ExchangeName, Vec<&ExchangeName>> = BTreeMap::new();
+        for (from, exchange) in &self.exchanges {
+            if let Some(to) = &exchange.entry.definition.alternate {
+                by_alternate.entry(to).or_default().push(from);
+            }
+        }
+        let (mut found, mut waiting) = (BTreeSet::new(), vec![name]);
+        while let Some(to) = waiting.pop() {
+            let mut sources = by_alternate.remove(to).unwrap_or_default();
+            let destination = Destination::Exchange(to.clone());
+            sources.extend(self.bindings_to(&destination).map(|it| &it.source));
+            for source in sources {
+                if source != name && found.insert(source) {
+                    waiting.push(source);
+                }
+            }
+        }
+        found.into_iter().cloned().collect()
+    }
+
     /// Returns whether any exchange or binding has this creator.
     #[must_use]
     pub fn has_objects_of(&self, creator: &Creator) -> bool {

@@ -78,6 +78,12 @@ impl Exchanges<'_> {
         view.ok_or_else(|| self.refusal(RoutingError::Unknown(name.clone())))
     }
 
+    /// Returns the other exchanges whose messages can reach an exchange.
+    #[must_use]
+    pub fn upstream(self, name: &ExchangeName) -> Vec<ExchangeName> {
+        self.shared.exchanges.read().upstream(name)
+    }
+
     /// Returns the number of published messages that have reached no queue since the host started.
     #[must_use]
     pub fn unroutable(self) -> u64 {

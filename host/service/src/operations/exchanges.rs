@@ -2,9 +2,11 @@
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_api_types::{BindingView, ExchangeView, RouteTrace};
+use oncue_core::code::Code;
 use oncue_core::declared::Declaration;
 use oncue_core::definition::Pattern;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeDefinition, ExchangeName};
+use oncue_manager::ApiError;
 use oncue_manager::api::Impact;
 use oncue_manager::contract::routing::{BindingFilter, RoutingChange};
 
@@ -232,7 +234,8 @@ impl Session {
             // The default exchange reaches every queue, even the manager's own.
             true => self.require_everywhere(Right::Admin),
             false => self.require_on_exchange(ExchangeRight::Publish, alternate),
-        }
+        }?;
+        self.check_may_stall(name)
     }
 
     /// Checks the rights to add a binding to an existing queue or exchange.
@@ -240,7 +243,8 @@ impl Session {
         self.check_binding(binding)?;
         let declaration = match &binding.destination {
             Destination::Queue(queue) => self.handle().declared().declaration(queue),
-            Destination::Exchange(_) => None,
+            // A rejecting queue can be bound to the destination at any time, even concurrently.
+            Destination::Exchange(_) => return self.check_may_stall(&binding.source),
         };
         self.check_back_pressure(&binding.source, declaration.as_ref())
     }
@@ -252,12 +256,38 @@ impl Session {
         source: &ExchangeName,
         declaration: Option<&Declaration>,
     ) -> Result<()> {
-        let rejects = declaration.is_some_and(|it| it.arguments.rejects_publishes());
-        let may_define = (self.identity()).may_on_exchange(ExchangeRight::Define, source);
-        match rejects && !may_define {
-            true => self.require_on_exchange(ExchangeRight::Publish, source),
+        match declaration.is_some_and(|it| it.arguments.rejects_publishes()) {
+            true => self.check_may_stall(source),
             false => Ok(()),
         }
+    }
+
+    /// Checks that the caller may make publishes to `source` fail. This needs `publish` or
+    /// `define-exchange` on that exchange, and on every exchange whose messages can reach it.
+    fn check_may_stall(&self, source: &ExchangeName) -> Result<()> {
+        let identity = self.identity();
+        let may_stall = |name: &ExchangeName| {
+            identity.may_on_exchange(ExchangeRight::Define, name)
+                || identity.may_on_exchange(ExchangeRight::Publish, name)
+        };
+        if !may_stall(source) {
+            return self.require_on_exchange(ExchangeRight::Publish, source);
+        }
+        let upstream = self.handle().exchanges().upstream(source);
+        let Some(other) = upstream.into_iter().find(|it| !may_stall(it)) else {
+            return Ok(());
+        };
+        let place = match identity.sees_exchange(&other) {
+            true => format!("exchange \"{other}\""),
+            false => "another exchange".to_owned(),
+        };
+        let text = format!(
+            "token \"{}\" lacks the right \"publish\" on {place}, which routes to exchange \
+             \"{source}\" and whose publishes this change could make fail; ask an administrator \
+             for a token that has it",
+            identity.name
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
     }
 
     /// Checks the rights to add or remove a binding: reading the source, and writing to the
