@@ -4,7 +4,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{self, Integer, Text};
 use oncue_core::declared::Declaration;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
-use oncue_core::outcome::CallEnd;
+use oncue_core::outcome::{CallEnd, Failure};
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::declared::{Connection, DeleteIf, NewQueue, Quota};
 use oncue_manager::contract::port::{PortError, PutOptions};
@@ -473,4 +473,25 @@ fn a_plugin_serves_a_declared_queue_and_its_absence_raises_no_alarm() {
     rig.plugin("p", &[], &[("q", &[])]);
     assert_eq!(rig.run_all(), ["a"]);
     assert!(rig.queue("q").declaration.is_some());
+}
+
+#[test]
+fn a_message_that_a_plugin_fails_goes_to_the_dead_letter_exchange_if_that_takes_it() {
+    let own = "oncue.dead-letter";
+    for (key, holder) in [("dead", "dead"), ("missing", own), ("q", own)] {
+        let mut rig = Rig::new();
+        rig.define("dead", &[]);
+        declare(&mut rig, "q", &[TO_DEFAULT, dead_letters_to(key)]);
+        rig.plugin("p", &[], &[("q", &[("backout-threshold", "1")])]);
+        rig.put("q", "a");
+        rig.run(|_| {
+            CallEnd::Failed(Failure::Retry {
+                reason: "broken".to_owned(),
+                after: None,
+            })
+        });
+        assert_eq!(rig.bodies(holder), ["a"]);
+        assert_eq!(rig.depth("q") + rig.depth("dead") + rig.depth(own), 1);
+        assert_eq!(discarded(&mut rig, "q"), (u64::from(holder != own), 0));
+    }
 }

@@ -2,6 +2,7 @@
 //! go into a unit of work, which is then committed or backed out. Requests are committed at once.
 
 pub(super) mod call;
+mod dead_letter_exchange;
 mod drain;
 pub(super) mod failures;
 mod gets;

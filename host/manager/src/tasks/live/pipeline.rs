@@ -22,6 +22,7 @@ use oncue_store::{Commit, CommitError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
+use super::dead_letter_exchange;
 use crate::contract::port::PortError;
 use crate::contract::task_record::PutCount;
 use crate::observe::metrics::By;
@@ -255,6 +256,9 @@ impl Pipeline {
         let dead = dead.count() as u64;
         let bytes = done.output_bytes;
         let mut unit = done.take_commit(task.namespace());
+        if (unit.settles.iter()).any(|it| matches!(it.disposition, Disposition::Move { .. })) {
+            dead_letter_exchange::redirect(&task.shared, &mut done.taken, &mut unit);
+        }
         if canary("puts-apart-from-gets") {
             let puts = std::mem::take(&mut unit.puts);
             drop(task.shared.store.commit(Unit {

@@ -1,0 +1,73 @@
+//! Sends a message that a handler has given up on to its queue's dead-letter exchange, as if a
+//! consumer had rejected it. If the exchange cannot take the message, it remains one of oncue's own
+//! dead letters, so a handler's failure never drops a message.
+
+use oncue_core::declared::DeathReason;
+use oncue_core::message::DeadLetterReason::{Backout, Deferred, Rejected};
+use oncue_core::time::Skew;
+use oncue_core::unit_of_work::{Disposition, Put, Unit};
+
+use crate::contract::task::Delivered;
+use crate::queues::ManagerState;
+use crate::queues::declared::Reservations;
+use crate::tasks::open_unit::TakenMessage;
+
+/// The maximum total size of the dead letters that are added to one unit of work, in bytes. The
+/// store would refuse a unit that is too large at every attempt.
+const MAX_BYTES: u64 = 32 << 20;
+
+/// Replaces the unit's moves to the manager's dead-letter queue with puts to dead-letter exchanges.
+#[cold]
+pub(super) fn redirect(shared: &ManagerState, taken: &mut [TakenMessage], unit: &mut Unit) {
+    // No room stays reserved until the commit, as for a handler's own puts.
+    let (mut reservations, mut room) = (Reservations::default(), MAX_BYTES);
+    // A message is counted only once it is certain that the exchange takes it.
+    reservations.is_retry = true;
+    // The unit has one settlement for each message with a disposition, in the same order.
+    let decided = taken.iter_mut().filter(|it| it.disposition.is_some());
+    for (taken, settle) in decided.zip(&mut unit.settles) {
+        if let Disposition::Move {
+            to,
+            record: Some(record),
+            attempts,
+        } = &settle.disposition
+            && to.is_dead_letter()
+            && matches!(record.reason, Backout(_) | Rejected | Deferred)
+            && let Some(puts) = letters(shared, &taken.delivered, &mut reservations, &mut room)
+        {
+            // The metrics and the history must show neither a success nor a dead letter to redrive.
+            taken.disposition = Some(Disposition::Requeue(*attempts));
+            settle.disposition = Disposition::Remove;
+            unit.puts.extend(puts);
+        }
+    }
+}
+
+/// Counts and returns the puts that replace a failed message, and deducts their size from `room`.
+/// Returns `None` if the message must go to the manager's dead-letter queue.
+fn letters(
+    shared: &ManagerState,
+    failed: &Delivered,
+    reservations: &mut Reservations,
+    room: &mut u64,
+) -> Option<Vec<Put>> {
+    let queue = shared.queue_state(&failed.queue)?;
+    let declared = queue.declared.as_deref()?;
+    let arguments = &declared.declaration.arguments;
+    if arguments.dead_letter_exchange.is_none() || failed.message.dead_letter.is_some() {
+        return None;
+    }
+    let (mut unit, reason) = (Unit::default(), DeathReason::Rejected);
+    // The handler's copy has wall-clock times, which must not be converted a second time.
+    let mut message = failed.message.clone();
+    message.header.put_time = Skew(-failed.skew.0).to_wall(message.header.put_time);
+    let routed = shared.discard(&queue, &message, reason, &mut unit, reservations);
+    // A message that came straight back would fail again in a tight loop.
+    let comes_back = unit.puts.iter().any(|put| put.queue == queue.name);
+    if routed.is_err() || unit.puts.is_empty() || comes_back {
+        return None;
+    }
+    *room = room.checked_sub(unit.puts.iter().map(|put| put.header.size).sum())?;
+    shared.declared.count(declared, reason, true);
+    Some(unit.puts)
+}
