@@ -272,7 +272,7 @@ fn a_refused_commit_is_reported_and_leaves_no_part_of_a_transaction() {
     put(&mut rig, "a");
     let mut receiver = subscribed(&mut rig, request(0));
     assert_eq!(received(&mut rig, &mut receiver), "a");
-    faulty.refuse_commit(CommitError::Full);
+    faulty.refuse_commit(CommitError::Fenced);
     settle_all(&mut receiver, Ack);
     let reported = events(&mut rig, &mut receiver);
     assert!(matches!(reported[..], [ConsumerEvent::Failed(_)]));
@@ -299,6 +299,25 @@ fn a_refused_commit_is_reported_and_leaves_no_part_of_a_transaction() {
     let commits = rig.memory_commits();
     assert_eq!(commit(&mut rig, &mut receiver), (true, 0, 2));
     assert_eq!(rig.memory_commits(), commits + 1);
+}
+
+#[test]
+fn an_acknowledgement_waits_for_space() {
+    let (mut rig, faulty) = Rig::faulty();
+    rig.define("in", &[("trigger", "none")]);
+    put(&mut rig, "a");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a");
+    faulty.refuse_commit(CommitError::Full);
+    settle_all(&mut receiver, Ack);
+    assert!(events(&mut rig, &mut receiver).is_empty());
+    assert!(receiver.is_stalled());
+    rig.ask(std::future::poll_fn(|cx| receiver.poll_flushed(cx)));
+    assert!(events(&mut rig, &mut receiver).is_empty());
+    assert_eq!((receiver.is_stalled(), rig.depth("in")), (false, 0));
+    put(&mut rig, "b");
+    rig.advance(2_000);
+    assert_eq!(received(&mut rig, &mut receiver), "b");
 }
 
 #[test]

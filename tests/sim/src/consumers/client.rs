@@ -139,6 +139,7 @@ impl Client {
         for job in &jobs {
             let mut ledger = self.shared.ledger.lock();
             ledger.submitted(*job, outcome, how == Submission::Commit);
+            ledger.job(*job).is_flushed = how == Submission::Flush;
         }
         jobs.retain(|_| outcome != Outcome::Return);
         if how == Submission::Flush {

@@ -22,6 +22,8 @@ pub(super) struct Job {
     /// Whether a connection was ever lost while it held the job.
     pub(super) was_lost: bool,
     pub(super) holder: Option<usize>,
+    /// Whether the outcome of the job's last delivery was flushed, and so may wait for disk space.
+    pub(super) is_flushed: bool,
     /// Whether an ack was submitted without a receipt, with one, and whether a rejection was.
     is_acked: bool,
     is_acked_with_receipt: bool,
@@ -77,6 +79,7 @@ impl Ledger {
     pub(super) fn restarted(&mut self) {
         for job in self.jobs.values_mut() {
             (job.has_seen_restart, job.holder) = (true, None);
+            job.is_flushed = false;
         }
     }
 
@@ -108,6 +111,7 @@ impl Ledger {
         }
         let job = self.job(number);
         (job.was_delivered, job.holder) = (true, Some(client));
+        job.is_flushed = false;
         Ok(())
     }
 

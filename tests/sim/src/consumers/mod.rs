@@ -34,6 +34,9 @@ const MAX_MOVES: usize = 50_000;
 /// The longest time without deliveries after a refused settlement: a backoff and two sweeps.
 const MAX_BACKOFF: Millis = 3_000;
 
+/// The longest time until a flush that a full disk has refused is submitted again.
+const MAX_RETRY: Millis = 500;
+
 /// What the scene shares with its clients.
 struct Shared {
     ledger: Mutex<Ledger>,
@@ -63,6 +66,8 @@ pub(crate) struct Consumers {
     mended_at: Option<Millis>,
     /// Until when deliveries may be suspended because a full disk has refused a settlement.
     backoff_ends: Millis,
+    /// Until when a flush that a full disk has refused may wait for its retry.
+    retries_end: Millis,
 }
 
 impl Scene for Consumers {
@@ -100,6 +105,7 @@ impl Consumers {
             paused: BTreeSet::new(),
             mended_at: None,
             backoff_ends: 0,
+            retries_end: 0,
         }
     }
 
@@ -164,7 +170,7 @@ impl Consumers {
         }
         node.end(end);
         self.clients.clear();
-        (self.mended_at, self.backoff_ends) = (None, 0);
+        (self.mended_at, self.backoff_ends, self.retries_end) = (None, 0, 0);
         self.shared.ledger.lock().restarted();
         self.start()
     }
@@ -252,6 +258,7 @@ impl Consumers {
         self.fleet.nodes[0].machine.heal();
         if !self.fleet.manager(0).is_stalled {
             self.backoff_ends = self.fleet.now() + MAX_BACKOFF;
+            self.retries_end = self.fleet.now() + MAX_RETRY;
         }
         let manager = self.fleet.manager(0);
         manager.is_stalled = false;
@@ -291,6 +298,8 @@ impl Consumers {
         for &(job, state) in contents {
             let is_held = may_be_unread
                 || is_committing
+                || (self.fleet.now() < self.retries_end
+                    && self.shared.ledger.lock().job(job).is_flushed)
                 || self.shared.ledger.lock().job(job).holder.is_some();
             let problem = match state {
                 MessageState::Ready if is_awaited => "waits although a consumer has credit",

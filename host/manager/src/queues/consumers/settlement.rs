@@ -1,8 +1,9 @@
 //! Applies what clients decide about the messages that they hold.
 //!
 //! Most returns only change memory and take effect at once. Everything else is written in as few
-//! units of work as possible. A unit that puts messages is retried after a temporary refusal.
-//! After any other refusal, its messages go back to their queues.
+//! units of work as possible. A unit is retried after a temporary refusal, unless it only removes
+//! automatically acknowledged messages. After any other refusal, its messages go back to their
+//! queues.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -130,6 +131,8 @@ pub(crate) struct Settlement {
     has_puts: bool,
     /// Whether the current unit of work is a retry.
     is_stalled: bool,
+    /// Whether the client waits for these verdicts, so that it can be told of a stall.
+    is_awaited: bool,
     began: u64,
 }
 
@@ -150,6 +153,7 @@ impl Settlement {
             reservations: Reservations::default(),
             has_puts: false,
             is_stalled: false,
+            is_awaited: true,
             began: shared.trace_time(),
         };
         let (mut verdicts, mut touched) = (VecDeque::from(verdicts), Touched::default());
@@ -218,6 +222,7 @@ impl Settlement {
         if self.waiting.is_empty() {
             return;
         }
+        self.is_awaited = is_awaited;
         let mailbox = Arc::clone(&self.mailbox);
         if is_awaited {
             mailbox.begin_settling();
@@ -262,12 +267,17 @@ impl Settlement {
         let has_puts = publishes || self.has_puts;
         let pause = match refusal {
             Some(Code::StoreBusy) if has_puts => BUSY_PAUSE,
-            Some(Code::StoreFull) if has_puts => LONG_PAUSE,
+            Some(Code::StoreFull) if has_puts || self.is_awaited => LONG_PAUSE,
             Some(Code::QueueMoving) => LONG_PAUSE,
             _ => return false,
         };
         if self.must_give_up() {
             return false;
+        }
+        if refusal == Some(Code::StoreFull) && !has_puts {
+            // The store cannot even remove messages, so further deliveries would only add to the
+            // acknowledgements that wait.
+            self.back_off();
         }
         if !std::mem::replace(&mut self.is_stalled, true) {
             self.mailbox.begin_stall();
