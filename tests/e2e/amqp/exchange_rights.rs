@@ -121,7 +121,8 @@ fn a_subscriber_cannot_stall_an_exchange_through_a_second_one() {
     assert_refused(reader, result, "\"publish\"");
     let bound = reader.bind_exchange("own-b", "own-a", "");
     bound.expect("both exchanges are the token's own");
-    root.bind_exchange("own-a", "orders", "").expect("a binding");
+    root.bind_exchange("own-a", "orders", "")
+        .expect("a binding");
 
     let rejecting = [
         ("x-max-length", Field::Int(1)),

@@ -101,12 +101,13 @@ const DATABASE_SITUATIONS: [&str; 6] = [
     "settled from the inbox",
 ];
 
-const CONSUMER_SITUATIONS: [&str; 6] = [
+const CONSUMER_SITUATIONS: [&str; 7] = [
     "failover",
     "loss counted",
     "lost twice",
     "redelivered",
     "rolled back",
+    "transaction refused",
     "transaction waits",
 ];
 

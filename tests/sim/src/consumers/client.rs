@@ -24,6 +24,9 @@ use crate::plan::{Deed, OUT, Queue, Submission, label_of, name};
 /// The prefetch that the consumers of the last client share.
 const SHARED_PREFETCH: usize = 3;
 
+/// One transaction in this many publishes to a missing exchange, and so must be refused.
+const REFUSED_ONE_IN: u8 = 10;
+
 struct Woken(AtomicBool);
 
 impl Wake for Woken {
@@ -115,7 +118,9 @@ impl Client {
             } => {
                 if let Some(&tag) = chance.choice(self.unacked.keys()) {
                     (self.receiver.settle(tag, multiple, outcome)).map_err(untrue)?;
-                    self.submit(if multiple { 0 } else { tag }..=tag, outcome, how, manager);
+                    let tags = if multiple { 0..=tag } else { tag..=tag };
+                    let is_invalid = how == Submission::Commit && chance.u8(..REFUSED_ONE_IN) == 0;
+                    self.submit(tags, outcome, (how, is_invalid), manager);
                 }
             }
             Deed::Close(ending) => self.close(ending),
@@ -127,7 +132,7 @@ impl Client {
         &mut self,
         tags: std::ops::RangeInclusive<u64>,
         outcome: Outcome,
-        how: Submission,
+        (how, is_invalid): (Submission, bool),
         manager: &ManagerProcess,
     ) {
         if how == Submission::Rollback {
@@ -136,9 +141,14 @@ impl Client {
         }
         let settled = self.unacked.extract_if(tags, |_, _| true);
         let mut jobs = Vec::from_iter(settled.map(|(_, (job, _))| job));
+        let open = Arc::new(());
+        // A refused transaction must leave its jobs on their queues.
+        let effect = if is_invalid { Outcome::Return } else { outcome };
         for job in &jobs {
             let mut ledger = self.shared.ledger.lock();
-            ledger.submitted(*job, outcome, how == Submission::Commit);
+            ledger.submitted(*job, effect, how == Submission::Commit);
+            // A flush drops `open` when this function returns.
+            ledger.job(*job).transaction = Arc::downgrade(&open);
             ledger.job(*job).is_flushed = how == Submission::Flush;
         }
         jobs.retain(|_| outcome != Outcome::Return);
@@ -148,9 +158,13 @@ impl Client {
             return self.receiver.flush();
         }
         let acked = jobs.iter().filter(|_| outcome == Outcome::Ack);
-        let commit = self.receiver.commit(acked.map(receipt).collect(), None);
+        let mut publishes = Vec::from_iter(acked.map(receipt));
+        publishes.extend(is_invalid.then(|| Publish {
+            exchange: ExchangeName::new("missing").expect("a valid name"),
+            ..receipt(&0)
+        }));
+        let commit = self.receiver.commit(publishes, None);
         let shared = Arc::clone(&self.shared);
-        let open = Arc::clone(&shared.transactions);
         manager.spawn(|_| async move {
             let result = commit.await;
             drop(open);

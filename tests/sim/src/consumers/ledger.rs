@@ -1,6 +1,7 @@
 //! The oracle for consumers. It knows only what clients sent and what they were told.
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 
 use oncue_manager::contract::consumer::Outcome;
 
@@ -24,6 +25,8 @@ pub(super) struct Job {
     pub(super) holder: Option<usize>,
     /// Whether the outcome of the job's last delivery was flushed, and so may wait for disk space.
     pub(super) is_flushed: bool,
+    /// Alive while the transaction that settles the job's last delivery is being committed.
+    pub(super) transaction: Weak<()>,
     /// Whether an ack was submitted without a receipt, with one, and whether a rejection was.
     is_acked: bool,
     is_acked_with_receipt: bool,
@@ -111,7 +114,7 @@ impl Ledger {
         }
         let job = self.job(number);
         (job.was_delivered, job.holder) = (true, Some(client));
-        job.is_flushed = false;
+        (job.is_flushed, job.transaction) = (false, Weak::new());
         Ok(())
     }
 

@@ -41,8 +41,6 @@ const MAX_RETRY: Millis = 500;
 struct Shared {
     ledger: Mutex<Ledger>,
     journal: SharedAuditor,
-    /// Each transaction that is being committed holds a clone.
-    transactions: Arc<()>,
 }
 
 impl Shared {
@@ -94,7 +92,6 @@ impl Consumers {
     pub(crate) fn new(plan: &Plan, layout: Layout, is_traced: bool) -> Self {
         let (setup, time) = (plan.setup, Arc::new(ManualClock::new(START)));
         let shared = Arc::new(Shared {
-            transactions: Arc::default(),
             ledger: Mutex::default(),
             journal: SharedAuditor::new(Auditor::new(setup, time.clone(), is_traced).into()),
         });
@@ -290,17 +287,19 @@ impl Consumers {
             && !self.paused.contains(queue)
             && self.clients.iter().any(|it| it.awaits(queue));
         let may_be_unread = self.clients.iter().any(|it| it.may_have_unread(queue));
-        // A transaction keeps its messages while it waits for disk space.
-        let is_committing = Arc::strong_count(&self.shared.transactions) > 1;
-        if is_committing {
-            self.shared.reach("transaction waits");
-        }
+        let may_retry = self.fleet.now() < self.retries_end;
         for &(job, state) in contents {
-            let is_held = may_be_unread
-                || is_committing
-                || (self.fleet.now() < self.retries_end
-                    && self.shared.ledger.lock().job(job).is_flushed)
-                || self.shared.ledger.lock().job(job).holder.is_some();
+            let (is_committing, is_kept) = {
+                let mut ledger = self.shared.ledger.lock();
+                let job = ledger.job(job);
+                let is_kept = job.holder.is_some() || (may_retry && job.is_flushed);
+                (job.transaction.strong_count() > 0, is_kept)
+            };
+            // A transaction keeps its own messages while it waits for disk space.
+            if is_committing {
+                self.shared.reach("transaction waits");
+            }
+            let is_held = may_be_unread || is_committing || is_kept;
             let problem = match state {
                 MessageState::Ready if is_awaited => "waits although a consumer has credit",
                 MessageState::InUnit if !is_held => "is in flight although no client has it",
