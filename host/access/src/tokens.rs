@@ -278,8 +278,8 @@ impl Tokens {
             toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         if file.tokens.len() > MAX_TOKENS {
             return Err(format!(
-                "the file has {} tokens; the limit is {MAX_TOKENS}",
-                file.tokens.len()
+                "the file has {count} tokens; the limit is {MAX_TOKENS}",
+                count = file.tokens.len()
             ));
         }
         let mut names = BTreeSet::new();
@@ -392,7 +392,8 @@ pub fn check_new_name(name: &str) -> Result<(), &'static str> {
                     choose another",
         );
     }
-    check_name(name).map_err(|_| "needs a name of 1 to 128 letters, digits, dots, - and _")
+    check_name(name)
+        .map_err(|_| "needs a name of 1 to 128 letters, digits, dots, hyphens and underscores")
 }
 
 /// The identity and lifetime of a token that is being created or altered.

@@ -69,8 +69,8 @@ impl Access {
             Ok(None) if self.is_enforced() => {
                 let path = path.display();
                 tracing::warn!(
-                    "tokens file \"{path}\" no longer exists, so nobody has access; create a \
-                     token, or restart the host to run without tokens"
+                    "tokens file \"{path}\" no longer exists, so all requests are rejected; \
+                     create a token, or restart the host to run without tokens"
                 );
                 self.take(Tokens::default());
                 true
@@ -95,7 +95,7 @@ impl Access {
         let is_unreadable = matches!(error, TokensError::Io { .. } | TokensError::Denied { .. });
         let closes = is_unreadable || self.has_no_tokens();
         let effect = if closes {
-            "nobody has access"
+            "all requests are rejected"
         } else {
             "the previous tokens stay in effect"
         };

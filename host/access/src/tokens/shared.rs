@@ -69,7 +69,7 @@ fn remembered(path: &Path) -> Result<Option<TokenSet>, TokensError> {
         read => read.map_err(|error| TokensError::io(&path, "read", error))?,
     };
     serde_json::from_slice(&bytes)
-        .map_err(|error| TokensError::Malformed(path, format!("{error}; remove it")))
+        .map_err(|error| TokensError::Malformed(path, format!("{error}; delete the file")))
 }
 
 fn remember(path: &Path, set: &TokenSet) -> Result<(), TokensError> {
@@ -240,7 +240,10 @@ impl Local {
                 let aside = self.path.with_extension("faulty");
                 let moved = fs::rename(&self.path, &aside);
                 moved.map_err(|error| TokensError::io(&self.path, "written", error))?;
-                tracing::warn!("{error}; it is kept as \"{}\"", aside.display());
+                tracing::warn!(
+                    "{error}; the file was renamed to \"{new_path}\"",
+                    new_path = aside.display()
+                );
             }
             replace(&self.path, &super::text_of(all.clone()))?;
             self.warn_of_undone(all, &set.revoked);
@@ -261,10 +264,10 @@ impl Local {
             .filter(|it| !has(all, it) && !revoked.contains(&hash_suffix(it)))
         {
             tracing::warn!(
-                "token \"{}\" of this host is not in effect, because the shared store already has \
-                 a different token of that name, or has reached its limit of tokens; create a new \
-                 token",
-                token.name
+                "token \"{name}\" of this host is not in effect, because the shared store already \
+                 has a different token of that name, or has reached its limit of tokens; create a \
+                 new token",
+                name = token.name
             );
         }
         let before = self.remembered.iter().flat_map(|set| &set.tokens).flatten();
