@@ -84,7 +84,7 @@ pub(crate) async fn run(server: &Server, mut client: Socket, tunnel: Tunnel, act
         Ending::OwnerLost => {
             drop(owner);
             client.send(close(
-                "the store's owner has changed or is lost; connect again",
+                "the host that owns the store has changed or is unreachable; connect again",
             ));
             client.close().await;
         }

@@ -157,7 +157,7 @@ impl Server {
             alpn: b"amqp",
             rejected_preface: b"",
             refusal_when_full: refusal(
-                "the host has no free connection; raise amqp-max-connections",
+                "the host has reached its limit of AMQP connections; raise amqp-max-connections",
             ),
             refusal_per_address: refusal(
                 "this address has too many connections; raise connections-per-address",

@@ -97,9 +97,9 @@ fn check_user_id(client: &Client, claimed: Option<&[u8]>) -> Result {
     match claimed {
         Some(claimed) if claimed != client.user.as_bytes() => {
             Err(precondition_failed(format_args!(
-                "user_id property set to '{}' but authenticated user was '{}'",
-                String::from_utf8_lossy(claimed),
-                client.user
+                "user_id property set to '{claimed}' but authenticated user was '{user}'",
+                claimed = String::from_utf8_lossy(claimed),
+                user = client.user
             )))
         }
         _ => Ok(()),

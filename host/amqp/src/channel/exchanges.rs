@@ -28,8 +28,8 @@ pub(super) async fn declare(context: &Context, method: ExchangeDeclare) -> Resul
 fn definition(method: &ExchangeDeclare) -> Result<ExchangeDefinition> {
     let kind = method.kind.parse().map_err(|_| {
         precondition_failed(format_args!(
-            "unknown exchange type '{}'; use direct, fanout, topic or headers",
-            method.kind
+            "unknown exchange type '{kind}'; use direct, fanout, topic or headers",
+            kind = method.kind
         ))
     })?;
     Ok(ExchangeDefinition {

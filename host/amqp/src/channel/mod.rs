@@ -262,7 +262,10 @@ impl Channel {
             // Some clients respond when the server cancels their consumer.
             Method::BasicCancelOk(_) => Ok(()),
             other => {
-                let detail = format!("a client may not send {} on a channel", other.name());
+                let detail = format!(
+                    "a client may not send {method} on a channel",
+                    method = other.name()
+                );
                 Err(Exception::new(ReplyCode::CommandInvalid, detail))
             }
         }

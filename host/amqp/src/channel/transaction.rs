@@ -45,8 +45,9 @@ impl Transaction {
         self.bytes += size;
         if self.bytes > limit / 4 {
             return Err(precondition_failed(format_args!(
-                "the transaction is larger than {} bytes and was rolled back; commit more often",
-                limit / 4
+                "the transaction is larger than {max_bytes} bytes and was rolled back; commit \
+                 more often",
+                max_bytes = limit / 4
             )));
         }
         let reserved = self.memory.grow_now(size);

@@ -29,7 +29,7 @@ use crate::{Exception, ReplyCode};
 /// How often a connection that waits for the rate limit or the host's memory tries again.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// How long a connection waits for the host's memory before the client is told that it is blocked.
+/// How long a connection waits for free memory before it sends `connection.blocked` to the client.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
 /// After a read of this size, the channels run before the connection reads again.

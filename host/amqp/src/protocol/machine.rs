@@ -121,7 +121,10 @@ impl Machine {
         out: &mut BytesMut,
     ) -> Result<Step, Exception> {
         if method.id().class == ConnectionOpen::ID.class {
-            let detail = format!("'{}' must be sent on channel 0", method.name());
+            let detail = format!(
+                "'{method}' must be sent on channel 0",
+                method = method.name()
+            );
             return Err(Exception::new(ReplyCode::CommandInvalid, detail));
         }
         let Some(channel) = self.channels.get_mut(&number) else {
@@ -193,7 +196,7 @@ impl Machine {
         let Some(channel) = self.channels.get_mut(&frame.channel) else {
             let number = frame.channel;
             return Err(unexpected(&format!(
-                "content on channel {number}, which is not open"
+                "received a content frame on channel {number}, which is not open"
             )));
         };
         let message = match (std::mem::replace(channel, Channel::Ready), frame.kind) {
