@@ -48,7 +48,9 @@ fn read_fields<'a>(
     read: &mut dyn FnMut(&'a str, &'a Raw) -> Result<(), String>,
 ) -> Parsed<()> {
     let Raw::Table(entries) = raw else {
-        return Err(vec![whole("is not a table; give its fields by name")]);
+        return Err(vec![whole(
+            "is not a table; write it as named fields (name = value)",
+        )]);
     };
     let mut faults = Vec::new();
     for (index, (name, value)) in entries.iter().enumerate().take(MAX_FAULTS) {
@@ -95,8 +97,8 @@ fn kind(raw: &Raw) -> Result<ExchangeKind, String> {
     let word = text(raw)?;
     word.parse().map_err(|_unknown| {
         format!(
-            "is \"{}\"; use direct, fanout, topic or headers",
-            cut_text(word)
+            "is \"{kind}\"; use direct, fanout, topic or headers",
+            kind = cut_text(word)
         )
     })
 }
