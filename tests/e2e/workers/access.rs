@@ -141,8 +141,18 @@ fn a_worker_with_a_wrong_token_url_or_certificate_ends_and_says_what_to_do() {
         3,
         "upgrade that host, or check the URL",
     );
-    check(&url.replace("https", "http"), &good, 5, "write https://");
-    check(&url.replace("https://", ""), &good, 2, "is not the URL");
+    check(
+        &url.replace("https", "http"),
+        &good,
+        5,
+        "start the URL with https://",
+    );
+    check(
+        &url.replace("https://", ""),
+        &good,
+        2,
+        "is not a valid host URL",
+    );
     // No loopback address by its form, though it could lead only to this test's host.
     check(
         &url.replace("https://127.0.0.1", "http://0.0.0.0"),

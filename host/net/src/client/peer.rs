@@ -77,7 +77,7 @@ impl Peer {
         let Some(url) = parsed else {
             let masked = mask_url(&shown);
             return Err(format!(
-                "{masked:?} is not the URL of a host; write https://NAME:PORT"
+                "{masked:?} is not a valid host URL; use the form https://NAME:PORT"
             ));
         };
         Ok(Self(Arc::new(Inner {
@@ -147,9 +147,9 @@ impl Peer {
                 }
             }
             Err(_) => self.unanswered(format!(
-                "got status {} from a server that is not oncue; check the URL and any proxy in \
-                 between",
-                head.status
+                "got status {status} from a server that is not oncue; check the URL and any proxy \
+                 in between",
+                status = head.status
             )),
         })
     }
@@ -167,9 +167,10 @@ impl Peer {
         let answer = sent.map_err(|mut error| match error.take_message() {
             Some(_unsent) => self.not_sent(error.into_error()),
             None => match error.into_error() {
-                error if error.is_parse() && self.0.url.scheme_str() == Some("http") => {
-                    self.unanswered(format!("{error}; if the host uses TLS, write https://"))
-                }
+                error if error.is_parse() && self.0.url.scheme_str() == Some("http") => self
+                    .unanswered(format!(
+                        "{error}; if the host uses TLS, start the URL with https://"
+                    )),
                 error => self.unanswered(error),
             },
         })?;

@@ -68,7 +68,7 @@ impl Trust {
             let had_warned = std::mem::replace(&mut known.has_warned, found.is_err());
             match found {
                 Ok(found) if found.roots != known.roots.roots => {
-                    tracing::info!("ca-file has changed and was read again");
+                    tracing::info!("ca-file has changed and was reloaded");
                     known.roots = Arc::new(found);
                 }
                 Err(why) if !had_warned => {

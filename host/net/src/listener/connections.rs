@@ -137,9 +137,9 @@ impl Connections {
     fn make_room(&self) {
         if self.warnings.is_due() {
             tracing::warn!(
-                "all {} connections are in use, so idle ones are closed to admit new ones; raise \
-                 max-connections if your clients need more",
-                self.max
+                "all {limit} connections are in use, so idle ones are closed to admit new ones; \
+                 raise max-connections if your clients need more",
+                limit = self.max
             );
         }
         let (open, now) = (self.open.lock(), Instant::now());

@@ -102,9 +102,9 @@ impl Listener {
             }
             if self.warnings.is_due() {
                 tracing::warn!(
-                    "rejecting connections from {}, which has reached the limit per address; \
-                     raise connections-per-address if it is a proxy",
-                    address.ip()
+                    "rejecting connections from {address}, which has reached the limit per \
+                     address; raise connections-per-address if it is a proxy",
+                    address = address.ip()
                 );
             }
             let refusal = self.protocol.refusal_per_address.clone();
