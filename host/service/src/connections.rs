@@ -91,7 +91,9 @@ impl Registry {
     /// Asks a connection to close.
     pub(crate) fn close(&self, id: u64) -> Result<()> {
         let entry = self.open.borrow().get(&id).cloned().ok_or_else(|| {
-            let detail = format!("connection {id} is not open; list the connections for their ids");
+            let detail = format!(
+                "connection {id} is not open; list the open connections to find the right id"
+            );
             ApiError::new(Code::UnknownConnection, detail)
         })?;
         entry.closing.send_replace(Some(Disconnect::Operator));
@@ -135,8 +137,8 @@ impl Service {
         } else if (user, password) == (GUEST, GUEST) && ip.to_canonical().is_loopback() {
             Ok(access.local())
         } else {
-            let detail = "this host has no tokens, so it accepts only the user guest with the \
-                          password guest, on loopback";
+            let detail = "this host has no tokens, so it accepts only user \"guest\" with \
+                password \"guest\", and only from a loopback address";
             access.authenticate(Credential::Missing(detail), Some(ip))
         };
         principal.inspect_err(|error| {

@@ -103,8 +103,9 @@ impl Session {
         }
         let text = format!(
             "an earlier put to queue \"{queue}\" has this idempotency key. This token has reused \
-             keys for different messages too often, so without the right browse it is no longer \
-             told whether the two messages match; give each message its own key"
+             keys for different messages too often, so the host no longer reveals whether the two \
+             messages match unless the token has the right \"browse\"; give each message its own \
+             key"
         );
         Err(ApiError::new(Code::NotPermitted, text))
     }

@@ -29,7 +29,7 @@ pub(crate) fn database_error(identity: &Identity, error: ApiError) -> ApiError {
     if error.code != Code::DatabaseFailed || identity.may(Right::Observe) {
         return error;
     }
-    let text = "the database cannot be used; the reason needs the right \"observe\"";
+    let text = "the database cannot be used; viewing the reason requires the right \"observe\"";
     ApiError::new(Code::DatabaseFailed, text)
 }
 
@@ -184,22 +184,26 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
     let mut notes = Vec::new();
     if count(unit) < before {
         notes.push(format!(
-            "left out: {} of the task's messages, replies and puts; reading them needs the right \
-             \"browse\" on their queues",
-            before - count(unit)
+            "{count} of the task's messages, replies and puts were omitted, because reading them \
+             requires the right \"browse\" on their queues",
+            count = before - count(unit)
         ));
     }
     // A plugin's state can contain data from every queue that it has ever served.
     if !identity.may(Right::Browse) && !unit.state.is_empty() {
         unit.state.clear();
         notes.push(
-            "left out: the plugin's state; reading it needs the right \"browse\" on all queues"
+            "the plugin's state was omitted, because reading it requires the right \"browse\" on \
+             all queues"
                 .to_owned(),
         );
     }
     if !identity.may(Right::Observe) && !unit.attributes.config.is_empty() {
         Arc::make_mut(&mut unit.attributes).config.clear();
-        notes.push("left out: the configuration, which needs the right \"observe\"".to_owned());
+        notes.push(
+            "the configuration was omitted, because reading it requires the right \"observe\""
+                .to_owned(),
+        );
     }
     notes
 }

@@ -104,7 +104,7 @@ async fn a_case_shows_what_its_reader_may_browse_and_no_secret() {
     assert_eq!(
         read(&guarded, &clerk, &case)
             .await
-            .matches("left out: ")
+            .matches(" omitted, because reading ")
             .count(),
         3
     );

@@ -184,9 +184,10 @@ impl Definitions<'_> {
             return Ok(Some(guard));
         }
         let detail = format!(
-            "token \"{}\" already covers {own} existing queues with its define right, and its \
-             quota is {share}; delete some queues, or ask an operator to define more",
-            identity.name
+            "token \"{token}\" cannot define more queues, because its right \"define\" already \
+             covers {own} existing queues and its quota is {share}; delete some queues, or ask an \
+             operator to define more",
+            token = identity.name
         );
         Err(ApiError::new(Code::TooManyDefinitions, detail))
     }

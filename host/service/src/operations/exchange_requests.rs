@@ -51,10 +51,10 @@ impl Exchanges<'_> {
             Published::Unroutable(_) if may_drop => Ok(0),
             Published::Unroutable(publish) => {
                 let text = format!(
-                    "exchange \"{}\" routes the message with key \"{}\" to no queue, so it was \
-                     not stored; bind a queue, or allow unroutable messages",
-                    publish.exchange,
-                    cut_text(&publish.key)
+                    "exchange \"{exchange}\" has no route to a queue for routing key \"{key}\", \
+                     so the message was not stored; bind a queue, or allow unroutable messages",
+                    exchange = publish.exchange,
+                    key = cut_text(&publish.key)
                 );
                 Err(ApiError::new(Code::Unroutable, text))
             }

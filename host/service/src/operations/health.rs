@@ -65,7 +65,7 @@ impl Check {
 
 async fn triggers(handle: &Handle) -> Option<String> {
     match tokio::time::timeout(ANSWER_TIME, handle.status()).await {
-        Err(_late) => Some("the queue manager does not answer; see the log".to_owned()),
+        Err(_late) => Some("the queue manager is not responding; see the log".to_owned()),
         Ok(Err(error)) => Some(error.message),
         Ok(Ok(status)) if status.paused => {
             Some("an operator has paused the host; resume it".to_owned())
