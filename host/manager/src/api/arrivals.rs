@@ -245,9 +245,9 @@ impl<'a> Arrivals<'a> {
         let target = &put.queue;
         if !self.rights.queues.has(target) {
             let why = format!(
-                "the token of \"{}\" may not transfer to queue \"{target}\"; give the token the \
-                 transfer right on that queue [not-permitted]",
-                self.from
+                "the token of \"{sender}\" may not transfer to queue \"{target}\"; give the token \
+                 the transfer right on that queue [not-permitted]",
+                sender = self.from
             );
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
@@ -278,7 +278,10 @@ impl<'a> Arrivals<'a> {
         self.check_group(put)?;
         check_takes(&route, &route.attributes, put.header.size)?;
         if is_relayed && put.header.hop_count >= route.attributes.hop_limit {
-            let why = format!("the message to \"{target}\" was forwarded too many times");
+            let why = format!(
+                "the message for queue \"{target}\" was forwarded too many times and reached the \
+                 queue's hop-limit"
+            );
             return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));
         }
         self.limit_reply(put, &route.attributes);
@@ -351,9 +354,9 @@ impl<'a> Arrivals<'a> {
             return Ok(());
         };
         let why = format!(
-            "the message is blocked because the earlier message {} of its group is a dead letter; \
-             redrive or discard the group's dead letters",
-            blocker.id
+            "the message is blocked because the earlier message {blocker} of its group is a dead \
+             letter; redrive or discard the group's dead letters",
+            blocker = blocker.id
         );
         // Use the blocker's reason, so that one redrive selects both messages.
         Err(Obstacle::Lasting(blocker.reason, why))
@@ -423,8 +426,10 @@ fn combined(earlier: DeadLetter, refusal: DeadLetter) -> Box<DeadLetter> {
     let source = earlier.queue.manager();
     let is_unverified = source.is_some_and(|it| it.as_str().starts_with(UNVERIFIED));
     let detail = format!(
-        "{}; it first failed on queue \"{}\": {}",
-        refusal.detail, earlier.queue, earlier.detail
+        "{detail}; it first failed on queue \"{queue}\": {first_error}",
+        detail = refusal.detail,
+        queue = earlier.queue,
+        first_error = earlier.detail
     );
     let mut record = Box::new(DeadLetter {
         reason: refusal.reason,

@@ -224,13 +224,16 @@ pub(super) fn refused_by(routed: &Routed, queue: &QueueName, error: ApiError) ->
     let (problem, fix) = match error.code {
         Code::QueueFull => ("is full", "raise its limit or drain it"),
         Code::StoreFull => ("has used up its share of the store", "drain it"),
-        Code::PutDisabled => ("has puts disabled", "enable them"),
+        Code::PutDisabled => ("has puts disabled", "enable puts on that queue"),
         Code::TooLarge => (
-            "accepts no body of this size",
+            "does not accept a body of this size",
             "raise its max-message-length",
         ),
         Code::QueueMoving => ("is moving to another queue manager", "try again"),
-        Code::UnknownQueue => ("cannot be reached", "define its channel, or unbind it"),
+        Code::UnknownQueue => (
+            "cannot be reached",
+            "define a channel to its queue manager, or unbind the queue",
+        ),
         Code::DuplicateKey => (
             "has another message with this idempotency key",
             "use a new key",
@@ -239,7 +242,8 @@ pub(super) fn refused_by(routed: &Routed, queue: &QueueName, error: ApiError) ->
     };
     let advice = Advice {
         problem: format!(
-            "no queue got the message, because a queue of exchange \"{exchange}\" {problem}"
+            "the message was not stored on any queue, because a queue bound to exchange \
+             \"{exchange}\" {problem}"
         ),
         suggestion: Some(Suggestion::Cause(queue.clone())),
         fix: fix.to_owned(),

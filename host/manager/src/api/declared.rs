@@ -120,9 +120,9 @@ impl Declared<'_> {
         };
         checked.map_err(|difference| {
             let text = format!(
-                "inequivalent arg '{}' for queue \"{name}\": {difference}; declare the queue as it \
-                 is, or {fix}",
-                difference.argument
+                "inequivalent arg '{argument}' for queue \"{name}\": {difference}; declare the \
+                 queue with its existing arguments, or {fix}",
+                argument = difference.argument
             );
             ApiError::new(Code::InequivalentDeclaration, text)
         })?;

@@ -225,8 +225,10 @@ impl Handle {
             for routed in &all {
                 let verdict = copies.add(self, routed, putter.as_deref(), &mut unit)?;
                 if let Some(queue) = &verdict.rejected_by {
-                    let text =
-                        format!("queue \"{queue}\" is at its declared length limit; drain it");
+                    let text = format!(
+                        "queue \"{queue}\" has reached the length limit that it was declared \
+                             with; drain the queue"
+                    );
                     return Err(refused_by(
                         routed,
                         queue,
@@ -266,8 +268,9 @@ impl Handle {
             extra_bytes += routed.bytes() - routed.publish.bytes();
             if extra_copies > 10 * MAX_UNIT_PUTS || extra_bytes > MAX_FAN_OUT_BYTES {
                 let text = format!(
-                    "the unit of work's messages fan out to at least {extra_copies} further copies \
-                     with {extra_bytes} bytes; commit fewer messages at once"
+                    "the unit of work is too large, because exchanges would make at least \
+                     {extra_copies} additional copies of its messages ({extra_bytes} bytes); \
+                     commit fewer messages at once"
                 );
                 return Err(ApiError::new(Code::UnitTooLarge, text));
             }

@@ -46,8 +46,9 @@ impl Tasks<'_> {
             let had: Vec<_> = kept.iter().filter_map(|unit| unit.message()).collect();
             let had: Vec<_> = had.iter().map(ToString::to_string).collect();
             let text = format!(
-                "task \"{id}\" has no saved failure for that message; it has failures for {}",
-                had.join(", ")
+                "task \"{id}\" has no saved failure for that message; choose one of the messages \
+                 that failed: {messages}",
+                messages = had.join(", ")
             );
             return Err(ApiError::new(Code::NoCase, text));
         };
@@ -98,15 +99,15 @@ fn nothing_kept(record: &TaskRecord) -> ApiError {
              tasks --failed"
         ),
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" ended with outcome {} but its failure is no longer in memory, because \
-             newer failures replaced it or the host restarted; export the next failure, or try: \
-             oncue replay {id}",
-            outcome.as_str()
+            "task \"{id}\" ended with outcome {outcome} but its failure is no longer in memory, \
+             because newer failures replaced it or the host restarted; export the next failure, \
+             or try: oncue replay {id}",
+            outcome = outcome.as_str()
         ),
         Some(outcome) => format!(
-            "task \"{id}\" ended with outcome {}, which is not a handler failure, and has \
+            "task \"{id}\" ended with outcome {outcome}, which is not a handler failure, and has \
              nothing to export; choose a task whose handler failed",
-            outcome.as_str()
+            outcome = outcome.as_str()
         ),
     };
     ApiError::new(Code::NoCase, text)

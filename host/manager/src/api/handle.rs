@@ -176,8 +176,8 @@ impl Handle {
         match self.store_status().stopped {
             None => Ok(()),
             Some(why) => Err(format!(
-                "the store is not accepting writes: {}",
-                crate::contract::status::store_word(Some(why))
+                "the store is not accepting writes: {state}",
+                state = crate::contract::status::store_word(Some(why))
             )),
         }
     }
@@ -209,8 +209,8 @@ impl Handle {
     }
 
     /// Returns a handle that detects when the requesting client disconnects, which closes `client`.
-    /// A request that is waiting for plugins to load then fails, instead of starting work that
-    /// nobody is waiting for.
+    /// A request that is waiting for plugins to load then fails, instead of starting work whose
+    /// result no client would receive.
     #[must_use]
     pub fn awaited_by(&self, client: Option<watch::Receiver<()>>) -> Self {
         Self {

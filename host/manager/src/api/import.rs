@@ -122,9 +122,8 @@ impl DeadLetters<'_> {
         }
         let text = format!(
             "queue \"{queue}\" is not the backout or dead-letter queue of \"{origin}\"; import \
-             them to \
-             \"{}\", then redrive them",
-            QueueName::dead_letter()
+             these dead letters to \"{dead_letter_queue}\", then redrive them",
+            dead_letter_queue = QueueName::dead_letter()
         );
         Err(ApiError::new(Code::InvalidParameter, text))
     }
@@ -193,10 +192,10 @@ fn check_expiry_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), A
         return Ok(());
     }
     let text = format!(
-        "dead letter {} has expired and must not be processed on queue \"{queue}\"; import it to \
-         \"{}\"",
-        letter.id,
-        QueueName::dead_letter()
+        "dead letter {id} has expired and must not be processed on queue \"{queue}\"; import it \
+         to \"{dead_letter_queue}\"",
+        id = letter.id,
+        dead_letter_queue = QueueName::dead_letter()
     );
     Err(ApiError::new(Code::InvalidParameter, text))
 }
@@ -208,9 +207,10 @@ fn check_resent_mark(queue: &QueueName, letter: &ExportedLetter) -> Result<(), A
         return Ok(());
     }
     let text = format!(
-        "dead letter {} was resent, so queue \"{queue}\" would get it twice; import it to \"{}\"",
-        letter.id,
-        QueueName::dead_letter()
+        "dead letter {id} was already resent, so importing it to queue \"{queue}\" would create a \
+         duplicate; import it to \"{dead_letter_queue}\" instead",
+        id = letter.id,
+        dead_letter_queue = QueueName::dead_letter()
     );
     Err(ApiError::new(Code::InvalidParameter, text))
 }

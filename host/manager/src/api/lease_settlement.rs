@@ -139,7 +139,8 @@ impl Leases<'_> {
         }
         if unit.puts.iter().map(|put| put.header.size).sum::<u64>() > MAX_DEAD_LETTER_BYTES {
             let text = format!(
-                "the request dead-letters more than {MAX_DEAD_LETTER_BYTES} bytes; split it"
+                "the request would dead-letter more than {MAX_DEAD_LETTER_BYTES} bytes of \
+                 messages; split it into smaller requests"
             );
             return Err(ApiError::new(Code::UnitTooLarge, text));
         }
@@ -217,9 +218,11 @@ fn lock_order(leases: &[(LeaseToken, Outcome)]) -> Result<Vec<LeaseToken>, ApiEr
     tokens.dedup();
     let text = match leases.len() {
         count if !(1..=MAX_SETTLED).contains(&count) => {
-            format!("the request has {count} leases; give 1 to {MAX_SETTLED}")
+            format!("the request has {count} leases, but must have from 1 to {MAX_SETTLED}")
         }
-        count if tokens.len() < count => "a lease is given twice; give each once".to_owned(),
+        count if tokens.len() < count => {
+            "the request lists the same lease twice; list each lease only once".to_owned()
+        }
         _ => return Ok(tokens),
     };
     Err(ApiError::new(Code::InvalidParameter, text))

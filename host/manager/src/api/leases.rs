@@ -168,8 +168,8 @@ impl<'a> Leases<'a> {
             self.shared.check_no_move(&queue_state.name)?;
         } else {
             let text = format!(
-                "get is disabled for queue \"{}\"; enable it",
-                queue_state.name
+                "get is disabled for queue \"{queue}\"; enable it",
+                queue = queue_state.name
             );
             return Err(ApiError::new(Code::GetDisabled, text));
         }
@@ -406,7 +406,9 @@ impl<'a> Leases<'a> {
                         |_: &QueueName, message: &Message| Disposition::Requeue(message.attempts);
                     let step = Some(ConsumerAction::Release);
                     if let Err(error) = handle.leases().settle_lease(token, step, give_back).await {
-                        tracing::debug!(%error, "cannot release a lease; it will expire");
+                        tracing::debug!(%error,
+                            "could not release a lease; its message becomes available when the \
+                             lease expires");
                     }
                 }
             });
@@ -442,15 +444,15 @@ fn is_selective(token: LeaseToken) -> bool {
 fn check(request: &GetRequest) -> Result<(), ApiError> {
     if request.wait > MAX_WAIT {
         let text = format!(
-            "wait is {} ms but the maximum is {MAX_WAIT} ms; repeat the get to wait longer",
-            request.wait
+            "wait is {wait} ms but the maximum is {MAX_WAIT} ms; repeat the get to wait longer",
+            wait = request.wait
         );
         return Err(ApiError::new(Code::WaitTooLong, text));
     }
     if request.max == 0 || request.max > MAX_GET {
         let text = format!(
-            "parameter max is {}, but must be from 1 to {MAX_GET}",
-            request.max
+            "parameter max is {max}, but must be from 1 to {MAX_GET}",
+            max = request.max
         );
         return Err(ApiError::new(Code::InvalidParameter, text));
     }

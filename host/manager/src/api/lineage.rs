@@ -171,9 +171,9 @@ impl Messages<'_> {
         let remembered = self.remembered(id, visible);
         let text = match remembered.and_then(|(entry, _)| Some((entry.queue, entry.end?))) {
             Some((queue, end)) => format!(
-                "message {id} is no longer on queue \"{queue}\" ({}); \"oncue message lineage \
-                 {id}\" shows what happened to it",
-                end.kind.as_str()
+                "message {id} is no longer on queue \"{queue}\" ({last_event}); \"oncue message \
+                 lineage {id}\" shows what happened to it",
+                last_event = end.kind.as_str()
             ),
             _ if self.handle.homes().in_use() => format!(
                 "message {id} was not found on any local queue that you may browse; it was already \

@@ -151,6 +151,6 @@ fn still_loading(plugin: &PluginName, stage: LoadStage) -> ApiError {
 }
 
 fn not_yet(fact: &str, when: &str) -> ApiError {
-    let text = format!("{fact}; nothing was changed, try again when {when}");
+    let text = format!("{fact}, so nothing was changed; try again when {when}");
     ApiError::new(Code::PluginLoading, text)
 }

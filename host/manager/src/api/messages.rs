@@ -74,8 +74,8 @@ impl Handle {
     ) -> Result<Vec<PutAnswer>, ApiError> {
         if puts.len() > MAX_UNIT_PUTS {
             let text = format!(
-                "the request has {} puts but the maximum is {MAX_UNIT_PUTS}; split it",
-                puts.len()
+                "the request has {count} puts but the maximum is {MAX_UNIT_PUTS}; split it",
+                count = puts.len()
             );
             return Err(ApiError::new(Code::UnitTooLarge, text));
         }
@@ -398,17 +398,17 @@ pub(super) fn check_takes(
 ) -> Result<(), ApiError> {
     if !attributes.put {
         let text = format!(
-            "put is disabled for queue \"{}\"; enable it",
-            route.queue.name
+            "put is disabled for queue \"{queue}\"; enable it",
+            queue = route.queue.name
         );
         return Err(ApiError::new(Code::PutDisabled, text));
     }
     if size > attributes.max_message_length {
         let text = format!(
-            "the body has {size} bytes but queue \"{}\" accepts at most {}; raise \
+            "the body has {size} bytes but queue \"{queue}\" accepts at most {limit}; raise \
              max-message-length",
-            route.limited_by(),
-            attributes.max_message_length
+            queue = route.limited_by(),
+            limit = attributes.max_message_length
         );
         return Err(ApiError::new(Code::TooLarge, text));
     }

@@ -109,10 +109,9 @@ impl Channels<'_> {
         drop(request);
         if let Some(manager) = rights.manager.as_ref().filter(|it| **it != transfer.from) {
             let text = format!(
-                "this token is allowed to send only under the name of queue manager \"{manager}\", \
-                 not as \"{}\"; create a \
-                 token with --sends-as {0}",
-                transfer.from
+                "this token is allowed to send only under the name of queue manager \
+                 \"{manager}\", not as \"{sender}\"; create a token with --sends-as {sender}",
+                sender = transfer.from
             );
             return Err(ApiError::new(Code::NotPermitted, text));
         }

@@ -95,16 +95,15 @@ fn not_recorded(record: &TaskRecord, message: Option<MessageId>) -> ApiError {
             )
         }
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" has no recording of a failure{on}: a recording is stored only if it is \
-             at most {} KiB, the message is persistent and the process has recordings = \
-             \"stored\"; \
-             redrive the message and replay its next failure",
-            MAX_BYTES >> 10
+            "task \"{id}\" has no recording of a failure{on}. A recording is stored only if it is \
+             at most {max_kib} KiB, the message is persistent and the process has recordings = \
+             \"stored\". To get one, redrive the message and replay its next failure",
+            max_kib = MAX_BYTES >> 10
         ),
         Some(outcome) => format!(
-            "task \"{id}\" ended with outcome {} and has no recording, because only handler \
-             failures are recorded; choose a task from: oncue tasks --failed",
-            outcome.as_str()
+            "task \"{id}\" ended with outcome {outcome} and has no recording, because only \
+             handler failures are recorded; choose a task from: oncue tasks --failed",
+            outcome = outcome.as_str()
         ),
     };
     ApiError::new(Code::NoCase, text)

@@ -89,9 +89,9 @@ fn check_not_in_doubt(original: &Message, to: &QueueName) -> Result<(), ApiError
         return Ok(());
     }
     let text = format!(
-        "the database transaction of message {} may have committed, and a copy would repeat it; \
+        "the database transaction of message {id} may have committed, and a copy would repeat it; \
          redrive the message instead, so that the inbox table can recognize it",
-        original.header.id
+        id = original.header.id
     );
     Err(ApiError::new(Code::MessageInUse, text))
 }

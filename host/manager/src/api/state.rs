@@ -41,23 +41,23 @@ fn check_key(key: &str) -> Result<(), ApiError> {
     if (1..=most).contains(&length) {
         return Ok(());
     }
-    let text = format!("the state key has {length} bytes; use 1 to {most}");
+    let text = format!("the state key has {length} bytes, but must have from 1 to {most}");
     Err(ApiError::new(Code::InvalidParameter, text))
 }
 
 fn unknown_key(plugin: &PluginName, key: &str) -> ApiError {
     let text = format!(
-        "plugin \"{plugin}\" has no state key \"{}\"; list its keys with \"oncue state list\"",
-        cut_text(key)
+        "plugin \"{plugin}\" has no state key \"{key}\"; list its keys with \"oncue state list\"",
+        key = cut_text(key)
     );
     ApiError::new(Code::UnknownStateKey, text)
 }
 
 fn changed(plugin: &PluginName, key: &str) -> ApiError {
     let text = format!(
-        "state key \"{}\" of plugin \"{plugin}\" does not have that revision, so nothing was \
-         changed; read the key again",
-        cut_text(key)
+        "state key \"{key}\" of plugin \"{plugin}\" does not have the expected revision, so \
+         nothing was changed; read the key again",
+        key = cut_text(key)
     );
     ApiError::new(Code::StateConflict, text)
 }
@@ -140,7 +140,7 @@ impl State<'_> {
     ) -> Result<StateEntry, ApiError> {
         let size = new.value.len();
         if size > MAX_VALUE {
-            let text = format!("the value has {size} bytes; use at most {MAX_VALUE}");
+            let text = format!("the state value has {size} bytes, but the maximum is {MAX_VALUE}");
             return Err(ApiError::new(Code::TooLarge, text));
         }
         let deadline = new.ttl.map(|ttl| self.shared.now().after(ttl.min(MAX_AGE)));

@@ -116,7 +116,7 @@ impl Workers<'_> {
                 return Ok(joined(*seat));
             }
             if term <= earlier.term {
-                return Ok(Response::NoSeat("the join is outdated".to_owned()));
+                return Ok(Response::NoSeat("the join request is outdated".to_owned()));
             }
             if offer.is_leaving {
                 let why = "it was stopped";

@@ -62,8 +62,9 @@ fn expiration(digits: &[u8]) -> Result<Millis, ApiError> {
     let millis = text(Some(digits)).and_then(|text| text.parse().ok());
     millis.filter(|it| *it <= MAX_EXPIRATION).ok_or_else(|| {
         let text = format!(
-            "invalid expiration '{}' for message; give 0 to {MAX_EXPIRATION} milliseconds",
-            digits.escape_ascii()
+            "invalid expiration '{expiration}' for message; give 0 to {MAX_EXPIRATION} \
+             milliseconds",
+            expiration = digits.escape_ascii()
         );
         ApiError::new(Code::InvalidMessage, text)
     })

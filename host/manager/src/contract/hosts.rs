@@ -67,7 +67,10 @@ pub fn hosts_view(member: &Member) -> HostsView {
 
 fn summarise(view: &HostsView) -> String {
     if let Some(error) = &view.database_error {
-        return format!("{} cannot reach the database: {error}", view.answered_by);
+        return format!(
+            "{host} cannot reach the database: {error}",
+            host = view.answered_by
+        );
     }
     let owner = view.owner.as_deref().unwrap_or("no host");
     let followers = match view.candidates() {
@@ -142,7 +145,10 @@ fn host_view(row: &HostRow, roster: &Roster) -> HostView {
         .iter()
         .any(|it| it.nonce == report.nonce);
     let trouble = match roster.is_too_old(report) {
-        true => "its version cannot open a store that uses exchanges or AMQP; upgrade it",
+        true => {
+            "its version of oncue cannot open a store that uses exchanges or AMQP; upgrade \
+             that host"
+        }
         false => report.trouble.as_deref().unwrap_or("its copy is behind"),
     };
     HostView {

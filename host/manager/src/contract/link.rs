@@ -66,8 +66,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
     reader.set_max_depth(MAX_DEPTH);
     T::deserialize(&mut reader).map_err(|error| {
         WireError(format!(
-            "{:.200}; run the same version of oncue on both machines",
-            error.to_string()
+            "{error:.200}; run the same version of oncue on both machines",
+            error = error.to_string()
         ))
     })
 }

@@ -179,7 +179,10 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
         if text.is_empty() || text.len() > MAX_TEXT {
             fault(
                 name,
-                format!("has {} bytes; 1 to {MAX_TEXT} are allowed", text.len()),
+                format!(
+                    "has {length} bytes; 1 to {MAX_TEXT} are allowed",
+                    length = text.len()
+                ),
             );
         }
     }

@@ -260,8 +260,8 @@ impl Channel {
         let is_held = (depth > 0 && !status.may_send).then(|| {
             format!(
                 "sending is suspended on the channel's transmission queue; see \"oncue explain \
-                 {}\"",
-                self.queue
+                 {queue}\"",
+                queue = self.queue
             )
         });
         let names = CHANNEL_ATTRIBUTES.iter().map(|attribute| attribute.name);

@@ -14,8 +14,8 @@ pub(crate) enum Unavailable {
     #[error("database \"{0}\" is not defined; define it with \"oncue database define\"")]
     Undefined(DatabaseName),
     #[error(
-        "database \"{0}\" does not admit process \"{1}\"; add the process to the database's \
-         attribute \"processes\""
+        "database \"{0}\" does not allow access by process \"{1}\"; add the process to the \
+         database's attribute \"processes\""
     )]
     NotAdmitted(DatabaseName, ProcessName),
 }

@@ -71,8 +71,8 @@ pub(crate) fn moving(queue: &QueueName) -> ApiError {
 #[cold]
 pub(crate) fn elsewhere(queue: &QueueName, home: &ManagerName) -> ApiError {
     let text = format!(
-        "queue \"{queue}\" has its home at queue manager \"{home}\"; send the request to that \
-         queue manager"
+        "queue \"{queue}\" is stored at queue manager \"{home}\"; send the request to that queue \
+         manager"
     );
     ApiError::new(Code::HomeElsewhere, text)
 }
@@ -194,10 +194,11 @@ impl ManagerState {
         let sentence = match (&moving, &other) {
             (Some(moving), _) => progress(&home, moving),
             (None, Some(other)) if queue.depth() > 0 => format!(
-                "the queue is stored at queue manager \"{home}\", but still has {} on this one; \
-                 they are forwarded when their leases end and the disk has room; {}",
-                number_of(queue.depth(), "message"),
-                self.describe_route(other)
+                "the queue is stored at queue manager \"{home}\", but still has {messages} on \
+                 this queue manager, which are forwarded when their leases end and there is disk \
+                 space; {route}",
+                messages = number_of(queue.depth(), "message"),
+                route = self.describe_route(other)
             ),
             (None, Some(other)) => {
                 format!("its home is \"{home}\"; {}", self.describe_route(other))
@@ -220,8 +221,8 @@ impl ManagerState {
         let depth = self.depth(&channel.queue);
         let state = channel.status.lock().word();
         format!(
-            "the channel to that manager is {state}, with {} waiting",
-            number_of(depth, "message")
+            "the channel to that manager is {state}, with {messages} waiting",
+            messages = number_of(depth, "message")
         )
     }
 }
@@ -234,8 +235,8 @@ fn progress(from: &str, moving: &MoveView) -> String {
     };
     let moved = number_of(moving.moved, "message");
     let mut text = format!(
-        "it is {doing} from \"{from}\" to \"{}\": {moved} moved",
-        moving.to
+        "it is {doing} from \"{from}\" to \"{to}\": {moved} moved",
+        to = moving.to
     );
     text.extend(moving.left.map(|left| format!(", {left} left")));
     text.extend(moving.hindrance.as_ref().map(|why| format!("; {why}")));

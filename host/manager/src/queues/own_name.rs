@@ -25,7 +25,7 @@ pub(crate) fn settle(store: &dyn Store, setting: &str) -> Result<String, StoreEr
     if kept != setting {
         tracing::warn!(
             "setting \"name\" is {setting:?}, but other queue managers know this store as \
-             {kept:?}, so that name is used; correct the setting"
+             {kept:?}, so the host keeps using {kept:?}; change the setting to match"
         );
     }
     Ok(kept)

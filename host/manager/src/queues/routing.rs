@@ -142,8 +142,8 @@ impl ManagerState {
         }
         if self.localized(queue) != *queue {
             let text = format!(
-                "queue \"{queue}\" is local; bind it without \"@{}\"",
-                self.name
+                "queue \"{queue}\" is local; bind it without \"@{manager}\"",
+                manager = self.name
             );
             return Err(ApiError::new(Code::InvalidDefinition, text));
         }
@@ -249,12 +249,12 @@ fn invalid(text: String) -> ApiError {
 #[cold]
 fn fan_out_too_large(routed: &Routed) -> ApiError {
     let text = format!(
-        "exchange \"{}\" routes the message to {} queues with {} bytes in all, but the limits are \
-         {MAX_FAN_OUT} queues and {MAX_FAN_OUT_BYTES} bytes; send a smaller message, or remove \
-         bindings",
-        routed.publish.exchange,
-        routed.queues.len(),
-        routed.bytes()
+        "exchange \"{exchange}\" routes the message to {count} queues with {bytes} bytes in \
+         total, but the limits are {MAX_FAN_OUT} queues and {MAX_FAN_OUT_BYTES} bytes; send a \
+         smaller message, or remove bindings",
+        exchange = routed.publish.exchange,
+        count = routed.queues.len(),
+        bytes = routed.bytes()
     );
     ApiError::new(Code::FanOutTooLarge, text)
 }

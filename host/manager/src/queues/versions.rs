@@ -94,7 +94,7 @@ impl ManagerState {
         let error = queue.is_encoded().then(|| self.check_amqp().err())??;
         Some(Fault {
             path: Vec::new(),
-            message: format!("has an AMQP name, but {}", error.message),
+            message: format!("has an AMQP name, but {reason}", reason = error.message),
         })
     }
 

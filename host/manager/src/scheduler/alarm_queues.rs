@@ -183,7 +183,8 @@ impl Receiver {
         let text = lasted.filter(|it| *it >= DELIVERY_GRACE).map(|lasted| {
             let (queue, lasted) = (&self.queue.name, format_duration(lasted));
             format!(
-                "queue \"{queue}\" receives alarms, but no alarm could be put to it for {lasted}"
+                "queue \"{queue}\" is an alarm queue, but puts of alarm messages to it have been \
+                 failing for {lasted}"
             )
         });
         let was = std::mem::replace(&mut self.is_reported, text.is_some());

@@ -225,10 +225,11 @@ impl ChannelTable {
             let latest = status.progress.last_dead_letter?;
             (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
                 format!(
-                    "queue manager \"{}\" could not deliver messages from this manager to their \
-                     destination queues: {} in total, most recently within the last hour",
-                    channel.name,
-                    number_of(status.progress.dead_letters, "dead letter")
+                    "queue manager \"{peer}\" could not deliver messages from this manager to \
+                     their destination queues: {dead_letters} in total, most recently within the \
+                     last hour",
+                    peer = channel.name,
+                    dead_letters = number_of(status.progress.dead_letters, "dead letter")
                 )
             })
         });

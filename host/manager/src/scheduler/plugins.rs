@@ -247,9 +247,10 @@ fn claimed_queues(
         });
         if let Some(holder) = holder {
             return Err(PluginRefusal(format!(
-                "queue \"{queue}\" is claimed by {} and by {}; {} keeps the queue; remove the \
-                 queue from one of the manifests",
-                holder.file, update.file, holder.file
+                "queue \"{queue}\" is claimed by {owner} and by {file}; {owner} keeps the queue; \
+                 remove the queue from one of the manifests",
+                owner = holder.file,
+                file = update.file
             )));
         }
         claimed.push((queue.clone(), definition));

@@ -124,7 +124,9 @@ impl Manager {
             if [QueueName::dead_letter(), QueueName::replies()].contains(&queue) {
                 row.definition = own_definition(&queue);
             } else {
-                tracing::error!(%queue, "queue definition lost; define and resume the queue");
+                tracing::error!(%queue,
+                    "the queue's definition is missing from the store, so the queue is paused; \
+                     define the queue again, then resume it");
                 row.paused = true;
             }
             self.recover_queue(queue, row, None, counts);

@@ -69,8 +69,8 @@ pub(crate) fn read<T: serde::de::DeserializeOwned>(
 ) -> Result<T, ApiError> {
     serde_json::from_slice(bytes).map_err(|error| {
         let text = format!(
-            "the stored definition of {kind:?} \"{name}\" cannot be read: {error}; it was \
-                 written by a newer version, or is damaged; start with that version"
+            "the stored definition of {kind:?} \"{name}\" cannot be read: {error}; it was written \
+             by a newer version, or is damaged; start the version of oncue that wrote it"
         );
         ApiError::new(Code::StoreCorrupt, text)
     })

@@ -296,13 +296,15 @@ impl Schedules {
         }
         if schedule.overlap == Overlap::Skip && self.is_last_run_unfinished(&catalog.shared, queue)
         {
-            tracing::info!(%queue, "a scheduled put is skipped: the last run is not finished");
+            tracing::info!(%queue,
+                "a scheduled put was skipped, because the previous run has not finished");
             return ScheduleAction::Put(None, known.position.done(due.at));
         }
         if !entry.attributes.put {
             return ScheduleAction::Refused(format!(
-                "queue \"{queue}\": put is disabled, so the put scheduled for {} cannot be made",
-                known.timetable.written(due.at)
+                "queue \"{queue}\": put is disabled, so the put scheduled for {time} cannot be \
+                 made",
+                time = known.timetable.written(due.at)
             ));
         }
         match scheduled_put(&catalog.shared, entry, schedule, &known.timetable, due) {
@@ -311,8 +313,8 @@ impl Schedules {
                 ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at))
             }
             Err(error) => ScheduleAction::Refused(format!(
-                "queue \"{queue}\": the scheduled put is not valid: {}",
-                error.message
+                "queue \"{queue}\": the scheduled put is not valid: {error}",
+                error = error.message
             )),
         }
     }

@@ -49,7 +49,7 @@ impl NewDeclarations {
                     faults.push(fault(
                         "declared",
                         name.as_str(),
-                        "it is being deleted; try again",
+                        "the queue is being deleted; try again",
                     ));
                     continue;
                 }
@@ -57,7 +57,10 @@ impl NewDeclarations {
                 None => wanted.check_provided_by(&queue.attributes.load()),
             };
             faults.extend(checked.err().map(|it| {
-                let reason = format!("its {} differs ({it}); delete the queue first", it.argument);
+                let reason = format!(
+                    "its {argument} differs ({it}); delete the queue first",
+                    argument = it.argument
+                );
                 fault("declared", name.as_str(), reason)
             }));
         }

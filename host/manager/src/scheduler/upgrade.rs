@@ -21,11 +21,12 @@ pub(super) fn notice_upgrade(catalog: &mut Catalog, recovered: &Recovered) {
         let schedule = entry.attributes.schedule.as_deref();
         if let Some(schedule) = schedule.filter(|schedule| schedule.needs_both_days()) {
             tracing::warn!(
-                "queue \"{}\": schedule \"{}\" now runs only when both the day of the month and \
-                 the weekday match, whereas version 0.1.0 ran it when either matched; to keep the \
-                 old behaviour, replace the * in those fields with the range 1-31 or 0-6",
-                entry.name,
-                schedule.cron
+                "queue \"{queue}\": schedule \"{cron}\" now runs only when both the day of the \
+                 month and the weekday match, whereas version 0.1.0 ran it when either matched; \
+                 to keep the old behaviour, replace the * in those fields with the range 1-31 or \
+                 0-6",
+                queue = entry.name,
+                cron = schedule.cron
             );
         }
     }
@@ -44,10 +45,10 @@ pub(super) fn warn_of_shared_state(catalog: &Catalog, update: &PluginUpdate) {
     names.sort_unstable();
     if let [first, _, ..] = names[..] {
         tracing::warn!(
-            "plugins {} are identical files and shared their state in 0.1.0; the state now belongs \
-             only to \"{first}\", so if another of them needs the state, rename that plugin to \
-             this name",
-            names.join(", ")
+            "plugins {plugins} are identical files and shared their state in 0.1.0; the state now \
+             belongs only to \"{first}\", so if another of them needs the state, rename that \
+             plugin to this name",
+            plugins = names.join(", ")
         );
     }
 }

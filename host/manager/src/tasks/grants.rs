@@ -20,9 +20,9 @@ impl Task {
     pub(super) fn not_granted(&self, verb: &str, queue: &QueueName) -> PortError {
         self.refused(&format!("{verb} {queue}"));
         PortError::NotGranted(format!(
-            "process \"{}\" has no grant to {verb} queue \"{queue}\"; add it to grants.{verb} \
-             [not-granted]",
-            self.spec.process
+            "process \"{process}\" has no grant to {verb} queue \"{queue}\"; add it to \
+             grants.{verb} [not-granted]",
+            process = self.spec.process
         ))
     }
 

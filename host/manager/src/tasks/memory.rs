@@ -91,12 +91,12 @@ impl MemoryAccount {
         let changed = reserve.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
         if changed.is_err() {
             return Err(PortError::Cancelled(format!(
-                "the task needs {} including its puts and state, but its memory limit is {} and \
-                 the host has no spare memory at the moment. The task will be retried without \
-                 counting a failed attempt. To prevent this, raise memory \
+                "the task needs {needed} including its puts and state, but its memory limit is \
+                 {limit} and the host has no spare memory at the moment. The task will be retried \
+                 without counting a failed attempt. To prevent this, raise memory \
                  [insufficient-resources]",
-                format_bytes(held),
-                format_bytes(grant)
+                needed = format_bytes(held),
+                limit = format_bytes(grant)
             )));
         }
         self.borrowed.store(wanted, Ordering::Relaxed);

@@ -26,9 +26,9 @@ impl Task {
             false => "add it to grants.publish",
         };
         Err(PortError::NotGranted(format!(
-            "process \"{}\" has no grant to publish to exchange \"{exchange}\"; {fix} \
+            "process \"{process}\" has no grant to publish to exchange \"{exchange}\"; {fix} \
              [not-granted]",
-            self.spec.process
+            process = self.spec.process
         )))
     }
 

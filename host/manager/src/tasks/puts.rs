@@ -240,9 +240,9 @@ impl Task {
             digest: Some(self.spec.component.digest.clone()),
             attempts: 0,
             detail: format!(
-                "hop {} of {limit}: the message has passed through too many handlers; if this is \
-                 not a loop, raise the queue's hop-limit (255 turns it off)",
-                header.hop_count
+                "the message has passed through too many handlers (hop {hop} of {limit}); if this \
+                 is not a loop, raise the queue's hop-limit (255 turns it off)",
+                hop = header.hop_count
             ),
             backtrace: None,
             log_tail: None,
@@ -266,9 +266,9 @@ impl Task {
                 return Ok(Some(id));
             }
             Err(PortError::Other(format!(
-                "idempotency key \"{}\" was used in queue \"{}\" for another message; use a new \
-                 key [duplicate-key]",
-                key.key, queue
+                "idempotency key \"{key}\" was used in queue \"{queue}\" for another message; use \
+                 a new key [duplicate-key]",
+                key = key.key
             )))
         };
         let earlier = unit.puts.iter().find(|other| {
@@ -399,16 +399,16 @@ pub(crate) fn check_accepts(
 ) -> Result<(), PortError> {
     if !attributes.put {
         return Err(PortError::Other(format!(
-            "put is disabled for queue \"{}\"; enable it [put-disabled]",
-            route.queue.name
+            "put is disabled for queue \"{queue}\"; enable it [put-disabled]",
+            queue = route.queue.name
         )));
     }
     if size > attributes.max_message_length {
         return Err(PortError::TooLarge(format!(
-            "the body has {size} bytes but queue \"{}\" accepts at most {}; raise \
+            "the body has {size} bytes but queue \"{queue}\" accepts at most {limit}; raise \
              max-message-length [too-large]",
-            route.limited_by(),
-            attributes.max_message_length
+            queue = route.limited_by(),
+            limit = attributes.max_message_length
         )));
     }
     Ok(())

@@ -70,10 +70,10 @@ impl Task {
             return Ok(());
         };
         Err(PortError::Other(format!(
-            "process \"{}\" cannot use key-value state, because database \"{database}\" commits \
-             with its messages; keep the data in the database, or grant the database in \
+            "process \"{process}\" cannot use key-value state, because database \"{database}\" \
+             commits with its messages; keep the data in the database, or grant the database in \
              grants.databases-at-least-once instead",
-            self.spec.process
+            process = self.spec.process
         )))
     }
 

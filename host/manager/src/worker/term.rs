@@ -129,7 +129,7 @@ impl<'a> Term<'a> {
                 () = uplink.clock.sleep(rest) => {}
             }
         }
-        "the host has not answered within worker-timeout".to_owned()
+        "the host did not respond within worker-timeout".to_owned()
     }
 
     fn next_request(&self) -> Millis {

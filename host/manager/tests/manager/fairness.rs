@@ -99,7 +99,7 @@ fn explain_names_who_holds_the_slots_or_the_memory_as_far_as_the_asker_may_see()
         let said = rig.explain("pay").sentence;
         let wanted = format!(
             "held by process \"poll\" ({share} on \"poll.0\", \"poll.1\", \"poll.2\" and 2 more); \
-             the host's setting \"{setting}\" gives more"
+             the host's setting \"{setting}\" raises the limit"
         );
         assert!(said.contains(&wanted), "{said}");
         let (handle, own) = (

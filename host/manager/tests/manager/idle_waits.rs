@@ -10,7 +10,7 @@ use crate::rig::{Rig, ScriptedHost};
 use crate::values::{Pairs, plain};
 
 /// A queue `in` of those attributes, whose handler puts to `out`, with one task that has handled
-/// the message `a`. It waits until it is told that its idle wait is over.
+/// the message `a`. The task waits for the notification that its idle wait is over.
 fn after_one(queue: Pairs<'_>) -> (Rig, Run, Arc<Notify>) {
     after_one_in(Rig::new(), queue)
 }

@@ -1,8 +1,8 @@
 //! Distributes a queue's ready messages among its consumers.
 //!
-//! Whoever gives a consumer room distributes at once, on its own thread. New messages are
-//! distributed by the queue's *dispatcher*, a background task, because the store reports them while
-//! it is locked.
+//! When an operation such as an acknowledgement lets a consumer accept more messages, that
+//! operation distributes them immediately, on the caller's thread. New messages are distributed by
+//! the queue's *dispatcher*, a background task, because the store reports them while it is locked.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -83,7 +83,8 @@ impl Subscribers {
                 Ok(messages) => self.distribute(shared, &mut state, messages, now),
                 Err(error) => {
                     // The scheduler's sweep wakes the dispatcher to try again.
-                    tracing::warn!(queue = %self.queue.name, %error, "cannot read for consumers");
+                    tracing::warn!(queue = %self.queue.name, %error,
+                        "could not read messages to deliver to the queue's consumers");
                     return false;
                 }
             }

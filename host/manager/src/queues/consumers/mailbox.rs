@@ -78,7 +78,7 @@ struct State {
     settler: Option<Waker>,
 }
 
-/// The kind of message that a consumer is asked to take.
+/// The properties of the next messages that determine whether a consumer can accept them.
 #[derive(Clone, Copy)]
 pub(super) struct Offer {
     /// The expected size of each message, from [`size_of`].

@@ -325,7 +325,8 @@ impl Settlement {
         let unit = self.next_unit(usize::MAX)?;
         if !self.waiting.is_empty() {
             let text = format!(
-                "the transaction dead-letters more than {UNIT_BYTES} bytes; commit more often"
+                "the transaction would dead-letter more than {UNIT_BYTES} bytes of messages; \
+                 commit more often"
             );
             return Err(ApiError::new(Code::UnitTooLarge, text));
         }

@@ -259,8 +259,12 @@ impl Subscribers {
 
     fn check_exclusive(&self, state: &State, is_exclusive: bool) -> Result<(), ApiError> {
         let problem = match state.all.first() {
-            Some(first) if first.exclusive => "has an exclusive consumer; wait until it has left",
-            Some(_) if is_exclusive => "already has a consumer, so this one cannot be exclusive",
+            Some(first) if first.exclusive => {
+                "has an exclusive consumer; wait until that consumer is cancelled"
+            }
+            Some(_) if is_exclusive => {
+                "already has a consumer, so an exclusive consumer cannot subscribe"
+            }
             None if is_exclusive && self.has_single_active_consumer() => {
                 "has a single active consumer; subscribe without the exclusive flag"
             }

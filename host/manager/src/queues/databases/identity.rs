@@ -97,11 +97,12 @@ fn check_restored(
         return None;
     }
     let why = format!(
-        "queue \"{}\" has messages from before a restore or a repair, but database \"{database}\" \
-         now has a different inbox table, so they could be committed twice; correct the URL, or \
-         put the original oncue_inbox back and restart the host, or remove the messages that were \
-         already handled and run \"oncue database alter {database} accept-restore={store}\"",
-        key.queue
+        "queue \"{queue}\" has messages from before a restore or a repair, but database \
+         \"{database}\" now has a different inbox table, so the messages could be committed \
+         twice. Correct the database's URL, or restore the original oncue_inbox table and restart \
+         the host. Alternatively, remove the messages that were already handled and run \"oncue \
+         database alter {database} accept-restore={store}\"",
+        queue = key.queue
     );
     let mismatch = Mismatch {
         database: database.clone(),

@@ -96,8 +96,9 @@ pub(crate) fn read_all(store: &dyn Store) -> Result<BTreeMap<MessageId, Doubt>, 
             };
             let intent: Intent = serde_json::from_slice(&bytes).map_err(|error| {
                 let text = format!(
-                    "the record \"{record}\" of a database transaction cannot be read: {error}; it \
-                     was written by a newer version, or is damaged; start with that version"
+                    "the record \"{record}\" of a database transaction cannot be read: {error}; \
+                     it was written by a newer version, or is damaged; start the version of oncue \
+                     that wrote it"
                 );
                 ApiError::new(Code::StoreCorrupt, text)
             })?;

@@ -208,26 +208,26 @@ fn fits_share(declared: &DeclaredQueue, put: &Put) -> bool {
 
 fn over_share(queue: &QueueState) -> ApiError {
     let text = format!(
-        "queue \"{}\" is full, because the private queues of its token hold {SHARE_BYTES} bytes \
-         together; drain them",
-        queue.name
+        "queue \"{queue}\" is full, because the private queues declared with the same token have \
+         reached their combined limit of {SHARE_BYTES} bytes; drain those queues",
+        queue = queue.name
     );
     ApiError::new(Code::QueueFull, text)
 }
 
 fn at_length_limit(queue: &QueueState) -> ApiError {
     let text = format!(
-        "queue \"{}\" is at the length limit that it was declared with; drain it",
-        queue.name
+        "queue \"{queue}\" has reached the length limit that it was declared with; drain the queue",
+        queue = queue.name
     );
     ApiError::new(Code::QueueFull, text)
 }
 
 fn above_byte_limit(queue: &QueueState, size: u64, max: u64) -> ApiError {
     let text = format!(
-        "the body has {size} bytes but queue \"{}\" was declared with an x-max-length-bytes of \
-         {max}; send a smaller message",
-        queue.name
+        "the body has {size} bytes but queue \"{queue}\" was declared with an x-max-length-bytes \
+         of {max}; send a smaller message",
+        queue = queue.name
     );
     ApiError::new(Code::TooLarge, text)
 }

@@ -70,7 +70,7 @@ impl ManagerState {
         let problem = if !attributes.put {
             "has puts disabled; enable them".to_owned()
         } else if size > attributes.max_message_length {
-            format!("accepts no body of {size} bytes; raise its max-message-length")
+            format!("does not accept a body of {size} bytes; raise its max-message-length")
         } else if !is_declared_limit && to.queue.depth() + *earlier >= max {
             self.refused_for_room(&to.queue.name);
             format!("is full ({max} messages); raise its max-depth or drain it")

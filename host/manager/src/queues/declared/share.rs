@@ -116,7 +116,9 @@ impl ManagerState {
         let account = declared.account.as_ref();
         if account.is_some_and(|it| !it.has_warned.swap(true, Ordering::Relaxed)) {
             let (queue, token) = (&queue.name, &declared.token);
-            tracing::warn!(%queue, %token, "the token's private queues are full and drop messages");
+            tracing::warn!(%queue, %token,
+                "messages are being dropped, because the private queues declared with this token \
+                 have reached their combined size limit");
         }
         self.declared.count(declared, DeathReason::MaxLength, false);
         let losses = &self.declared.losses;

@@ -25,8 +25,9 @@ impl ManagerState {
         // The error's text is left out, because it can name the manager's other channels.
         let detail = format!(
             "a dead-letter exchange routed the message to queue \"{queue}\", which could not be \
-             reached ({}); check its channel and its home, then redrive the message",
-            error.code
+             reached ({code}); check the queue's channel and home queue manager, then redrive the \
+             message",
+            code = error.code
         );
         let reason = DeadLetterReason::Undeliverable;
         let record = DeadLetter::of_channel(reason, queue.clone(), detail, self.now());

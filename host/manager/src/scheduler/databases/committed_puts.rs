@@ -97,9 +97,9 @@ pub(super) fn reapplied(
         None
     } else if is_remote || process.is_some_and(|it| inbox_users.relays.contains(it)) {
         Some(format!(
-            "it was probably delivered as {old} before a restore, and no inbox behind its channel \
-             or handler would recognise it; discard it if it was delivered, and redrive it by its \
-             id otherwise"
+            "it was probably delivered as {old} before a restore, and no inbox table downstream \
+             of its channel or handler would detect the duplicate. If the message was already \
+             delivered, discard it; otherwise redrive it by its id"
         ))
     } else if !keeps_id && process.is_some_and(|it| inbox_users.direct.contains(it)) {
         Some(format!(

@@ -48,9 +48,10 @@ impl<'a> RestoredExpiry<'a> {
     pub(crate) fn keep(&self, queue: &QueueName, message: &Message) -> Option<Disposition> {
         let process = self.handler(queue, message)?;
         let detail = "the message is from before a restore or a repair and has expired, but a \
-             database may already have committed it. A redrive by its id with --include-expired \
-             restores its puts if oncue_inbox has a value for that id, and otherwise runs the \
-             handler although the message has expired";
+            database may already have committed it. You can redrive it by its id with \
+            --include-expired. If oncue_inbox has a value for that id, the redrive restores the \
+            messages that the handler put; otherwise it runs the handler although the message has \
+            expired";
         let (reason, now) = (DeadLetterReason::InDoubt, self.catalog.shared.now());
         let mut record = DeadLetter::of_channel(reason, queue.clone(), detail.to_owned(), now);
         // A process without a task makes a redrive skip the message unless it is selected by id.

@@ -26,7 +26,7 @@ const STUCK_PAUSE: Millis = 1_000;
 /// The interval at which the inbox is pruned, in milliseconds.
 const PRUNE_PERIOD: Millis = 60_000;
 
-/// The maximum number of messages that the database is asked about at once.
+/// The maximum number of messages that are looked up in the database at once.
 const ROUND: usize = 256;
 
 /// How long a problem must last before it raises an alarm, in milliseconds.
@@ -247,7 +247,8 @@ impl Health {
         self.outage_summary = error.to_string();
         let error = error.with_details();
         if self.outage.is_none() {
-            tracing::warn!(database = %name, %error, "the database is down; its queues wait");
+            tracing::warn!(database = %name, %error,
+                "the database is down; messages that need it stay queued until it is available");
             self.pause = 0;
         }
         Problem::note(&mut self.outage, error, now);

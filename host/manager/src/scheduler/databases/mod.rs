@@ -112,7 +112,8 @@ pub(crate) fn store_secret(cx: &mut Context) {
             };
             cx.commits.submit(unit, None);
         }
-        Err(error) => tracing::warn!(%error, "the secret for inbox rows cannot be read"),
+        Err(error) => tracing::warn!(%error,
+            "the key that encrypts the rows of inbox tables cannot be read"),
     }
 }
 

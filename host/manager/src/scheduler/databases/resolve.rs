@@ -67,7 +67,8 @@ pub(super) async fn resolve(
         let lookup = match &shared.databases.pools {
             Some(pools) => pools.look_up(&name, keys).await,
             None => Err(DatabaseError::unavailable(format!(
-                "database \"{name}\" has no client"
+                "database \"{name}\" cannot be used, because this queue manager has no database \
+                 client"
             ))),
         };
         let lookup = match lookup {
@@ -133,8 +134,9 @@ fn judge(
     }
     if shared.now().since(intent.since) >= intent.keep_for {
         return Ok(Verdict::Unknowable(format!(
-            "the database could not be checked before its inbox-retention of {} had passed",
-            format_duration(intent.keep_for)
+            "the database could not be checked before its inbox-retention of {retention} had \
+             passed",
+            retention = format_duration(intent.keep_for)
         )));
     }
     if inbox != intent.inbox {
@@ -221,9 +223,9 @@ fn give_up(
     why: &str,
 ) -> Disposition {
     let detail = format!(
-        "it is unknown whether database \"{}\" committed the transaction for this message, because \
-         {why}; check the database, then redrive or discard the message",
-        intent.database
+        "it is unknown whether database \"{database}\" committed the transaction for this \
+         message, because {why}; check the database, then redrive or discard the message",
+        database = intent.database
     );
     let queue = intent.key.queue.clone();
     tracing::error!(%queue, message_id = %intent.key.message, "{detail}");

@@ -153,9 +153,10 @@ impl Manager {
             return Ok(());
         }
         let text = format!(
-            "queue \"{}\" cannot be declared: token \"{}\" has declared {own} queues, and its \
-             quota is {quota}; delete some queues",
-            queue.name, queue.token
+            "queue \"{queue}\" cannot be declared: token \"{token}\" has declared {own} queues, \
+             and its quota is {quota}; delete some queues",
+            queue = queue.name,
+            token = queue.token
         );
         Err(ApiError::new(Code::TooManyDefinitions, text))
     }

@@ -215,9 +215,9 @@ impl Deletion {
         let stalled = now.since(self.progressed);
         if stalled >= CLIENT_TIMEOUT {
             let text = format!(
-                "queue \"{}\" is deleted once its messages are no longer in use by a task or in \
-                 doubt; try again later",
-                self.queue.name
+                "queue \"{queue}\" will be deleted when none of its messages is in use by a task \
+                 or in doubt; try again later",
+                queue = self.queue.name
             );
             self.reply(&Err(ApiError::new(Code::QueueInUse, text)));
         }

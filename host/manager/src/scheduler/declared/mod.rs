@@ -65,7 +65,8 @@ pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option
         ..Declaration::default()
     };
     let has_rules = *shared.queue_state(queue)?.declaration()? != plain;
-    has_rules.then_some("a client declared it with rules that only this manager applies")
+    has_rules
+        .then_some("a client declared the queue with options that only this queue manager enforces")
 }
 
 /// Returns a validation error if a definition gives a home to a queue that must stay here.

@@ -169,7 +169,8 @@ pub(crate) fn check_channels<'a>(
             (Some(queue), Some(known)) => (queue != known.queue)
                 .then(|| "cannot be changed; delete the channel and define it again".to_owned()),
             (Some(queue), None) if usage(&queue) != Some(Usage::Transmission) => Some(format!(
-                "is \"{queue}\", whose usage is normal; name another queue"
+                "is \"{queue}\", which is a normal queue and not a transmission queue; name \
+                 another queue"
             )),
             (Some(_), None) if used.len() >= MAX_CHANNELS => Some(format!(
                 "cannot be created: the maximum of {MAX_CHANNELS} channels is reached; delete one"
@@ -179,7 +180,10 @@ pub(crate) fn check_channels<'a>(
         };
         found.extend(fault.map(|fault| Fault::new("transmission-queue", fault)));
         if let Err(error) = ManagerName::new(&catalog.shared.name) {
-            let message = format!("needs this host's setting \"name\", which {}", error.fact());
+            let message = format!(
+                "needs this host's setting \"name\", which {problem}",
+                problem = error.fact()
+            );
             found.push(Fault {
                 path: Vec::new(),
                 message,

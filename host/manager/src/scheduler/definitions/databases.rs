@@ -76,9 +76,9 @@ fn delete(catalog: &Catalog, name: DatabaseName, force: bool) -> Result<Staged<(
 fn in_use(view: &DatabaseView) -> Option<String> {
     if view.in_doubt > 0 {
         return Some(format!(
-            "has {} in doubt; make it reachable so that they are settled, or use --force to move \
-             them to the dead-letter queue",
-            number_of(view.in_doubt, "message")
+            "has {messages} in doubt; make the database reachable so that they can be settled, or \
+             use --force to move them to the dead-letter queue",
+            messages = number_of(view.in_doubt, "message")
         ));
     }
     if let Some(process) = view.used_by.first() {

@@ -206,8 +206,9 @@ impl Manager {
         self.shared.check_no_move(name)?;
         if entry.gate.running() > 0 {
             let text = format!(
-                "queue \"{name}\" has {} running; pause the queue and wait until none is running",
-                number_of(u64::from(entry.gate.running()), "task")
+                "queue \"{name}\" has {tasks} running; pause the queue and wait until none is \
+                 running",
+                tasks = number_of(u64::from(entry.gate.running()), "task")
             );
             return Err(ApiError::new(Code::QueueInUse, text));
         }

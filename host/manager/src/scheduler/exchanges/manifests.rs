@@ -35,7 +35,8 @@ impl Manager {
                 let change =
                     RoutingChange::Define(name.clone(), definition.clone(), subscribers.clone());
                 if let Err(error) = self.shared.plan_change(&mut plan, &change, &creator) {
-                    tracing::warn!(%plugin, "an exchange of the manifest is not defined: {error}");
+                    tracing::warn!(%plugin,
+                        "could not define an exchange from the plugin's manifest: {error}");
                 }
             }
         }

@@ -104,7 +104,8 @@ pub(crate) fn recover_exchanges(
             table.insert_binding(binding, BindingEntry { row, creator });
         } else {
             tracing::warn!(
-                "the binding from {binding} is removed, because one of its ends is gone"
+                "the binding from {binding} was removed, because its source or destination no \
+                 longer exists"
             );
             stale.push(delete_row(RecordKind::Host, row_name.to_owned()));
         }

@@ -147,10 +147,12 @@ impl Manager {
             _ if is_ahead => return at_once(HomeAnswer::Taken(row.last)),
             _ if mine.parts != theirs.parts => {
                 return at_once(HomeAnswer::Refused(format!(
-                    "{} messages have arrived but {} were sent, so one store was restored to an \
-                     earlier state and the difference is lost or duplicated; end the move with \
-                     \"oncue queue move {queue} --to HOME --force\" at both queue managers",
-                    mine.messages, theirs.messages
+                    "{arrived} messages have arrived but {sent} were sent, so one of the two \
+                     stores was restored to an earlier state, and some messages are lost or \
+                     duplicated; end the move with \"oncue queue move {queue} --to HOME --force\" \
+                     at both queue managers",
+                    arrived = mine.messages,
+                    sent = theirs.messages
                 )));
             }
             MoveStep::Part(shipped, unit) => {

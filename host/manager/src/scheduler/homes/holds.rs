@@ -82,8 +82,8 @@ pub(super) fn users_of(cx: &Context, queue: &QueueName) -> Option<String> {
     let leased = cx.catalog.queues.get(queue)?.counts.leased;
     (leased > 0).then(|| {
         format!(
-            "the move waits for {}",
-            number_of(leased.unsigned_abs(), "lease")
+            "the move is waiting for {leases} to end",
+            leases = number_of(leased.unsigned_abs(), "lease")
         )
     })
 }

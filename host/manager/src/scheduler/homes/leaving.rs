@@ -63,9 +63,9 @@ impl Manager {
             }
             Some(it) => {
                 let why = format!(
-                    "its move to \"{}\" must end first; if that move cannot finish, use --force \
-                     at both queue managers",
-                    it.other
+                    "its move to \"{destination}\" must end first; if that move cannot finish, \
+                     use --force at both queue managers",
+                    destination = it.other
                 );
                 return Err(refused(queue, why));
             }
@@ -135,9 +135,9 @@ fn needs_of(
         && let Some(plugin) = plugin_with_state(catalog, entry)?
     {
         let why = format!(
-            "plugin \"{plugin}\" has key-value state here that would not be moved to \"{}\"; \
-             confirm with --leave-state",
-            order.to
+            "plugin \"{plugin}\" has key-value state here that would not be moved to \
+             \"{destination}\"; confirm with --leave-state",
+            destination = order.to
         );
         return Err(refused(queue, why));
     }

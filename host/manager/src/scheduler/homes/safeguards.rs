@@ -53,11 +53,11 @@ impl HomeTable {
         let present = safeguards_of(&cx.catalog, targets, entry);
         if let Some(brake) = present.difference(&row.safeguards).find(|it| it.is_brake()) {
             let why = format!(
-                "an operator stopped the queue on this queue manager after the move began, and the \
-                 destination would keep running it. To continue the move, {} at \"{}\", then undo \
-                 the stop here",
-                brake.instruction(),
-                record.other
+                "an operator stopped the queue on this queue manager after the move began, and \
+                 the destination would keep running it. To continue the move, {action} at \
+                 \"{destination}\", then undo the stop here",
+                action = brake.instruction(),
+                destination = record.other
             );
             return Err(refused(queue, why));
         }
@@ -179,9 +179,9 @@ fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<()
         return Ok(());
     };
     let why = format!(
-        "dead letter {} blocks a message group of the queue; redrive or discard the queue's dead \
-         letters",
-        blocker.id
+        "dead letter {blocker} blocks a message group of the queue; redrive or discard the \
+         queue's dead letters",
+        blocker = blocker.id
     );
     Err(refused(queue, why))
 }
@@ -250,8 +250,8 @@ pub(super) fn unmet_precautions(
     // After the move, puts here no longer pass the channel that holds the group back.
     match any_outgoing_blocker(&catalog.shared, &entry.name) {
         Ok(Some(blocker)) => unmet.push(format!(
-            "redrive or discard dead letter {}, which blocks one of the queue's groups",
-            blocker.id
+            "redrive or discard dead letter {blocker}, which blocks one of the queue's groups",
+            blocker = blocker.id
         )),
         Ok(None) => {}
         Err(error) => unmet.push(error.to_string()),

@@ -57,7 +57,8 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
         Ok(())
     };
     if let Err(error) = gather() {
-        tracing::warn!(%queue, %error, "cannot forward a message to the manager of its queue");
+        tracing::warn!(%queue, %error,
+            "cannot forward a message to the queue manager that stores its queue");
     }
     if !held.is_empty() {
         let mut unit = removal(owner, &held);

@@ -69,7 +69,11 @@ pub(crate) fn drain_machine(
     }
     let staged = Staged::write(vec![row(RecordKind::Host, ROW, &drained)]);
     Ok(staged.then(move |manager, now| {
-        tracing::info!(machine = name, drained = on, "drain changed");
+        tracing::info!(
+            machine = name,
+            drained = on,
+            "a machine's drain setting was changed"
+        );
         manager.machines.set_drained(drained);
         if on {
             manager.machines.departures.remove(&name);
@@ -82,7 +86,9 @@ pub(crate) fn drain_machine(
 fn unknown_machine(name: &str, known: &[String]) -> ApiError {
     let cure = match nearest(name, known.iter().map(String::as_str)) {
         Some(meant) => format!("did you mean \"{meant}\"?"),
-        None => format!("\"oncue workers\" lists them, and \"{HOST}\" is the host itself"),
+        None => format!(
+            "run \"oncue workers\" to list the workers, or use \"{HOST}\" for the host itself"
+        ),
     };
     let fact = format!("no machine is named {name:?}; {cure}");
     ApiError::new(Code::UnknownMachine, fact)

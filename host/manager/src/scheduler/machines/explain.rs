@@ -30,7 +30,7 @@ impl Machines {
             if let Some(unfit) = unfit {
                 format!("{machine} {unfit}")
             } else if let Some(penalty) = self.penalty(place, process, now) {
-                format!("{machine} failed to start it ({})", penalty.why)
+                format!("{machine} failed to start the process ({})", penalty.why)
             } else if let Some(lack) = machine.ledger.lacks(need.queue, need.demand, is_first, now)
             {
                 format!("{machine} is full ({})", HoldReason::from(lack).as_str())

@@ -102,7 +102,7 @@ impl Machines {
         } else {
             "a machine's"
         };
-        text.extend(setting.map(|name| format!("; {whose} setting \"{name}\" gives more")));
+        text.extend(setting.map(|name| format!("; {whose} setting \"{name}\" raises the limit")));
         text
     }
 

@@ -325,9 +325,9 @@ impl Machines {
             && (attributes.must_fit_host() || self.ignores_runs_on)
         {
             let text = format!(
-                "process \"{name}\" can never start here: {}; lower the process's limit, or run \
-                 it on larger workers with runs-on",
-                HoldReason::from(refusal)
+                "process \"{name}\" can never start here: {reason}; lower the process's limit, or \
+                 run it on larger workers with runs-on",
+                reason = HoldReason::from(refusal)
             );
             return Err(ApiError::new(Code::OverCapacity, text));
         }

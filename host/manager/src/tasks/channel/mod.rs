@@ -222,16 +222,16 @@ impl<'a> Sender<'a> {
             }
             TransferAnswer::Full(queue) => format!("queue \"{queue}\" is full"),
             TransferAnswer::WrongManager(name) => format!(
-                "the queue manager at the channel's URL is named \"{:.128}\", which is not the \
-                 channel's name, so nothing was delivered; correct the URL or that name, then \
-                 start the channel",
-                name.escape_debug().to_string()
+                "the queue manager at the channel's URL is named \"{actual:.128}\", which is not \
+                 the channel's name, so nothing was delivered; correct the channel's URL or that \
+                 queue manager's name, then start the channel",
+                actual = name.escape_debug().to_string()
             ),
             TransferAnswer::NameTaken => format!(
                 "queue manager \"{peer}\" refuses messages from \"{own}\", because a different \
-                 token already sends under that name, or it has that name itself; give each queue \
-                 manager its own name, or run \"oncue channel release \
-                 {own}\" there, then start the channel"
+                 token already sends under that name, or the receiver has the same name; give \
+                 each queue manager its own name, or run \"oncue channel release {own}\" there, \
+                 then start the channel"
             ),
         }
     }

@@ -123,12 +123,12 @@ impl Sender<'_> {
         for message in messages {
             let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
             let detail = format!(
-                "channel \"{}\" was reset ({}), and message {} may already have been delivered \
-                 under another id; check whether the receiver has the message before you redrive \
-                 it",
-                channel.name,
-                stop.cause.as_str(),
-                message.header.id
+                "channel \"{channel}\" was reset ({cause}), and message {id} may already have \
+                 been delivered under another id; check whether the receiver has the message \
+                 before you redrive it",
+                channel = channel.name,
+                cause = stop.cause.as_str(),
+                id = message.header.id
             );
             let mut record = self.record_for(message, reason, detail);
             // A dead letter keeps its envelope, which holds its original record.

@@ -75,10 +75,11 @@ impl Sender<'_> {
             _ if sent.is_cause_of(error) => (MAX_REFUSALS, super::reason(error)),
             LinkError::Unanswered(_) if sent.bytes >= LARGE_BYTES && !has_timed_out => {
                 let why = format!(
-                    "the message ({} bytes) could not be sent although smaller messages could, \
-                     which suggests that a proxy limits the request size; raise that limit ({})",
-                    sent.bytes,
-                    super::reason(error)
+                    "the message ({size} bytes) could not be sent although smaller messages \
+                     could, which suggests that a proxy limits the request size; raise that limit \
+                     ({error})",
+                    size = sent.bytes,
+                    error = super::reason(error)
                 );
                 (MAX_BROKEN_CONNECTIONS, why)
             }
@@ -125,7 +126,10 @@ impl Sender<'_> {
         let cursor = groups.clean(cursor.as_deref())?;
         self.channel.status.lock().cleaning_cursor = cursor;
         groups.write_to(unit);
-        let detail = format!("channel \"{}\" cannot send it: {why}", self.channel.name);
+        let detail = format!(
+            "channel \"{channel}\" cannot send the message: {why}",
+            channel = self.channel.name
+        );
         unit.settles.push(self.dead_letter(message, detail));
         Ok(())
     }
@@ -148,9 +152,9 @@ impl Sender<'_> {
             if let Some(oldest) = oldest.filter(|oldest| oldest.id.sequence < sequence) {
                 groups.block_outgoing(group, blocker(message))?;
                 let detail = format!(
-                    "the message is blocked because the earlier message {} of its group is a dead \
-                     letter; redrive or discard the group's dead letters",
-                    oldest.id
+                    "the message is blocked because the earlier message {blocker} of its group is \
+                     a dead letter; redrive or discard the group's dead letters",
+                    blocker = oldest.id
                 );
                 unit.settles.push(self.dead_letter(message, detail));
             }

@@ -90,8 +90,8 @@ impl LiveSession {
         self.memory.cover(&self.shared, unit.bytes())?;
         if !queue_state.attributes.load().get {
             return Err(PortError::Other(format!(
-                "get is disabled for queue \"{}\" [get-disabled]",
-                queue_state.name
+                "get is disabled for queue \"{queue}\" [get-disabled]",
+                queue = queue_state.name
             )));
         }
         let select = match (&options.id, &options.correlation_id) {

@@ -59,9 +59,10 @@ fn recording(task: &Task, unit: &FailedUnit, message: Option<&Arc<Delivered>>) -
     notes.extend(recorder.is_reused.then(|| REUSED.to_owned()));
     notes.extend(recorder.is_cut.then(|| {
         format!(
-            "the handler's inputs exceed the size of a recording ({} MiB of responses, and a few \
-             thousand clock readings and random numbers); a replay may differ from that point",
-            MAX_BYTES >> 20
+            "the handler's inputs exceed the size of a recording ({max_mib} MiB of responses, and \
+             a few thousand clock readings and random numbers); a replay may differ from that \
+             point",
+            max_mib = MAX_BYTES >> 20
         )
     }));
     Recording {

@@ -152,8 +152,9 @@ impl LiveSession {
             None => {
                 lent.reclaim().await?;
                 Err(PortError::NoReply(format!(
-                    "no reply to request {id} came within {}; raise the wait, or retry [no-reply]",
-                    format_duration(wait)
+                    "no reply to request {id} came within {wait}; raise the wait, or retry \
+                     [no-reply]",
+                    wait = format_duration(wait)
                 )))
             }
         }
@@ -211,9 +212,9 @@ impl LiveSession {
         // Replies stay in the unit until it ends, so they count against its limit.
         if unit.input_bytes >= self.byte_limit() {
             return Err(PortError::OutputLimit(format!(
-                "the unit of work holds {} bytes of messages and replies; make fewer requests \
-                 per message [output-limit]",
-                unit.input_bytes
+                "the unit of work holds {bytes} bytes of messages and replies; make fewer \
+                 requests per message [output-limit]",
+                bytes = unit.input_bytes
             )));
         }
         let (mut put, sending) =

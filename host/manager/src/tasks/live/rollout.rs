@@ -118,10 +118,11 @@ impl Rollout {
         let outcome = session.outcome(&report.end);
         if outcome.is_failure() {
             let why = format!(
-                "{} failed, and message {} went to the current version: {}",
-                self.name(),
-                delivered.message.header.id,
-                detail(&report.end)
+                "{version} failed, and message {id} was passed to the current version instead; \
+                 the error was: {error}",
+                version = self.name(),
+                id = delivered.message.header.id,
+                error = detail(&report.end)
             );
             session
                 .progress

@@ -123,8 +123,8 @@ impl LiveSession {
         Some(CallReport {
             end: CallEnd::HostFailed(format!(
                 "no failed attempt is counted, because the host lost contact with the shared \
-                 store: {}",
-                detail(&report.end)
+                 store: {error}",
+                error = detail(&report.end)
             )),
             fuel: report.fuel,
             log_tail: report.log_tail.clone(),

@@ -395,9 +395,9 @@ impl TaskHost for RemoteHost {
             .filter(|_| !self.connection.is_closed())
         else {
             return Err(StartError(format!(
-                "worker \"{}\" has just disconnected; the task start will be retried \
+                "worker \"{worker}\" has just disconnected; the task start will be retried \
                  [start-failed]",
-                self.connection.name
+                worker = self.connection.name
             )));
         };
         let mailbox = Arc::new(Mailbox::new(session.byte_limit()));

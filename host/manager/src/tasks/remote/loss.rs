@@ -101,9 +101,9 @@ impl RemoteTask<'_> {
                 ..
             } => {
                 record.detail = format!(
-                    "worker \"{}\" was lost while handling this message, and an earlier attempt \
-                     to handle the message was also interrupted",
-                    self.connection.name
+                    "worker \"{worker}\" was lost while handling this message, and an earlier \
+                     attempt to handle the message was also interrupted",
+                    worker = self.connection.name
                 );
             }
             _ => {}

@@ -72,7 +72,7 @@ impl ReplaySession {
         } else {
             ""
         };
-        self.diverge(&format!("an answer to this {call}{hint}"))
+        self.diverge(&format!("a response to this {call}{hint}"))
     }
 
     /// Ends the replay because the handler needs `what`, which the recording lacks.

@@ -53,7 +53,7 @@ fn faulty_definitions_are_refused_with_their_cause() {
         (
             "rome",
             &[URL, ("transmission-queue", "plain")],
-            "usage is normal",
+            "is a normal queue and not a transmission queue",
         ),
         (
             "berlin",

@@ -94,7 +94,8 @@ fn a_database_that_is_undefined_or_does_not_admit_the_process_starts_no_task() {
     bank.put(&["a"]);
     bank.rig.put("q", "b");
     assert_eq!(bank.rig.waiting(), 0);
-    assert!(bank.rig.explain("in").sentence.contains("does not admit"));
+    let sentence = bank.rig.explain("in").sentence;
+    assert!(sentence.contains("does not allow access by process"));
     assert!(bank.rig.explain("q").sentence.contains("is not defined"));
     bank.define(&[("processes", "teller")]);
     bank.run();

@@ -141,6 +141,6 @@ fn a_worker_whose_starts_fail_holds_no_queue_that_another_can_serve() {
     drop((loses, sound));
     fill(rig, 1);
     assert_eq!(rig.reason("q"), Some("start-failed"));
-    explains(rig, "worker \"a\" failed to start it (no disk)");
+    explains(rig, "worker \"a\" failed to start the process (no disk)");
     assert_eq!(Worker::join(rig, "d").tasks(), 1);
 }

@@ -132,8 +132,8 @@ impl LiveSession {
         let transactions = &mut state.transactions;
         if let Some(why) = &transactions.broken {
             return Err(PortError::Cancelled(format!(
-                "a database transaction was interrupted: {why}; its messages are retried without a \
-                 failed attempt"
+                "a database transaction was interrupted: {why}; its messages are retried, and no \
+                 failed attempt is counted"
             )));
         }
         if let Some(why) = transactions.ignored_error() {

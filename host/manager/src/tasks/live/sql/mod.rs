@@ -96,7 +96,7 @@ impl SqlWork {
     fn interrupted(&self, why: impl std::fmt::Display) -> PortError {
         self.is_interrupted.store(true, Ordering::Relaxed);
         PortError::Cancelled(format!(
-            "{why}; the message is retried without a failed attempt"
+            "{why}; the message is retried, and no failed attempt is counted"
         ))
     }
 

@@ -165,9 +165,9 @@ impl Transactions {
         let database = aborted.database.clone();
         Some(format!(
             "the handler ignored an error of database \"{database}\", so its transaction cannot \
-             commit: {}; return the error, or run the statement in a nested transaction and roll \
-             that back",
-            self.last_error
+             commit: {error}; return the error, or run the statement in a nested transaction and \
+             roll that back",
+            error = self.last_error
         ))
     }
 }
