@@ -281,7 +281,8 @@ impl Consumers {
         page.messages.into_iter().map(read).collect()
     }
 
-    /// Checks that no job waits while a consumer could take it, and that none is held by nobody.
+    /// Checks that no job waits while a consumer has credit for it, and that every in-flight job
+    /// belongs to a client.
     fn check_service(&self, queue: Queue, contents: &[(usize, MessageState)]) -> Judged {
         let is_awaited = self.fleet.now() >= self.backoff_ends
             && !self.paused.contains(queue)

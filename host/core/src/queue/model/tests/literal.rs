@@ -44,8 +44,8 @@ pub(super) fn literal_take(model: &Model, want: &Want<'_>) -> Vec<Sequence> {
                 entry.message.header.correlation_id.as_deref() == Some(id)
             }
         };
-        // Held by nobody, or by this owner only; and nobody stands before it who could come
-        // first.
+        // No other owner may have a message of the group in flight, and no earlier message of the
+        // group may still be waiting.
         wanted
             && entry.is_free()
             && others().all(|other| !other.is_in_flight() || other.holder == Some(want.owner))
