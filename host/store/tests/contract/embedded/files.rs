@@ -285,7 +285,12 @@ fn a_message_that_is_counted_and_not_found_is_reported_and_brought_back() {
     let store = open(&home);
     assert_eq!(take_all(&store).unwrap(), MESSAGES - 1);
     assert_eq!(take_all(&store).unwrap(), 0);
-    assert!(store.damage().unwrap().contains("\"q\" counts 1 ready"));
+    assert!(
+        store
+            .damage()
+            .unwrap()
+            .contains("\"q\" has a recorded count of 1 ready")
+    );
     store.close();
     assert_repaired(&home, MESSAGES);
 }
