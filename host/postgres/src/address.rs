@@ -18,8 +18,8 @@ use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts};
 pub(crate) use self::syntax::Parameters;
 use crate::tls::{Mode, TlsSettings};
 
-const FORM: &str = "write postgres://USER:PASSWORD@HOST:PORT/DATABASE, with @ / ? % in a password \
-                    as %40 %2F %3F %25";
+const FORM: &str = "write postgres://USER:PASSWORD@HOST:PORT/DATABASE, and percent-encode the \
+    characters @ / ? % in a password as %40 %2F %3F %25";
 
 /// The longest identifier that PostgreSQL does not truncate, in bytes.
 const NAME_BYTES_MAX: usize = 63;
@@ -53,10 +53,10 @@ const UNSUPPORTED: [(&str, &str); 13] = [
     ),
     (
         "requirepeer",
-        "protect the socket by its directory's permissions",
+        "restrict access to the socket with its directory's permissions instead",
     ),
-    ("scram_client_key", "give the password"),
-    ("scram_server_key", "give the password"),
+    ("scram_client_key", "use a password instead"),
+    ("scram_server_key", "use a password instead"),
     ("service", "put the service's parameters in the URL"),
     ("sslcrl", "revocation lists are not checked"),
     ("sslcrldir", "revocation lists are not checked"),
@@ -188,8 +188,8 @@ impl Address {
                 .and_then(|file| read_text(file, FILE_BYTES_MAX))
                 .map_err(|error| {
                     invalid(format!(
-                        "names password_file \"{}\": {error}",
-                        path.display()
+                        "names password_file \"{path}\", which cannot be read: {error}",
+                        path = path.display()
                     ))
                 })?;
             config.password(text.trim());
@@ -333,7 +333,8 @@ fn server(
     }
     if host.is_empty() {
         return Err(invalid(format!(
-            "must name each host once, or the directory of a socket as host=/PATH; {FORM}"
+            "has a missing or empty host; name a host, or give the directory of a Unix socket as \
+             host=/PATH; {FORM}"
         )));
     }
     if host.starts_with('@') {

@@ -57,8 +57,8 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
         0 if !row.get::<_, bool>("may_create") => {
             let name = &address.schema;
             return Err(unsupported(format!(
-                "the user may not create tables in schema \"{name}\"; give it its own schema: \
-                 CREATE SCHEMA {name} AUTHORIZATION user"
+                "the user may not create tables in schema \"{name}\"; create a schema for the user \
+                 with CREATE SCHEMA {name} AUTHORIZATION user"
             )));
         }
         0 => "no store yet".to_owned(),
@@ -133,22 +133,24 @@ fn standby(row: &Row) -> Found {
         ),
         ("", _) => (
             "all standbys are asynchronous: a failover can lose acknowledged messages".to_owned(),
-            Some("list standbys in synchronous_standby_names, and promote only those"),
+            Some("list standbys in synchronous_standby_names, and promote only a listed standby"),
         ),
         (names, 0) => (
-            format!("commits wait for \"{names}\", and no standby is connected"),
-            Some("start the standby, or empty synchronous_standby_names"),
+            format!(
+                "commits wait for synchronous standbys \"{names}\", but no standby is connected"
+            ),
+            Some("start the standby, or clear synchronous_standby_names"),
         ),
         (names, count) => (
-            format!("commits wait for \"{names}\"; {count} connected"),
+            format!("commits wait for synchronous standbys \"{names}\"; {count} connected"),
             None,
         ),
     }
 }
 
 fn vacuum(row: &Row, usage: &Usage) -> Found {
-    const END_SNAPSHOT: &str =
-        "end the session or slot with the oldest xmin in pg_stat_activity or pg_replication_slots";
+    const END_SNAPSHOT: &str = "find the oldest xmin in pg_stat_activity or pg_replication_slots, \
+        and end that session or drop that slot";
     if let Some(bloat) = usage.bloat().filter(|_| row.get("autovacuum")) {
         return (bloat, Some(END_SNAPSHOT));
     }

@@ -33,7 +33,9 @@ pub enum ConnectError {
     Refused { sqlstate: String, message: String },
     #[error("the server asks for a password, but none is set")]
     PasswordMissing,
-    #[error("the server has no TLS; set ssl = on there, or change sslmode in the URL")]
+    #[error(
+        "the server has no TLS; set ssl = on in its postgresql.conf, or change sslmode in the URL"
+    )]
     NoTls,
     #[error(
         "{0}; the server needs a certificate for this name, and ?sslrootcert=FILE must name the \

@@ -41,7 +41,10 @@ pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
              certificate), and ?sslrootcert=FILE must name the CA that signed it"
         ))
     } else if text.contains("does not support TLS") {
-        unsupported("the server has no TLS; set ssl = on there, or change sslmode in --store")
+        unsupported(
+            "the server has no TLS; set ssl = on in its postgresql.conf, or change sslmode in \
+             --store",
+        )
     } else if text.contains("require_auth") {
         unsupported(text)
     } else if text.contains("password missing") {
@@ -80,17 +83,22 @@ fn of_server(error: &DbError) -> io::Error {
         ),
         SqlState::INVALID_CATALOG_NAME => (
             ErrorKind::Unsupported,
-            "check the name in --store, or create the database: CREATE DATABASE name OWNER user",
+            "check the database name in --store, or create the database with CREATE DATABASE name \
+             OWNER user",
         ),
         SqlState::INSUFFICIENT_PRIVILEGE => (
             ErrorKind::Unsupported,
-            "the user needs CONNECT and its own schema: CREATE SCHEMA oncue AUTHORIZATION user",
+            "the user needs the CONNECT privilege and its own schema, which you can create with \
+             CREATE SCHEMA oncue AUTHORIZATION user",
         ),
         SqlState::DUPLICATE_TABLE => (
             ErrorKind::Unsupported,
-            "the schema contains other tables; choose an empty one with ?schema=NAME",
+            "the schema contains other tables; choose an empty schema with ?schema=NAME",
         ),
-        SqlState::DISK_FULL => (ErrorKind::StorageFull, "free space on the database's disk"),
+        SqlState::DISK_FULL => (
+            ErrorKind::StorageFull,
+            "free some space on the database's disk",
+        ),
         SqlState::READ_ONLY_SQL_TRANSACTION => (
             ErrorKind::Other,
             "turn default_transaction_read_only off, or name the primary in --store",

@@ -97,8 +97,10 @@ impl Ranking {
             if let Some((newer, _)) = answers.iter().find(|(_, it)| it.supersedes(answer)) {
                 superseded[*server] = true;
                 survey.conflict = Some(format!(
-                    "database {} still accepts writes, although {} has replaced it as the primary",
-                    servers[*server].name, servers[*newer].name
+                    "database {old_primary} still accepts writes, although {new_primary} has \
+                     replaced it as the primary",
+                    old_primary = servers[*server].name,
+                    new_primary = servers[*newer].name
                 ));
             }
         }

@@ -287,7 +287,7 @@ impl Session {
         }
         if self.ranking.is_some() && rows.iter().any(|row| row.get(1)) {
             return Err(io::Error::other(
-                "the server is a standby or read-only, and a primary is needed",
+                "the server is a standby or read-only, but the store needs a primary",
             ));
         }
         drive(&mut driver, client.batch_execute(&self.settings())).await?;

@@ -217,10 +217,10 @@ fn find_roots(mode: Mode, file: Option<&str>, home: Option<PathBuf>) -> io::Resu
     };
     if let Some(list) = default("root.crl") {
         return Err(invalid(format!(
-            "asks for certificate checks, and PostgreSQL clients would also apply the revocation \
-             list \"{}\", which oncue does not support; run the host as a user who does not have \
-             that file",
-            list.display()
+            "asks for certificate verification, but oncue cannot check the revocation list \
+             \"{path}\", which other PostgreSQL clients would apply; run the host as a user who \
+             does not have that file",
+            path = list.display()
         )));
     }
     Ok(match mode {

@@ -44,9 +44,10 @@ impl Usage {
     pub(crate) fn bloat(&self) -> Option<String> {
         (self.dead > self.live.max(BLOAT_BYTES)).then(|| {
             format!(
-                "vacuum has not reclaimed about {} MiB of deleted rows ({} MiB are in use)",
-                self.dead >> 20,
-                self.live >> 20
+                "vacuum has not reclaimed about {deleted} MiB of deleted rows ({live} MiB are in \
+                 use)",
+                deleted = self.dead >> 20,
+                live = self.live >> 20
             )
         })
     }

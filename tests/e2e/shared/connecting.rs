@@ -99,7 +99,7 @@ fn settings_that_can_lose_messages_are_overridden_or_warned_of() {
     database.set("log_min_duration_statement", "1s");
     assert_eq!(warnings(&url), ["database sync", "database log"]);
     let error = at(&standby.url()).prepare().unwrap_err().to_string();
-    assert!(error.contains("a primary is needed"), "{error}");
+    assert!(error.contains("the store needs a primary"), "{error}");
 }
 
 #[test]

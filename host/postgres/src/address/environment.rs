@@ -80,7 +80,10 @@ pub(super) fn name_in(error: io::Error, applied: &[&str]) -> io::Error {
     if applied.is_empty() {
         return error;
     }
-    let text = format!("{error} (the environment adds {})", applied.join(", "));
+    let text = format!(
+        "{error} (these environment variables also apply: {})",
+        applied.join(", ")
+    );
     io::Error::new(error.kind(), text)
 }
 
@@ -94,12 +97,14 @@ pub(super) fn refuse_unsupported(
     let uses_socket = hosts().any(|host| matches!(host, Host::Unix(_)));
     let verifies = address.tls.verifies() && hosts().any(|host| matches!(host, Host::Tcp(_)));
     for (name, applies, what) in [
-        ("PGSSLCRL", verifies, "revocation lists are"),
-        ("PGSSLCRLDIR", verifies, "revocation lists are"),
-        ("PGREQUIREPEER", uses_socket, "the owner of a socket is"),
+        ("PGSSLCRL", verifies, "certificate revocation lists"),
+        ("PGSSLCRLDIR", verifies, "certificate revocation lists"),
+        ("PGREQUIREPEER", uses_socket, "the owner of a socket"),
     ] {
         if applies && variable(name).is_some_and(|value| !value.is_empty()) {
-            let text = format!("{name} is set, but {what} not checked; unset it for this host");
+            let text = format!(
+                "{name} is set, but oncue cannot check {what}; unset the variable for this host"
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
     }

@@ -68,7 +68,7 @@ fn a_wrong_url_is_refused_with_its_cause_and_without_its_password() {
         ("postgres://u:s3cr/s3cr@db/q", "%2F"),
         ("postgres://u:a?s3cr=1@db/q", "%3F"),
         ("postgres://u:s3cr/q", "port"),
-        ("postgres://u:s3cr@/q", "each host once"),
+        ("postgres://u:s3cr@/q", "missing or empty host"),
         ("postgres://u:s3cr@db/q?shema=a", "shema"),
         ("postgres://u:s3cr@db/q?schema=a%22b", "a-z"),
         ("postgres://u:s3cr@db/q?sslmode=on", "verify-full"),

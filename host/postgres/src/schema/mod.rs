@@ -42,9 +42,9 @@ pub(crate) fn version(session: &mut Session, schema: &str) -> io::Result<usize> 
     match needed <= SCRIPTS.len() {
         true => Ok(version),
         false => Err(unsupported(format!(
-            "the store needs schema version {needed}, but this host supports only {}; upgrade this \
-             host",
-            SCRIPTS.len()
+            "the store needs schema version {needed}, but this host supports only {supported}; \
+             upgrade this host",
+            supported = SCRIPTS.len()
         ))),
     }
 }
@@ -63,7 +63,8 @@ fn migrate(session: &mut Session, schema: &str) -> io::Result<()> {
         Some(true) => {}
         Some(false) => {
             return Err(unsupported(format!(
-                "the user may not use schema \"{schema}\": ALTER SCHEMA {schema} OWNER TO user"
+                "the user may not use schema \"{schema}\"; make the user its owner with ALTER \
+                 SCHEMA {schema} OWNER TO user"
             )));
         }
     }

@@ -39,8 +39,9 @@ impl RequiredAuth {
             .all(|it| it.is_some_and(|it| names.contains(&it)))
         {
             return Err(invalid(format!(
-                "has an unknown require_auth; list some of {}, with ! before all or none of them",
-                names.join(", ")
+                "has an unknown require_auth; list one or more of {methods}, and put ! before \
+                 either all of them or none",
+                methods = names.join(", ")
             )));
         }
         let is_allowed = |name: &&str| named.contains(&Some(*name)) != is_negated;
