@@ -33,23 +33,28 @@ pub(crate) enum Fault {
         .0.as_secs_f64()
     )]
     Timeout(Duration),
-    #[error("all {0} connections stayed in use; raise pool-size")]
+    #[error(
+        "timed out waiting for a connection, because all {0} connections stayed in use; raise \
+         pool-size"
+    )]
     PoolEmpty(u32),
     #[error("{0}")]
     Server(Box<ServerError>),
-    #[error("the inbox table cannot be used: {cause}; let an administrator run: {fix}")]
+    #[error("the inbox table cannot be used: {cause}; ask a database administrator to run: {fix}")]
     Inbox { cause: String, fix: String },
-    #[error("the inbox table was replaced while a transaction began")]
+    #[error("the inbox table (oncue_inbox) was replaced while a transaction was starting")]
     InboxReplaced,
-    #[error("the server's response has an unexpected form")]
+    #[error("the server sent an unexpected response")]
     Unexpected,
-    #[error("the thread for databases cannot run: {0}")]
+    #[error("the host's database thread cannot run: {0}")]
     Thread(String),
 }
 
 fn hint(error: &ConnectError) -> &'static str {
     match error {
-        ConnectError::PasswordMissing => "; name its secret in password-secret",
+        ConnectError::PasswordMissing => {
+            "; store the password in a secret and name that secret in password-secret"
+        }
         ConnectError::Refused { sqlstate, .. } => match sqlstate.as_str() {
             "28000" | "28P01" => "; check the user, password-secret and the server's pg_hba.conf",
             "3D000" => "; check the database's name in the URL",

@@ -26,7 +26,7 @@ pub(crate) enum Statement {
 pub(crate) enum Refusal {
     #[error(
         "{0} is refused, because the host begins and ends the transaction together with the unit \
-         of work; use a savepoint, or the kit's transaction functions"
+         of work; use a savepoint, or the transaction functions of the handler's language kit"
     )]
     TransactionControl(&'static str),
     #[error(

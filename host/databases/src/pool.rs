@@ -203,7 +203,7 @@ async fn terminate(slot: Slot, connection: Connection, backend: Backend) -> Resu
     let ended = slot.pool.connector.clone().terminate(backend).await;
     if let Err(fault) = &ended {
         let database = &slot.pool.name;
-        tracing::debug!(%database, "an abandoned session could not be ended: {fault}");
+        tracing::debug!(%database, "could not end an abandoned database session: {fault}");
     }
     ended
 }

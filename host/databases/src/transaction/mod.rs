@@ -104,8 +104,8 @@ impl OpenTransaction {
             return Ok(());
         };
         let message = format!(
-            "the transaction is aborted until a rollback to a savepoint, because an earlier \
-             statement failed: {cause}"
+            "the transaction is aborted and accepts only a rollback to a savepoint, because an \
+             earlier statement failed: {cause}"
         );
         Err(server_error("25P02", message))
     }

@@ -59,7 +59,10 @@ impl OpenTransaction {
     fn set_savepoint(&mut self, owner: Owner) -> Result<(), Failure> {
         self.for_call()?;
         if self.savepoints.depth() >= DEPTH_MAX {
-            let text = format!("{DEPTH_MAX} savepoints are open; release those that are done");
+            let text = format!(
+                "{DEPTH_MAX} savepoints are open, which is the limit; release the savepoints that \
+                 are no longer needed"
+            );
             return Err(SqlError::TooLarge(text).into());
         }
         let connection = self.lease.connection()?;
@@ -155,11 +158,11 @@ impl OpenTransaction {
             )));
         } else if bytes > limit {
             return Err(SqlError::TooLarge(format!(
-                "the statement and its parameters have {}, but database \"{}\" allows {}; send \
-                 less at once, or raise max-bytes",
-                format_bytes(bytes as u64),
-                self.lease.pool.name,
-                format_bytes(limit as u64)
+                "the statement and its parameters take {size}, but database \"{database}\" allows \
+                 at most {limit}; send less data per statement, or raise max-bytes",
+                size = format_bytes(bytes as u64),
+                database = self.lease.pool.name,
+                limit = format_bytes(limit as u64)
             )));
         }
         Ok(())
@@ -177,8 +180,8 @@ impl OpenTransaction {
             Violation::Rows => too_large(format!("{} rows", attributes.max_rows), "max-rows"),
             Violation::Bytes => too_large(format_bytes(attributes.max_bytes), "max-bytes"),
             Violation::Format => SqlError::Refused(
-                "the statement was undone, because it changed client_encoding or DateStyle, or \
-                 returned text that is not UTF-8"
+                "the statement was rolled back, because it changed client_encoding or DateStyle, \
+                 or returned text that is not UTF-8"
                     .to_owned(),
             ),
         }
