@@ -202,7 +202,7 @@ fn an_answer_that_is_no_success_is_put_nowhere() {
         (
             "!error words",
             "retry",
-            "answered the error ErrorCode::InternalError",
+            "answered with the error ErrorCode::InternalError",
         ),
         ("!nothing", "retry", "returned without a response"),
         ("!drops-out", "retry", "returned without a response"),
@@ -212,7 +212,7 @@ fn an_answer_that_is_no_success_is_put_nowhere() {
         (
             "!leaves-open",
             "retry",
-            "returned before its body was finished",
+            "returned before it had finished the response body",
         ),
         (
             "!gives-up",

@@ -101,7 +101,7 @@ fn host_failure(error: &wasmtime::Error) -> Option<String> {
     }
     if error.is::<PoolConcurrencyLimitError>() {
         return Some(format!(
-            "no slot is free in the pool of instances: {}",
+            "the instance pool has no free slot: {}",
             error.root_cause()
         ));
     }

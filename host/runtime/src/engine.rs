@@ -180,8 +180,11 @@ impl Sandbox {
     fn make(config: SandboxConfig, is_worker: bool) -> Result<Self, PluginError> {
         let wanted = slots(config.slots);
         let pools = Pools::reserve(wanted, config.pools, is_worker)?;
-        let ticker = Ticker::start(pools.iter().map(|pool| &pool.engine))
-            .map_err(|error| PluginError::Io(format!("the ticker cannot start: {error}")))?;
+        let ticker = Ticker::start(pools.iter().map(|pool| &pool.engine)).map_err(|error| {
+            PluginError::Io(format!(
+                "cannot start the timer thread that enforces deadlines: {error}"
+            ))
+        })?;
         let limits = SandboxLimits {
             slots: pools.slots().min(wanted),
             max_memory: limits::MAX_MEMORY,
@@ -302,7 +305,7 @@ impl Sandbox {
                 match classify(&error, &facts) {
                     // The host lacks resources at the moment. The plugins directory retries later.
                     CallEnd::HostFailed(reason) => Err(PluginError::Io(format!(
-                        "the component could not be test-instantiated: {reason}"
+                        "the trial instantiation of the component failed: {reason}"
                     ))),
                     end => Err(refused(&sentence(&end))),
                 }

@@ -85,8 +85,9 @@ impl WasmTaskHost {
         components: Components,
         workers: Option<NonZeroUsize>,
     ) -> Result<Self, PluginError> {
-        let workers = Workers::start(sandbox.clone(), worker_count(workers))
-            .map_err(|error| PluginError::Io(format!("the workers cannot start: {error}")))?;
+        let workers = Workers::start(sandbox.clone(), worker_count(workers)).map_err(|error| {
+            PluginError::Io(format!("cannot start the executor threads: {error}"))
+        })?;
         Ok(Self {
             sandbox,
             components,

@@ -216,8 +216,8 @@ fn acts(item: &ComponentItem, engine: &Engine) -> bool {
 /// Returns the resources that an instance needs to start, or an error if they exceed a pool slot.
 fn needs(component: &Component) -> Result<Needs, PluginError> {
     let Some(wanted) = component.resources_required() else {
-        let why = "the component imports core modules, so its resource needs are unknown; link it \
-            statically";
+        let why = "the component imports core modules, so the host cannot tell how much memory it \
+            needs; link those modules statically";
         return Err(PluginError::Demand(why.to_owned()));
     };
     let needs = Needs {

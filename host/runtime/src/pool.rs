@@ -200,7 +200,8 @@ fn pooled(slots: u32, pools: u32) -> Result<(Engine, u32, bool), PluginError> {
             Ok(engine) => return Ok((engine, fewer, true)),
             Err(error) => tracing::warn!(
                 slots = fewer,
-                "the instance pool cannot be reserved; trying a smaller one: {error:#}"
+                "cannot reserve address space for the instance pool; trying a smaller pool: \
+                 {error:#}"
             ),
         }
         if fewer == 1 {

@@ -48,7 +48,7 @@ fn types_that_unfold_in_the_compiler_are_not_loaded() {
     let (code, out, talk) = crate::auth::run(&home, &["plugin", "check", "plugins"], &[]);
     let said = out + &talk;
     assert!(
-        code != 0 && said.contains("16 MiB of types and names"),
+        code != 0 && said.contains("16 MiB of type and name metadata"),
         "{said}"
     );
 }

@@ -101,9 +101,9 @@ impl VersionTag {
             format!(
                 "\"{plugin_file}\" crashed this process {crashes} times, which is a bug in oncue \
                  or wasmtime; report it, then deploy another build of the plugin, or delete \
-                 \"{}\" to try this one again [{}]",
-                path.display(),
-                Code::PluginRefused
+                 \"{crash_file}\" to try the same build again [{code}]",
+                crash_file = path.display(),
+                code = Code::PluginRefused
             )
         })
     }

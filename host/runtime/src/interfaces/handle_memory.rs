@@ -46,10 +46,10 @@ impl Guest {
         let handles: u64 = self.table.iter_mut().map(|held| weigh(held)).sum();
         if handles > session.byte_limit() {
             let detail = format!(
-                "holds {} of host memory through open handles, but its limit is {}; drop \
-                messages, headers and requests once they are no longer needed",
-                format_bytes(handles),
-                format_bytes(session.byte_limit())
+                "holds {used} of host memory through open handles, but its limit is {limit}; drop \
+                 messages, headers and requests once they are no longer needed",
+                used = format_bytes(handles),
+                limit = format_bytes(session.byte_limit())
             );
             return Err(Stop::limit(Outcome::OverMemory, detail).into());
         }

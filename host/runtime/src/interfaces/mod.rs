@@ -153,8 +153,8 @@ impl Guest {
         }
         let (kept, limit) = (format_bytes(self.kept_bytes), format_bytes(self.memory));
         let detail = format!(
-            "created messages of {kept} in total, but its memory limit is {limit}; send or drop \
-            them earlier, or raise memory"
+            "created messages that take {kept} in total, but its memory limit is {limit}; send or \
+             drop messages earlier, or raise memory"
         );
         Err(Stop::limit(Outcome::OverMemory, detail).into())
     }

@@ -106,10 +106,12 @@ pub(super) fn read(path: &Path) -> Result<Vec<ClientCertificate>, NetworkError> 
 
 fn scope(entry: &Entry) -> Result<Scope, String> {
     if entry.processes.is_empty() {
-        return Err("processes is empty; name the processes that may use it".to_owned());
+        return Err(
+            "processes is empty; name the processes that may use the certificate".to_owned(),
+        );
     }
     if entry.origins.is_empty() && entry.socket_hosts.is_empty() {
-        return Err("it names no server; add origins or socket-hosts".to_owned());
+        return Err("the entry names no server; add origins or socket-hosts".to_owned());
     }
     let process = |name: &String| {
         ProcessName::new(name).map_err(|error| format!("a process name {}", error.fact()))

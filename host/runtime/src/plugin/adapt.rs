@@ -83,8 +83,8 @@ fn embedded_world(bytes: &[u8]) -> Result<Bindgen, String> {
     let (_, world) = decoded.map_err(|error| {
         let cause = error.root_cause();
         format!(
-            "has an embedded world that cannot be read ({cause}); rebuild it with bindings from a \
-             single generator for a single world"
+            "has an embedded world that cannot be read ({cause}); generate all of its bindings \
+             with one tool and from one WIT world, then rebuild it"
         )
     })?;
     Ok(world)
@@ -102,10 +102,10 @@ fn neither(module: &Module<'_>) -> String {
         _ => "message-handler",
     };
     format!(
-        "is a core module with neither a main function (_start) nor an embedded world: it \
-        exports {exports} and imports {imports}; build it as a program (a WASI command), or with \
-        bindings that embed their world (wit-bindgen), or specify its world: oncue plugin \
-        componentize --world {world}"
+        "is a core module with neither a main function (_start) nor an embedded world: it exports \
+         {exports} and imports {imports}; build it as a program (a WASI command), or with bindings \
+         that embed their WIT world (wit-bindgen), or specify its world by running oncue plugin \
+         componentize --world {world}"
     )
 }
 
@@ -140,9 +140,9 @@ fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String
     }
     let fixes: Vec<&str> = fixes.into_iter().collect();
     Ok(Some(format!(
-        "imports {}, which this host does not offer to a core module; {}",
-        name_all(unknown.into_iter()),
-        fixes.join(", and ")
+        "imports {imports}, which this host does not offer to a core module; {fix}",
+        imports = name_all(unknown.into_iter()),
+        fix = fixes.join(", and ")
     )))
 }
 

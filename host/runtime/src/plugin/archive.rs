@@ -134,7 +134,7 @@ impl VersionArchive {
                 if !std::mem::replace(&mut self.failing, true) {
                     warn!(
                         "\"{folder}\" cannot be written ({error}); keeping components in memory \
-                        for now"
+                         until it is writable"
                     );
                 }
                 let held: usize = self.held.values().map(|bytes| bytes.len()).sum();

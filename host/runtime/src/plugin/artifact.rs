@@ -63,7 +63,7 @@ impl Artifact {
                 within(
                     component.len() as u64,
                     MAX_COMPONENT_BYTES,
-                    "as a component",
+                    "when converted to a component",
                 )?;
                 Ok(component)
             }
@@ -71,7 +71,11 @@ impl Artifact {
             Self::Compiled => {
                 let code = bridge::precompile(bytes)?;
                 let metadata = metadata_bytes(&code).expect("wasmtime writes this section");
-                within(metadata, MAX_METADATA_BYTES, "of types and names")?;
+                within(
+                    metadata,
+                    MAX_METADATA_BYTES,
+                    "of type and name metadata when compiled",
+                )?;
                 Ok(code)
             }
         }

@@ -105,7 +105,10 @@ impl Cache {
         }
         let used = File::options().append(true).open(&path);
         if let Err(error) = used.and_then(|file| file.set_modified(now())) {
-            warn!("\"{}\" cannot be marked as used ({error})", path.display());
+            warn!(
+                "\"{}\" in the compile cache cannot be marked as recently used ({error})",
+                path.display()
+            );
         }
         Some(Compiled {
             path,
@@ -188,7 +191,10 @@ impl Cache {
         let check = match written {
             Ok(check) => check,
             Err(error) => {
-                warn!("\"{}\" is not cached ({error})", path.display());
+                warn!(
+                    "\"{}\" could not be saved in the compile cache ({error})",
+                    path.display()
+                );
                 return Compiled {
                     path: output.path().to_path_buf(),
                     _temporary: Some(output),
@@ -198,7 +204,11 @@ impl Cache {
         match output.persist(&path) {
             Ok(_) => {}
             Err(error) => {
-                warn!("\"{}\" is not cached ({})", path.display(), error.error);
+                warn!(
+                    "\"{}\" could not be saved in the compile cache ({})",
+                    path.display(),
+                    error.error
+                );
                 let file = error.file;
                 return Compiled {
                     path: file.path().to_path_buf(),

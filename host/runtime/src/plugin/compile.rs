@@ -286,7 +286,9 @@ fn interpret_exit(
         let waited = shown(bounds.max_wait());
         return Err(unable(
             artifact,
-            format_args!("the machine was too busy for {waited}"),
+            format_args!(
+                "the compiler did not finish within {waited}, because the machine was too busy"
+            ),
         ));
     };
     match status.code().map(u8::try_from) {

@@ -89,7 +89,8 @@ fn a_child_that_gets_no_processor_is_ended_late_and_as_the_hosts_fault() {
         timeout: Duration::from_millis(30),
         ..BOUNDS
     };
-    let text = "could not be compiled: the machine was too busy for 360ms";
+    let text = "could not be compiled: the compiler did not finish within 360ms, because the \
+        machine was too busy";
     assert_eq!(run("kill -STOP $$", bounds), Err(host(text)));
 }
 

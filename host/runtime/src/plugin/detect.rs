@@ -86,11 +86,12 @@ pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
     let (def, by) = styles.find_map(|def| Some((def, fitting(interfaces, def)?)))?;
     let (_, _, other) = of_another_version(interfaces)?;
     Some(format!(
-        "its export {} would run in {} style, so build it against {} alone, without {}",
-        by.full(),
-        def.style,
-        against(by),
-        other.name
+        "its export {export} would run in {style} style, so build it against {package} alone, \
+         without {unsupported}",
+        export = by.full(),
+        style = def.style,
+        package = against(by),
+        unsupported = other.name
     ))
 }
 
@@ -121,9 +122,10 @@ fn several(fits: &[(&StyleDef, &HandlerExport)], file: &str) -> String {
         .map(|(def, _)| format!("\"{}\"", def.style))
         .collect();
     format!(
-        "\"{file}\" exports {}; the first is used. To use another, set style = {} in its manifest",
-        exports.join(" and "),
-        others.join(" or ")
+        "\"{file}\" exports {exports}; the first is used. To use another, set style = {styles} in \
+         its manifest",
+        exports = exports.join(" and "),
+        styles = others.join(" or ")
     )
 }
 
@@ -201,7 +203,7 @@ fn import_fix(name: &Name<'_>) -> String {
                 String::new()
             };
             format!(
-                "it offers {package} {}{but}",
+                "the host offers {package} {}{but}",
                 versions.collect::<Vec<_>>().join(" and ")
             )
         }
@@ -217,11 +219,11 @@ pub(crate) fn list<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String 
 fn other_style(wanted: Style, (def, by): (&StyleDef, &HandlerExport), file: &str) -> String {
     let code = Code::WrongWorld;
     format!(
-        "\"{file}\" exports {}, which is the world {}, and its manifest asks for style \
+        "\"{file}\" exports {export}, which is the world {world}, but its manifest asks for style \
          \"{wanted}\"; remove style from the manifest, or export the handler of that style \
          [{code}]",
-        by.full(),
-        def.world
+        export = by.full(),
+        world = def.world
     )
 }
 
@@ -231,11 +233,10 @@ fn wrong_world(interfaces: &Interfaces, wanted: Style, file: &str) -> String {
     let (def, by, differs) = nearest_world(interfaces, wanted);
     let code = Code::WrongWorld;
     format!(
-        "\"{file}\" is not a handler: it exports {exports}; the nearest world is {}, which exports \
-         {}: {differs} \
-         [{code}]",
-        def.world,
-        by.full()
+        "\"{file}\" is not a handler: it exports {exports}; the nearest world is {world}, which \
+         exports {handler}: {differs} [{code}]",
+        world = def.world,
+        handler = by.full()
     )
 }
 
@@ -370,11 +371,11 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
         });
         if let Some((def, by)) = sibling {
             return format!(
-                "from version {version} of that package, this host can call only {} ({} style), \
-                 not {}; {build}",
-                by.full(),
-                def.style,
-                name.interface
+                "from version {version} of that package, this host can call only {export} ({style} \
+                 style), not {interface}; {build}",
+                export = by.full(),
+                style = def.style,
+                interface = name.interface
             );
         }
         let spin = match name.package == "wasi:http" && version.starts_with("0.3") {

@@ -220,7 +220,7 @@ fn an_unknown_import_of_a_foreign_shape_is_named() {
         &http("wasi:http/incoming-handler@0.2.3", "handle", &shape),
         &[
             "imports wasi:http/incoming-handler@0.2.3,",
-            "it offers wasi:http 0.2 (types, outgoing-handler)",
+            "the host offers wasi:http 0.2 (types, outgoing-handler)",
         ],
         "plugin-refused",
     );

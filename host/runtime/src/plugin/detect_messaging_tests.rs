@@ -145,17 +145,17 @@ fn what_other_hosts_offer_and_this_one_does_not_is_named() {
         (
             "wasmcloud:messaging/consumer@0.3.0",
             &[
-                "it offers wasmcloud:messaging 0.2 (types, consumer)",
+                "the host offers wasmcloud:messaging 0.2 (types, consumer)",
                 "and 0.3.0 (types, producer, request-reply), but no consumer in that version",
             ],
         ),
         (
             "wasmcloud:messaging/consumer@0.1.0",
-            &["it offers wasmcloud:messaging 0.2 (types, consumer)"],
+            &["the host offers wasmcloud:messaging 0.2 (types, consumer)"],
         ),
         (
             "wasi:messaging/producer@0.3.0",
-            &["it offers wasi:messaging 0.2.0-draft"],
+            &["the host offers wasi:messaging 0.2.0-draft"],
         ),
     ] {
         let names = format!("imports {name},");

@@ -558,7 +558,7 @@ fn stored<T>(
         return result;
     }
     let text = "the requested version is active, but the database has not confirmed the change, so \
-        a failover may undo it; check the plugin once the database is reachable";
+        a failover may undo it; check the plugin's version once the database is reachable";
     Err((Code::CommitUnknown, text.to_owned()))
 }
 

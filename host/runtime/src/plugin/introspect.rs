@@ -305,7 +305,7 @@ impl TypeReader<'_> {
     /// limits the nesting of types.
     fn read(&self, ty: ComponentValType) -> Type {
         if !self.has_room_for(size_of::<Type>()) {
-            return Type::Other("too large a type".to_owned());
+            return Type::Other("a type that is too large".to_owned());
         }
         let id = match ty {
             ComponentValType::Primitive(primitive) => {
@@ -354,7 +354,7 @@ impl TypeReader<'_> {
             Some(ComponentDefinedType::Borrow(id)) => Type::Borrow(self.resource(id.resource())),
             Some(ComponentDefinedType::Map { .. }) => Type::Other("a map".to_owned()),
             Some(ComponentDefinedType::FixedLengthList { .. }) => {
-                Type::Other("a fixed list".to_owned())
+                Type::Other("a fixed-length list".to_owned())
             }
             Some(ComponentDefinedType::Future { .. }) => Type::Other("a future".to_owned()),
             Some(ComponentDefinedType::Stream { .. }) => Type::Other("a stream".to_owned()),

@@ -107,7 +107,7 @@ impl Loader {
         // same bytes may be deployed again with a signature.
         if !self.keys.is_empty() && !source.is_signed(&bytes, &self.keys) {
             return Err(CheckError::Host(format!(
-                "\"{file}\": version {digest} is not signed by a key of plugin-keys [{}]",
+                "\"{file}\": version {digest} is not signed by a key in plugin-keys [{}]",
                 Code::SignatureWrong
             )));
         }

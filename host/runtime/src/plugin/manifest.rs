@@ -190,7 +190,7 @@ fn read(raw: &Raw, plugin: &PluginName) -> (Definitions, Vec<Fault>) {
             (EXCHANGE | BINDING, _) => {}
             _ => {
                 let message = "is not known here; a manifest has [process], [queue.NAME], \
-                               [exchange.NAME] and [[binding]]"
+                    [exchange.NAME] and [[binding]]"
                     .to_owned();
                 faults.push(Fault {
                     path: vec![name.clone()],
@@ -241,7 +241,7 @@ fn read_queues(
         let queue = match QueueName::new(name) {
             Ok(queue) if queue.is_reserved() => {
                 fault(
-                    "names a queue that is reserved for the manager; choose another name"
+                    "names a queue that is reserved for the queue manager; choose another name"
                         .to_owned(),
                 );
                 continue;

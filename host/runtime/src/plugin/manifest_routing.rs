@@ -27,7 +27,7 @@ pub(super) fn read(
         let max = limits::MAX_ENTRIES;
         vec![Fault::new(
             name,
-            format!("is not valid; write {form} for each of up to {max}"),
+            format!("is not valid; write {form} for each entry, and use at most {max} entries"),
         )]
     };
     match manifest.get(EXCHANGE) {

@@ -117,7 +117,7 @@ impl ReceivedPlugins {
                 _ => Code::SignatureWrong,
             };
             return Err(NotLoaded::ForNow(format!(
-                "\"{file}\" is not signed by a key of the worker's plugin-keys; sign it with \
+                "\"{file}\" is not signed by a key in the worker's plugin-keys; sign it with \
                  minisign, and set the same keys on the host [{code}]"
             )));
         }

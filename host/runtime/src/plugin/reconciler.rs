@@ -402,8 +402,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                         let reason =
                             format!("its version history file cannot be written ({error})");
                         warn!(
-                            "plugin \"{plugin}\": {reason}; its version history is not saved for \
-                            now"
+                            "plugin \"{plugin}\": {reason}; changes to its version history are not \
+                             saved until the file can be written"
                         );
                         actions.extend(self.catalog.record_failed(&plugin, &reason));
                     }

@@ -112,8 +112,8 @@ impl PluginKeys {
             return Ok(Some(signature));
         }
         Err(format!(
-            "is not signed by a key of plugin-keys: \"{name}\" was made for another file or with \
-            another key; sign it again [{}]",
+            "is not signed by a key in plugin-keys: \"{name}\" was made for another file or with \
+             another key; sign it again [{}]",
             Code::SignatureWrong
         ))
     }

@@ -100,7 +100,8 @@ pub fn load_single(
     let attributes = definitions.as_ref().map(attributes).unwrap_or_default();
     if files.name.is_reserved() {
         faults.push(format!(
-            "\"{}\": names that start with \"oncue.\" belong to the manager; rename the file [{}]",
+            "\"{}\": names that start with \"oncue.\" are reserved for the queue manager; rename \
+             the file [{}]",
             files.name,
             Code::ReservedName
         ));

@@ -39,7 +39,10 @@ fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String>
     let has_stderr = imports.any(|import| import.name.starts_with("wasi:cli/stderr@"));
     let (problem, fix) = match (is_known, has_stderr) {
         (true, true) => return None,
-        (true, false) => ("has no standard error", "without --stub-wasi"),
+        (true, false) => (
+            "has no standard error stream for Python's warnings",
+            "without --stub-wasi",
+        ),
         (false, _) => (
             "has a componentize-py runtime that this host does not recognise",
             "with componentize-py 0.25",

@@ -48,7 +48,7 @@ pub(super) fn explain(bytes: &[u8]) -> Option<String> {
         return None;
     }
     let sentence =
-        |what: &str, fix: &str| format!("uses {what}, which this host does not run; {fix}");
+        |what: &str, fix: &str| format!("uses {what}, which this host does not support; {fix}");
     let mut faults = Vec::new();
     for (features, what, fix) in FEATURES.into_iter().filter(|it| needs(it.0)) {
         let is_async = features.contains(WasmFeatures::CM_ASYNC);
@@ -74,7 +74,7 @@ mod tests {
             assert!(refusal.contains(part), "{refusal}\nlacks {part}");
         }
         assert_eq!(
-            refusal.matches("does not run").count(),
+            refusal.matches("does not support").count(),
             features,
             "{refusal}"
         );

@@ -79,15 +79,18 @@ pub(super) fn unverified(modules: &[&mut Cow<'_, [u8]>]) -> Option<String> {
         true if version(program).is_some_and(|minor| KNOWN_VERSIONS.contains(&minor)) => {
             return None;
         }
-        true => ("is of a Go version", "build it with Go 1.25 to 1.27"),
+        true => (
+            "was built with a Go version",
+            "build it with Go 1.25 to 1.27",
+        ),
         false => (
             "is a Go program with a WASI adapter",
             "deploy the core module that go build wrote, which the host adapts itself",
         ),
     };
     Some(format!(
-        "{problem} that this host does not know, so its heap and the WASI adapter may overwrite \
-         each other; {fix}"
+        "{problem} that this host does not recognise, so its heap and the WASI adapter may \
+         overwrite each other; {fix}"
     ))
 }
 

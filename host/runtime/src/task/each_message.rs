@@ -187,8 +187,8 @@ impl Handler for EachMessage<'_> {
     }
 
     fn discard_instance(&mut self) {
-        let remark = "[the last calls above ran ahead of the host's confirmation, and their \
-         results were discarded]";
+        let remark = "[the last calls above ran before the host had confirmed earlier work, and \
+            their results were discarded]";
         self.run.log.remark(remark);
         self.live = None;
     }

@@ -47,7 +47,8 @@ impl<S> Metered<S> {
         match self.left {
             Some(_) => Ok(()),
             None => Err(StreamError::LastOperationFailed(wasmtime::format_err!(
-                "the connection exceeded its limit of {} MiB in one direction; open a new one",
+                "the connection exceeded its limit of {} MiB in one direction; open a new \
+                 connection",
                 MAX_BYTES >> 20
             ))),
         }

@@ -227,8 +227,8 @@ impl Candidate {
         if plugin.is_reserved() {
             let code = Code::ReservedName;
             return Some(format!(
-                "\"{}\": names that start with \"oncue.\" belong to the manager; rename the file \
-                 [{code}]",
+                "\"{}\": names that start with \"oncue.\" are reserved for the queue manager; \
+                 rename the file [{code}]",
                 self.source_name
             ));
         }

@@ -150,8 +150,8 @@ pub(crate) fn both_claim(one: &str, other: &str, queue: &QueueName) -> String {
         (other, one)
     };
     format!(
-        "\"{first}\" and \"{second}\" both claim queue \"{queue}\"; remove one, or name another \
-         queue in its manifest [{}]",
+        "\"{first}\" and \"{second}\" both claim queue \"{queue}\"; remove one of the plugins, or \
+         name another queue in its manifest [{}]",
         Code::QueueClaimed
     )
 }
@@ -427,8 +427,8 @@ impl Catalog {
                     None => name.to_string(),
                 };
                 return Some(format!(
-                    "\"{file}\" claims queue \"{queue}\", which \"{holder}\" serves; remove one, \
-                     or name another queue in its manifest [{code}]"
+                    "\"{file}\" claims queue \"{queue}\", which \"{holder}\" already serves; \
+                     remove one of the plugins, or name another queue in its manifest [{code}]"
                 ));
             }
             let rival = others().find_map(|(name, other)| {

@@ -22,7 +22,8 @@ impl Catalog {
             .and_then(|entry| entry.wanted.as_ref())
         else {
             let text = format!(
-                "plugin \"{plugin}\" is not in the plugins directory; see the list of plugins"
+                "plugin \"{plugin}\" is not in the plugins directory; run oncue plugin list to see \
+                 the plugins"
             );
             return refuse(Code::UnknownPlugin, text);
         };
@@ -80,10 +81,9 @@ impl PluginEntry {
         let previous = self.previous(Some(&serving));
         let Some(component) = previous.into_iter().next() else {
             return Err(format!(
-                "plugin \"{plugin}\" has no working version older than {}; deploy a working \
-                 version \
-                instead",
-                serving.short()
+                "plugin \"{plugin}\" has no working version older than {current}; deploy a working \
+                 version instead",
+                current = serving.short()
             ));
         };
         let pin = Pin {

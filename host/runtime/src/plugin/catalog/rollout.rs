@@ -79,7 +79,7 @@ impl Catalog {
     ) -> Result<Record, (Code, String)> {
         let refuse = |code, fact: &str| Err((code, format!("plugin \"{plugin}\" {fact}")));
         let Some(entry) = self.entries.get(plugin) else {
-            let fact = "is not in the plugins directory; see the list of plugins";
+            let fact = "is not in the plugins directory; run oncue plugin list to see the plugins";
             return refuse(Code::UnknownPlugin, fact);
         };
         let key = entry.file_key().filter(|_| entry.can_be_promoted(plugin));
@@ -265,8 +265,8 @@ impl PluginEntry {
         let taken_back = self.rollout().and_then(|kept| kept.taken_back.as_ref());
         let next = match (taken_back, checked) {
             (Some(reason), _) => Next::TakenBack(format!(
-                "\"{file}\" version {short} was rolled back: {reason}; deploy a corrected \
-                version, or keep the current one with oncue plugin rollback {plugin} [{}]",
+                "\"{file}\" version {short} was rolled back: {reason}; deploy a corrected version, \
+                 or keep the current version with oncue plugin rollback {plugin} [{}]",
                 Code::PluginRefused
             )),
             // Wait for both versions. Otherwise a restart would move message groups back and forth.
@@ -292,8 +292,8 @@ fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, Stri
     let obstacle = if current.version.style.works_the_queue()
         || next.version.style.works_the_queue()
     {
-        "a trigger-style handler gets its own messages, so the host cannot divide them between two \
-         versions"
+        "a trigger-style handler gets messages from the queue itself, so the host cannot divide \
+         the messages between two versions"
     } else if seen_by_handlers(current) != seen_by_handlers(next) {
         "the versions embed different process attributes; add a separate manifest file, so that \
          both versions get the same attributes"

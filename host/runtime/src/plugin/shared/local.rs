@@ -80,7 +80,10 @@ impl Local {
         let is_writing = |name: &str| self.writers.is_writing(name);
         let round = self.settler.scan(&there, self.start.elapsed(), is_writing);
         for name in round.slow {
-            tracing::warn!("\"{name}\" is still being written; it is shared once it is closed");
+            tracing::warn!(
+                "\"{name}\" is still being written; it will be shared with the other hosts once \
+                 its writer closes it"
+            );
         }
         for (name, stamp) in round.settled {
             self.writers.watch_link(&name);

@@ -283,8 +283,12 @@ impl Synchronizer {
             self.write(listing, &uploaded, false)?;
             for file in changed {
                 match self.listing.content(&file) {
-                    Some(digest) => info!(file, version = digest.short(), "shared with all hosts"),
-                    None => info!(file, "removed for all hosts"),
+                    Some(digest) => info!(
+                        file,
+                        version = digest.short(),
+                        "plugin file shared with all hosts"
+                    ),
+                    None => info!(file, "plugin file removed for all hosts"),
                 }
             }
             return Ok(());
@@ -392,9 +396,9 @@ impl Synchronizer {
         if !self.local.is_writable || self.local.directory.join(name).is_symlink() {
             if was_changed || (local.is_some() && seen.shared != entry.content) {
                 warn!(
-                    "\"{name}\" differs from the copy in the shared store, which is the one in \
-                    use; to change it for all hosts, replace or remove the file while this host \
-                    is running"
+                    "\"{name}\" differs from the copy in the shared store, so the local file is \
+                     ignored; to change it for all hosts, replace or remove the file while this \
+                     host is running"
                 );
             }
             return Ok(true);
@@ -410,9 +414,9 @@ impl Synchronizer {
             .put(name, shared.zip(bytes.as_deref()), aside.as_deref())?;
         match aside {
             Some(aside) if is_done => warn!(
-                "\"{name}\" conflicts with the copy in the shared store, which is the one in \
-                use; the local file was saved as \"{aside}\"; rename it back to use it on all \
-                hosts"
+                "\"{name}\" conflicts with the copy in the shared store, so the shared copy is \
+                 used and the local file was saved as \"{aside}\"; to use the local file on all \
+                 hosts, rename it back"
             ),
             None if is_done && was_changed => warn!(
                 "\"{name}\" was restored from the shared store; remove it again to remove it \

@@ -57,7 +57,7 @@ impl Progress {
         match self.0.load(Ordering::Relaxed) {
             0 => never(),
             status => HandlerResponse::Unusable(format!(
-                "answered {status} and returned before its body was finished; call \
+                "answered {status} but returned before it had finished the response body; call \
                  outgoing-body.finish"
             )),
         }
@@ -86,7 +86,7 @@ pub(super) async fn gather(
         Ok(Ok(response)) => response.into_parts(),
         Ok(Err(error)) => {
             return Ok(HandlerResponse::Unusable(format!(
-                "answered the error {error:?}"
+                "answered with the error {error:?}"
             )));
         }
         Err(_never) => return Ok(never()),

@@ -179,7 +179,7 @@ async fn reply(
 ) -> Result<(), CallError> {
     let message = take(guest, message)?;
     let Some(asked) = guest.table.get(asked)?.delivered().map(Arc::clone) else {
-        let text = "only a message that was received can be replied to".to_owned();
+        let text = "a handler can reply only to a message that it received".to_owned();
         return Err(SendError(Error::Other(text)).into());
     };
     let header = &asked.message.header;
