@@ -38,6 +38,11 @@ pub trait DiskFile: Send {
     /// Makes all earlier writes durable. After an error, reads may return bytes that no later sync
     /// will write to the disk.
     fn sync(&self) -> io::Result<()>;
+
+    /// Returns `true` if the file was certainly deleted, moved or replaced since it was opened.
+    fn is_displaced(&self) -> bool {
+        false
+    }
 }
 
 /// A [`Disk`] that is backed by a directory in the file system.
@@ -96,6 +101,7 @@ impl Disk for Directory {
         Ok(Box::new(SystemFile {
             file: file.map_err(failed("open", name))?,
             name: name.to_owned(),
+            path: self.path.join(name),
         }))
     }
 
@@ -131,6 +137,7 @@ pub(crate) fn failed(call: &'static str, file: &str) -> impl FnOnce(io::Error) -
 struct SystemFile {
     file: File,
     name: String,
+    path: PathBuf,
 }
 
 impl DiskFile for SystemFile {
@@ -157,6 +164,10 @@ impl DiskFile for SystemFile {
     fn sync(&self) -> io::Result<()> {
         let synced = self.file.sync_data();
         synced.map_err(failed("fdatasync", &self.name))
+    }
+
+    fn is_displaced(&self) -> bool {
+        is_displaced(&self.file, &self.path)
     }
 }
 

@@ -61,6 +61,20 @@ fn a_replaced_store_stops_its_host_and_both_stores_stay_intact() {
 }
 
 #[test]
+fn a_replaced_log_file_stops_its_host() {
+    let home = Dirs::new();
+    let host = start_with_a_message(&home);
+    let entries = fs::read_dir(home.data().join("store")).unwrap();
+    let paths = entries.map(|entry| entry.unwrap().path());
+    let logs = paths.filter(|path| path.extension().is_some_and(|it| it == "wal"));
+    let (active, copy) = (logs.max().unwrap(), home.path().join("copy"));
+    fs::copy(&active, &copy).unwrap();
+    fs::rename(&copy, &active).unwrap();
+    expect_stopped(&host);
+    assert_eq!(host.stop(), 1);
+}
+
+#[test]
 fn a_data_directory_that_never_had_a_store_starts() {
     let home = Dirs::new();
     assert_eq!(home.start_with(&["--volatile"], &[]).stop(), 0);

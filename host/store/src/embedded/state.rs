@@ -216,6 +216,24 @@ impl StoreState {
         if self.shared_log.is_some() || !self.dir.is_missing() {
             return false;
         }
+        self.stop_as_missing();
+        true
+    }
+
+    /// Works like [`Self::stop_if_missing`], and also checks the active log file. That check waits
+    /// for an append in progress.
+    pub(super) fn stop_if_displaced(&self, engine: Option<&Engine>) -> bool {
+        if self.stop_if_missing() {
+            return true;
+        }
+        let is_displaced = engine.is_some_and(|engine| engine.log.is_displaced());
+        if is_displaced {
+            self.stop_as_missing();
+        }
+        is_displaced
+    }
+
+    fn stop_as_missing(&self) {
         self.failure.get_or_init(|| {
             let why = "the store's directory or its files were deleted, moved or replaced; put \
                        them back or restore a backup, then restart the host";
@@ -224,7 +242,6 @@ impl StoreState {
             why.to_owned()
         });
         self.stop(StopReason::Missing);
-        true
     }
 
     /// Checks the free disk space, and stops or resumes puts accordingly. Returns the bytes that

@@ -368,7 +368,7 @@ impl Store for EmbeddedStore {
             return;
         };
         let engine = self.shared.engine.write().take();
-        let is_sound = !self.shared.stop_if_missing()
+        let is_sound = !self.shared.stop_if_displaced(engine.as_ref())
             && self.shared.stop_reason() != Some(StopReason::SyncFailed);
         if let (Some(log), Some(engine)) = (&self.shared.shared_log, &engine) {
             self.hand_over(log, engine, progress);

@@ -118,6 +118,12 @@ impl FileLog {
     /// Starts a new log file. Once it exists, nothing more is appended to the previous file, even
     /// if this call fails.
     fn roll(&self, writer: &mut Writer) -> io::Result<()> {
+        // The periodic check covers only the active file, so this is the last chance to notice.
+        if writer.is_displaced() {
+            return Err(io::Error::other(
+                "the active log file (*.wal) was deleted, moved or replaced",
+            ));
+        }
         let first = writer.tail.end.number + 1;
         let file = self.disk.open(&segment::name(first))?;
         let previous = writer.segment.take();
@@ -214,6 +220,11 @@ impl Writer {
                 self.failure = Some(error.to_string());
             }
         })
+    }
+
+    fn is_displaced(&self) -> bool {
+        let segment = self.segment.as_ref();
+        segment.is_some_and(|segment| segment.file.is_displaced())
     }
 
     fn clear_partial_frame(&mut self) -> io::Result<()> {
@@ -354,6 +365,10 @@ impl Log for FileLog {
             slots.reverse();
         }
         Ok(())
+    }
+
+    fn is_displaced(&self) -> bool {
+        self.writer.lock().is_displaced()
     }
 
     fn size(&self) -> u64 {

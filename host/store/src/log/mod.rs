@@ -94,6 +94,12 @@ pub trait Log: Send + Sync {
         Ok(())
     }
 
+    /// Returns whether the file to which batches are appended was deleted, moved or replaced, so
+    /// that the next start would not find them.
+    fn is_displaced(&self) -> bool {
+        false
+    }
+
     /// Returns the log's size on this host's disk, in bytes.
     fn size(&self) -> u64;
 }

@@ -51,7 +51,7 @@ impl DiskGuard {
         let Some(engine) = &*shared.engine.read() else {
             return;
         };
-        let is_missing = shared.stop_if_missing();
+        let is_missing = shared.stop_if_displaced(Some(engine));
         shared.witness.record(engine, is_missing);
         if is_missing {
             return;

@@ -116,3 +116,25 @@ fn a_folded_file_that_cannot_be_deleted_stops_nothing_and_is_deleted_later() {
     log.checkpoint().unwrap();
     assert!(!first.exists());
 }
+
+#[test]
+fn the_log_does_not_continue_after_a_file_that_was_deleted() {
+    let home = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Crowded {
+        directory: Directory::new(home.path()).unwrap(),
+        is_out_of_inodes: AtomicBool::new(false),
+    });
+    FileLog::new(disk.clone(), 7, 1).create().unwrap();
+    let (log, _) = read(&disk);
+    log.claim(0).unwrap();
+    let append = || {
+        let mut frame = Frame::default();
+        frame.push(&[1]);
+        log.append(&mut frame)
+    };
+    assert!(matches!(append(), Appended::Durable(_)));
+    assert!(!log.is_displaced());
+    disk.remove("0000000000000001.wal").unwrap();
+    assert!(log.is_displaced());
+    assert!(matches!(append(), Appended::Unknown(_)));
+}
