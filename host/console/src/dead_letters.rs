@@ -281,7 +281,13 @@ fn selection(
     let asked = DeadLetterQuery::of(form)?;
     viewer.name_object(asked.queue.as_str());
     let mut filter = asked.filter();
-    if form.text("scope") == "picked" {
+    let scope = form.text("scope");
+    if scope != "picked" && scope != "all" {
+        let detail = "nothing was done: the form's \"scope\" must be \"picked\" or \"all\"; reload \
+                      the page and use one of its buttons";
+        return Err(Problem::new(Code::InvalidParameter, detail).into());
+    }
+    if scope == "picked" {
         let ids: Result<Vec<MessageId>, _> = form.all("id").map(str::parse).collect();
         filter.ids = ids.map_err(|error| Problem::new(Code::InvalidParameter, error))?;
         if filter.ids.is_empty() {

@@ -202,9 +202,9 @@ async fn forms_are_written_down_like_the_api_and_refused_ones_as_refused() {
     send("/queues/a/clear", &clear, 303).await;
     let clear = format!("csrf={csrf}&confirm=a");
     send("/queues/a/clear", &clear, 303).await;
-    let redrive = format!("csrf={csrf}&queue=b");
+    let redrive = format!("csrf={csrf}&scope=all&queue=b");
     send("/dead-letters/redrive", &redrive, 303).await;
-    let discard = format!("csrf={csrf}&confirm=discard");
+    let discard = format!("csrf={csrf}&scope=all&confirm=discard");
     send("/dead-letters/discard", &discard, 303).await;
     let nowhere = format!("csrf={csrf}&paused=true");
     send("/queues/nowhere/pause", &nowhere, 303).await;

@@ -568,10 +568,13 @@ async fn dead_letters_are_grouped_redriven_and_discarded() {
         .has("2 dead letters went");
     assert_eq!(server.ids("a").await.len(), 3);
 
-    let form = "scope=all&from=b&confirm=no";
-    act(&server, "/dead-letters/discard", form)
-        .await
-        .has("nothing was done");
+    for (path, form) in [
+        ("/dead-letters/discard", "scope=all&from=b&confirm=no"),
+        ("/dead-letters/discard", "confirm=discard"),
+        ("/dead-letters/redrive", "scope=some"),
+    ] {
+        act(&server, path, form).await.has("nothing was done");
+    }
     assert_eq!(server.ids("oncue.dead-letter").await.len(), 2);
     let form = "scope=all&from=b&confirm=discard";
     act(&server, "/dead-letters/discard", form)

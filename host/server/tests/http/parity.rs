@@ -56,11 +56,11 @@ fn requests(operation: Operation) -> [&'static str; 2] {
         BrowseDeadLetters => ["", "GET /dead-letters"],
         RedriveMessages => [
             "POST /v1/queues/a/redrive",
-            "POST /dead-letters/redrive queue=a",
+            "POST /dead-letters/redrive scope=all&queue=a",
         ],
         DiscardMessages => [
             "POST /v1/queues/a/discard",
-            "POST /dead-letters/discard queue=a&confirm=discard",
+            "POST /dead-letters/discard scope=all&queue=a&confirm=discard",
         ],
         ImportMessages => ["POST /v1/queues/a/import?x", ""],
         ListQueues => ["GET /v1/queues", "GET /queues"],

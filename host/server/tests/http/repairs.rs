@@ -389,7 +389,7 @@ async fn filtering_dead_letters_by_their_error_text_needs_the_right_to_browse() 
             .await
             .problem(403, "not-permitted");
     }
-    let form = "detail=4711&confirm=discard";
+    let form = "scope=all&detail=4711&confirm=discard";
     host.form(&made[1], "/queues/a", "/dead-letters/discard", form)
         .await
         .is(303);

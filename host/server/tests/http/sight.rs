@@ -128,7 +128,7 @@ async fn a_grant_of_all_queues_opens_no_page_on_the_managers_own() {
         ("/dead-letters/redrive", ""),
         ("/dead-letters/discard", "&confirm=discard"),
     ] {
-        let body = format!("csrf={csrf}{more}");
+        let body = format!("csrf={csrf}&scope=all{more}");
         let headers = [form, cookie];
         let sent = guarded.server.call("POST", path, &headers, body);
         sent.await.is(303);
@@ -159,7 +159,7 @@ async fn a_redrive_or_discard_leads_to_a_page_that_the_caller_may_open() {
     for path in ["/dead-letters/redrive", "/dead-letters/discard"] {
         for (queue, wanted, is_refused) in [("work", "/queues/work?", false), ("other", "/?", true)]
         {
-            let body = format!("csrf={csrf}&queue={queue}&confirm=discard");
+            let body = format!("csrf={csrf}&scope=all&queue={queue}&confirm=discard");
             let sent = server.call("POST", path, &[form, cookie], body).await;
             let location = sent.is(303).header("location").to_owned();
             assert!(location.starts_with(wanted), "{path}: {location}");
