@@ -1,17 +1,20 @@
 //! Redacts views according to the caller's rights. Text from a handler, such as its log, error
 //! messages and backtraces, can reveal message content, so it needs the right `browse`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_access::identity::{Identity, Right};
+use oncue_api_types::BuildView;
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::names::QueueName;
 use oncue_core::redact::{self, HIDDEN};
+use oncue_core::time::Timestamp;
 use oncue_manager::contract::channel::ChannelView;
 use oncue_manager::contract::error::{Advice, ApiError, Suggestion};
 use oncue_manager::contract::failures::FailuresView;
-use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView, QueueView};
+use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView, QueueView, StatusView};
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
 
@@ -47,6 +50,38 @@ pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
         Suggestion::Queue(queue) | Suggestion::Cause(queue) => identity.sees(queue),
         Suggestion::Manager(_) => identity.may(Right::Observe),
     })
+}
+
+/// Redacts the host's status in the response to a pause or resume request, whose caller may lack
+/// the right `observe`. Every field is listed, so that a new one is not revealed by default.
+pub(crate) fn status(identity: &Identity, view: StatusView) -> StatusView {
+    if identity.may(Right::Observe) {
+        return view;
+    }
+    StatusView {
+        phase: view.phase,
+        paused: view.paused,
+        now: view.now,
+        name: HIDDEN.to_owned(),
+        version: HIDDEN,
+        build: BuildView::default(),
+        started: Timestamp(0),
+        queues: 0,
+        depth: 0,
+        running: 0,
+        triggers: 0,
+        asked: 0,
+        outcomes: BTreeMap::new(),
+        failing_queues: 0,
+        dead_letters: 0,
+        alarms: 0,
+        store: HIDDEN,
+        hosts: HIDDEN.to_owned(),
+        disk_used: 0,
+        disk_free: None,
+        commits: 0,
+        syncs: 0,
+    }
 }
 
 /// Redacts a process definition in the response to a pause or resume request, whose caller may lack

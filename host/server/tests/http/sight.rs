@@ -263,6 +263,24 @@ async fn a_grant_on_a_queue_is_no_right_on_the_host() {
 }
 
 #[tokio::test]
+async fn pausing_the_host_does_not_reveal_its_status() {
+    let all = Grants {
+        operate: patterns(&["*"]),
+        ..Grants::default()
+    };
+    let (guarded, admin, made) = Guarded::with(&[("all", Role::Application, all)]).await;
+    for (path, paused) in [("/v1/pause", true), ("/v1/resume", false)] {
+        let shown = guarded.call(&made[0], "POST", path).await.is(200).json();
+        let whole = guarded.call(&admin, "POST", path).await.is(200).json();
+        assert_eq!(shown["paused"], paused);
+        for field in ["name", "version", "queues", "store", "hosts"] {
+            assert!(!shown[field].is_null(), "{field}");
+            assert_ne!(shown[field], whole[field], "{field}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_attribute_needs_the_same_right_on_every_route() {
     let define = Grants {
         define: patterns(&["a"]),

@@ -24,7 +24,7 @@ use crate::error::{Result, internal};
 use crate::operation::Operation::*;
 use crate::session::Subject::*;
 use crate::session::Waiter;
-use crate::{doctor, hosts};
+use crate::{doctor, hosts, redaction};
 
 facet!(Host, host, "the host");
 
@@ -93,7 +93,8 @@ impl Host<'_> {
             self.handle().pause_host(paused).await?;
             self.handle().status().await
         };
-        self.perform(operation, OnHost, work).await
+        let view = self.perform(operation, OnHost, work).await?;
+        Ok(redaction::status(self.identity(), view))
     }
 
     /// Returns the host's capacity for tasks, and how much of it is reserved.
