@@ -1,8 +1,8 @@
 //! Delivers alarm notifications as messages to the queues that set `receives-alarms`.
 //!
-//! A notification is not sent if putting it could itself cause the alarm. This applies to the
-//! alarms of the receiving queue, of its backout queue, and of the external service that its
-//! handler calls. The rate limit of the [`Outbox`] damps longer feedback loops.
+//! A queue is not notified if the put could itself cause the alarm. This applies to the alarms of
+//! that queue, of its backout queue, and of the external service that its handler calls. The rate
+//! limit of the [`Outbox`] damps longer feedback loops, such as one between two receiving queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl AlarmQueues {
         let (name, mut outbox) = (queue.name.clone(), Outbox::default());
         for alarm in raised.iter().rev() {
             if !could_cause(catalog, &name, alarm)
-                && let Some(notice) = self.notice(catalog, alarm, false, now)
+                && let Some(notice) = Self::notice(catalog, alarm, false, now)
             {
                 outbox.push(notice, now);
             }
@@ -105,7 +105,8 @@ impl AlarmQueues {
         self.by_name.insert(name, receiver);
     }
 
-    /// Queues a notice that an alarm was raised or cleared for every receiver.
+    /// Queues a notice that an alarm was raised or cleared for every receiver that could not
+    /// itself cause the alarm.
     pub(super) fn send(
         &mut self,
         catalog: &Catalog,
@@ -114,28 +115,24 @@ impl AlarmQueues {
         now: Timestamp,
     ) {
         if !self.by_name.is_empty()
-            && let Some(notice) = self.notice(catalog, alarm, cleared, now)
+            && let Some(notice) = Self::notice(catalog, alarm, cleared, now)
         {
-            for receiver in self.by_name.values_mut() {
-                receiver.outbox.push(notice.clone(), now);
+            for (name, receiver) in &mut self.by_name {
+                if !could_cause(catalog, name, alarm) {
+                    receiver.outbox.push(notice.clone(), now);
+                    self.last_sent = Some(now);
+                }
             }
-            self.last_sent = Some(now);
         }
     }
 
-    /// Builds the notification message for an alarm. Returns `None` if putting the message could
-    /// itself raise or clear the alarm, which would cause a loop.
+    /// Builds the notification message for an alarm.
     fn notice(
-        &self,
         catalog: &Catalog,
         alarm: &AlarmView,
         cleared: bool,
         now: Timestamp,
     ) -> Option<Notice> {
-        let mut receivers = self.by_name.keys();
-        if receivers.any(|receiver| could_cause(catalog, receiver, alarm)) {
-            return None;
-        }
         let body = Body {
             state: if cleared { "cleared" } else { "raised" },
             alarm,

@@ -74,6 +74,16 @@ fn alarms_wait_for_room_and_a_receivers_own_are_not_sent() {
 }
 
 #[test]
+fn a_receiver_gets_the_alarms_of_another_receiver() {
+    let mut rig = watched(Rig::new());
+    rig.define("q", RECEIVES);
+    raise_and_clear(&mut rig);
+    rig.advance(5_000);
+    assert_eq!(told(&rig), [RAISED, CLEARED]);
+    assert_eq!(rig.bodies("q"), ["m"]);
+}
+
+#[test]
 fn alarms_whose_commit_is_refused_are_put_later() {
     let (rig, store) = Rig::faulty();
     let mut rig = watched(rig);
