@@ -304,14 +304,17 @@ impl PluginEntry {
         }
     }
 
-    /// Records that this plugin version has been queued for loading and smoke-testing.
-    pub(super) fn ask(&mut self, key: &Key) {
-        let before = match self.checks.remove(key) {
-            Some(VersionCheck::Deferred { reason, .. }) => Some(reason),
+    /// Records that this plugin version has been queued for loading and smoke-testing. Returns
+    /// `false` if it was already queued, as happens if the file is also an archived version.
+    pub(super) fn ask(&mut self, key: &Key) -> bool {
+        let before = match self.checks.get(key) {
+            Some(VersionCheck::Asked { .. }) => return false,
+            Some(VersionCheck::Deferred { reason, .. }) => Some(reason.clone()),
             _ => None,
         };
         self.checks
             .insert(key.clone(), VersionCheck::Asked { before });
+        true
     }
 
     /// Discards the check results of versions that are no longer needed.

@@ -324,8 +324,9 @@ impl Catalog {
                 continue;
             };
             for job in target.jobs {
-                entry.ask(&job.key);
-                actions.push(Action::Check(Box::new(job)));
+                if entry.ask(&job.key) {
+                    actions.push(Action::Check(Box::new(job)));
+                }
             }
             match target.update {
                 Some(update) if entry.is_new_state(&update) => {

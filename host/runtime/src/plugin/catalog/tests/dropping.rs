@@ -264,6 +264,23 @@ fn a_failure_of_the_host_is_tried_again() {
 }
 
 #[test]
+fn a_version_that_served_before_a_restart_stays_quarantined_during_retries() {
+    let mut host = Host::new();
+    host.files(&[("orders.wasm", "late")]);
+    host.work(&[]);
+    let mut host = Host::after_restart(host.records);
+    host.files(&[("orders.wasm", "late")]);
+    host.work(&["late"]);
+    host.check("orders", "quarantined");
+    host.updates.clear();
+    host.catalog.retry();
+    host.turn();
+    assert_eq!(host.jobs.len(), 1);
+    host.work(&["late"]);
+    assert_eq!(host.updates, [""; 0]);
+}
+
+#[test]
 fn names_that_no_plugin_can_have_are_warned_of_once() {
     let mut host = Host::new();
     host.files(&[("a b.wasm", "one"), ("oncue.x.wasm", "two")]);
