@@ -2,7 +2,7 @@
 
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 
-use super::read::{AuditEntries, AuditFile, AuditQuery, Cursor, MAX_SCAN, entry, time_of};
+use super::read::{AuditEntries, AuditFile, AuditQuery, Cursor, MAX_SCAN, entry, locate, time_of};
 
 /// The number of bytes read from an audit file at a time. No line of the audit log is this long.
 const CHUNK: u64 = 256 << 10;
@@ -19,7 +19,7 @@ pub(super) fn read(parts: &mut [AuditFile], query: &AuditQuery) -> io::Result<Au
     let (mut parts, mut end) = match query.before {
         None => (parts, None),
         Some(before) => {
-            let at = parts.iter().position(|part| part.inode == before.file);
+            let at = locate(parts, before)?;
             // If the cursor's file was rotated away, it was the oldest, so nothing precedes it.
             let count = at.map_or(0, |at| at + 1);
             (&mut parts[..count], Some(before))
@@ -66,13 +66,9 @@ impl BackwardScan<'_> {
     /// scan hit its entry or byte limit. Returns `None` if it reached the start of the file or
     /// entries older than `query.since`.
     fn scan_file(&mut self, part: &mut AuditFile, mut end: u64) -> io::Result<Option<Cursor>> {
-        let stop = |offset| {
-            let file = part.inode;
-            Ok(Some(Cursor { file, offset }))
-        };
         while end > 0 {
             if self.left == 0 {
-                return stop(end);
+                return part.cursor(end).map(Some);
             }
             // Always read a whole chunk, because a shorter one might not hold a complete line.
             let start = end.saturating_sub(CHUNK);
@@ -94,7 +90,7 @@ impl BackwardScan<'_> {
             let mut offset = start + bytes.len() as u64;
             for line in bytes[first..].split_inclusive(|byte| *byte == b'\n').rev() {
                 if self.found.len() >= self.query.max {
-                    return stop(offset);
+                    return part.cursor(offset).map(Some);
                 }
                 offset -= line.len() as u64;
                 // A line that is still being written is left for the next query.

@@ -3,11 +3,12 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 
 use oncue_core::cursor;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use super::{DONE, FILES, backward, path_of};
 
@@ -70,8 +71,8 @@ impl AuditFilter {
     }
 }
 
-/// A position in the audit log. The file is identified by its inode, which rotation does not
-/// change.
+/// A position in the audit log. The file is identified by a hash of its inode, which rotation does
+/// not change, and of its content at the position, because a later file can reuse the inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub(super) file: u64,
@@ -136,7 +137,7 @@ impl AuditEntries {
 /// An open audit file. It stays readable if rotation renames it during a query.
 pub(super) struct AuditFile {
     pub(super) file: File,
-    pub(super) inode: u64,
+    inode: u64,
     pub(super) length: u64,
     changed: u64,
 }
@@ -146,14 +147,42 @@ impl AuditFile {
     pub(super) fn end_of_last_line(&mut self) -> io::Result<Cursor> {
         let start = self.length.saturating_sub(MAX_LINE_BYTES);
         let bytes = lines(self, start, MAX_LINE_BYTES)?;
-        Ok(Cursor {
-            file: self.inode,
-            offset: start + bytes.len() as u64,
-        })
+        self.cursor(start + bytes.len() as u64)
+    }
+
+    /// Returns the cursor for a byte offset in this file. The hash covers the bytes before the
+    /// offset or, at the start of the file, the first line. Appending changes neither.
+    pub(super) fn cursor(&self, offset: u64) -> io::Result<Cursor> {
+        let end = match offset {
+            0 => self.length.min(MAX_LINE_BYTES),
+            _ => offset,
+        };
+        let start = end.saturating_sub(MAX_LINE_BYTES);
+        let mut bytes = vec![0; (end - start) as usize];
+        self.file.read_exact_at(&mut bytes, start)?;
+        if offset == 0 {
+            let line = bytes.iter().take_while(|byte| **byte != b'\n').count();
+            bytes.truncate(line);
+        }
+        bytes.extend(self.inode.to_le_bytes());
+        let hash = Sha256::digest(&bytes);
+        let file = u64::from_le_bytes(std::array::from_fn(|at| hash[at]));
+        Ok(Cursor { file, offset })
     }
 }
 
-/// Opens all audit files, oldest first.
+/// Returns the index of the file that `cursor` points into, or `None` if that file is gone.
+pub(super) fn locate(parts: &[AuditFile], cursor: Cursor) -> io::Result<Option<usize>> {
+    for (at, part) in parts.iter().enumerate().rev() {
+        if cursor.offset <= part.length && part.cursor(cursor.offset)? == cursor {
+            return Ok(Some(at));
+        }
+    }
+    Ok(None)
+}
+
+/// Opens all audit files, oldest first. An empty file is left out, because it has no content by
+/// which a cursor could identify it.
 fn parts(directory: &Path) -> io::Result<Vec<AuditFile>> {
     let mut parts: Vec<AuditFile> = Vec::new();
     for number in 0..FILES {
@@ -163,7 +192,7 @@ fn parts(directory: &Path) -> io::Result<Vec<AuditFile>> {
         };
         let meta = file.metadata()?;
         // After a concurrent rotation, the same file can appear under two numbers.
-        if parts.iter().any(|part| part.inode == meta.ino()) {
+        if meta.len() == 0 || parts.iter().any(|part| part.inode == meta.ino()) {
             continue;
         }
         let changed = u64::try_from(meta.mtime()).unwrap_or_default();
@@ -187,7 +216,7 @@ pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
     match (query.cursor, query.since) {
         _ if query.before.is_some() => backward::read(&mut parts, query),
         (Some(cursor), _) => {
-            let at = parts.iter().position(|part| part.inode == cursor.file);
+            let at = locate(&parts, cursor)?;
             // If the cursor's file was rotated away, all remaining files come after it.
             let offset = at.map_or(0, |_| cursor.offset);
             forward(&mut parts[at.unwrap_or(0)..], offset, query)
@@ -218,22 +247,20 @@ fn forward(parts: &mut [AuditFile], offset: u64, query: &AuditQuery) -> io::Resu
     let mut next = Cursor::START;
     for (at, part) in parts.iter_mut().enumerate() {
         let start = if at == 0 { offset.min(part.length) } else { 0 };
-        next = Cursor {
-            file: part.inode,
-            offset: start,
-        };
+        let mut end = start;
         // Only whole lines are read, so `left` rarely reaches zero even if the limit is hit.
         let exceeds_limit = part.length - start > left;
         let bytes = lines(part, start, left)?;
         left -= bytes.len() as u64;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             if entries.len() >= query.max {
-                return Ok(AuditEntries::forward(entries, next, true));
+                return Ok(AuditEntries::forward(entries, part.cursor(end)?, true));
             }
-            next.offset += line.len() as u64;
+            end += line.len() as u64;
             let entry = entry(line).filter(|entry| time_of(entry) >= since);
             entries.extend(entry.filter(|entry| query.wanted.is(entry)));
         }
+        next = part.cursor(end)?;
         if exceeds_limit {
             return Ok(AuditEntries::forward(entries, next, true));
         }

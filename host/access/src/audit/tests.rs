@@ -265,6 +265,26 @@ fn a_forward_query_resumes_where_it_reached_the_scan_limit() {
 }
 
 #[test]
+fn a_cursor_skips_nothing_after_its_inode_is_reused() {
+    let folder = tempfile::tempdir().expect("a directory");
+    // Writing to an existing file keeps its inode.
+    let write = |number, times: &[u64]| {
+        let line = |time: &u64| serde_json::to_string(&entry(*time)).expect("encoded") + "\n";
+        let text: String = times.iter().map(line).collect();
+        std::fs::write(path_of(folder.path(), number), text).expect("written");
+    };
+    write(0, &[1]);
+    let after = AuditQuery {
+        cursor: Some(read(folder.path(), &query(9)).expect("readable").next),
+        ..query(9)
+    };
+    write(1, &[2]);
+    write(0, &[3, 4]);
+    let page = read(folder.path(), &after).expect("readable");
+    assert_eq!(objects(&page), ["q-2", "q-3", "q-4"]);
+}
+
+#[test]
 fn an_entry_after_a_partial_line_is_readable() {
     let folder = tempfile::tempdir().expect("a directory");
     std::fs::write(folder.path().join(FILE), "{\"time\":").expect("written");
