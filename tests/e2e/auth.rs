@@ -444,6 +444,8 @@ fn a_revocation_addressed_to_a_url_leaves_the_local_token_alone() {
     let url = crate::closed_port::url();
     let (code, _, err) = run(&home, &["token", "revoke", "ci", "--url", &url], &[]);
     assert!(code == 2 && err.contains("--data-dir"), "{err}");
+    let (code, _, err) = run(&home, &["token", "revoke", "ci"], &[("ONCUE_URL", &url)]);
+    assert!(code == 2 && err.contains("ONCUE_URL"), "{err}");
     let (code, _, err) = run(&home, &["token", "revoke", "ci"], &[]);
     assert!(code == 0 && err.contains("data/tokens.toml"), "{err}");
 }

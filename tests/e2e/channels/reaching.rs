@@ -62,7 +62,7 @@ fn token_and_certificates_are_renewed_without_a_restart() {
     paris.put("orders@berlin", b"1");
     paris.wait_for_depth("to.berlin", 0);
 
-    berlin.says("token revoke first", 0, "");
+    berlin.says("token revoke first --data-dir data", 0, "");
     fails("refuses the token in secret \"key\"");
     paris.says("channel alter berlin --timeout 5s", 2, "timeout=TIME");
     paris.set_secret("key", &berlin.token_for("second", &["--transfer", "*"]));

@@ -119,6 +119,11 @@ impl Client {
         Ok(client)
     }
 
+    /// Returns whether the host's URL is a loopback address.
+    pub(crate) fn is_local(&self) -> bool {
+        is_loopback(&self.url)
+    }
+
     /// Creates a client for `url`, which is `http://HOST:PORT`, `https://HOST:PORT` or `HOST:PORT`.
     /// `timeout` applies to each request, and is extended for requests that ask the host to wait.
     ///
