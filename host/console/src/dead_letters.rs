@@ -332,13 +332,21 @@ pub(super) async fn discard(viewer: Viewer, form: Form) -> Response {
 
 /// Returns the notice that reports the result of a redrive or discard.
 fn result_notice(done: DeadLettersDone, what: &str) -> String {
-    let stayed = match done.stayed {
+    let stayed = match done.stayed.saturating_sub(done.held_back) {
         0 => String::new(),
         stayed => format!(
             " {} could not be processed, because the source queue is missing or being cleared, \
              or a task or consumer is using them. A message that may repeat a database \
              transaction must be redriven by itself.",
             format::number(stayed)
+        ),
+    };
+    let held_back = match done.held_back {
+        0 => String::new(),
+        count => format!(
+            " {} stayed, because an older dead letter of the same message group is on another \
+             queue. Redrive that one first, or run \"oncue dlq redrive\", which covers all queues.",
+            format::number(count)
         ),
     };
     let compiling = done.compiling.iter().map(|plugin| {
@@ -362,7 +370,7 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
     let skipped: String = skipped.collect();
     let plugins: String = compiling.chain(quarantined).collect();
     let letters = format::of(done.done, "dead letter");
-    format!("{letters} {what}.{stayed}{skipped}{plugins}")
+    format!("{letters} {what}.{stayed}{held_back}{skipped}{plugins}")
 }
 
 /// Returns the URL to redirect to after a redrive or discard.

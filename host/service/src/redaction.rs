@@ -14,7 +14,9 @@ use oncue_core::time::Timestamp;
 use oncue_manager::contract::channel::ChannelView;
 use oncue_manager::contract::error::{Advice, ApiError, Suggestion};
 use oncue_manager::contract::failures::FailuresView;
-use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView, QueueView, StatusView};
+use oncue_manager::contract::status::{
+    DeadLettersView, Explanation, ProcessView, QueueView, StatusView,
+};
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
 

@@ -254,7 +254,8 @@ fn require_selection(all: bool, selection: &SelectionArgs) -> Result<(), Failure
 /// `--max` messages have been affected.
 ///
 /// `send` makes the request for one queue. `count` is the name of the response field that says how
-/// many messages were affected.
+/// many messages were affected. A queue is visited again if it held back dead letters behind older
+/// ones on another queue, for as long as messages move.
 fn settle_all(
     context: &Context,
     holders: &[String],
@@ -262,26 +263,59 @@ fn settle_all(
     count: &str,
     mut send: impl FnMut(&str, FilterRequest) -> Result<Value, Failure>,
 ) -> Result<(), Failure> {
-    let mut total = Value::Null;
-    holders::each(context, holders, |queue| {
-        let mut filter = body(selection);
-        // A redriven message may fail again and reach a queue that is visited later. An older host
-        // reports no start time, and would refuse this filter.
-        filter.failed_before = at(&total, "started").as_u64();
-        if let Some(max) = selection.filter.max {
-            let settled = at(&total, count).as_u64().unwrap_or_default();
-            match u64::from(max).saturating_sub(settled) {
-                0 => return Ok(()),
-                left => filter.max = u32::try_from(left).ok(),
+    let settled = |total: &Value| at(total, count).as_u64().unwrap_or_default();
+    let (mut total, mut due) = (Value::Null, holders.to_vec());
+    while !due.is_empty() {
+        let (before, mut unfinished, mut remainder) = (settled(&total), Vec::new(), json!({}));
+        holders::each(context, &due, |queue| {
+            let mut filter = body(selection);
+            // A redriven message may fail again and reach a queue that is visited later. An older
+            // host reports no start time, and would refuse this filter.
+            filter.failed_before = at(&total, "started").as_u64();
+            if let Some(max) = selection.filter.max {
+                match u64::from(max).saturating_sub(settled(&total)) {
+                    0 => return Ok(()),
+                    left => filter.max = u32::try_from(left).ok(),
+                }
             }
+            let mut answer = send(queue, filter)?;
+            if answer.get("held-back").is_some() {
+                unfinished.push(queue.to_owned());
+                holders::add(&mut remainder, take_remainder(&mut answer));
+            }
+            holders::add(&mut total, answer);
+            Ok(())
+        })?;
+        if settled(&total) == before && !unfinished.is_empty() {
+            let why = "an older dead letter of the same message group is on another queue; \
+                       redrive that one first, or omit --queue";
+            stayed(
+                context,
+                at(&remainder, "held-back").as_u64().unwrap_or_default(),
+                why,
+            );
+            holders::add(&mut total, remainder);
+            break;
         }
-        holders::add(&mut total, send(queue, filter)?);
-        Ok(())
-    })?;
+        due = unfinished;
+    }
     match context.screen.is_json() {
         true => context.screen.json(&total),
         false => Ok(()),
     }
+}
+
+/// Removes and returns a response's counts of the messages that were left on the queue, which the
+/// next visit to that queue would count again.
+fn take_remainder(answer: &mut Value) -> Value {
+    let mut remainder = json!({});
+    for name in ["stayed", "held-back", "skipped-expired", "skipped-resent"] {
+        if let Some(count) = answer.as_object_mut().and_then(|it| it.remove(name)) {
+            remainder[name] = count;
+        }
+    }
+    answer["stayed"] = 0.into();
+    remainder
 }
 
 fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failure> {
@@ -339,7 +373,9 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     }
     stayed(
         context,
-        result.stayed,
+        result
+            .stayed
+            .saturating_sub(result.held_back.unwrap_or_default()),
         "their original queue was deleted or is being cleared, or they are in flight. Messages \
          that were not permitted need --reason not-permitted, and messages that may repeat a \
          database transaction must be selected by id",

@@ -37,11 +37,7 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Resul
 
 /// Fails if the `url` setting suggests that the user means another host than the one whose data
 /// directory the command would use. `is_local` is whether that URL is a loopback address.
-fn refuse_other_host(
-    config: &Config,
-    is_local: bool,
-    is_revoke: bool,
-) -> Result<(), Failure> {
+fn refuse_other_host(config: &Config, is_local: bool, is_revoke: bool) -> Result<(), Failure> {
     let origin = |name: &str| {
         let found = config.all().iter().find(|it| it.setting.name == name);
         found.map_or(Origin::Default, |it| it.origin.clone())

@@ -107,6 +107,9 @@ pub struct DeadLettersDone {
     /// message is in flight or was `not-permitted`, or if its source queue is deleted or being
     /// cleared.
     pub stayed: u64,
+    /// The part of `stayed` that waits for an older dead letter of the same message group, which is
+    /// on another queue.
+    pub held_back: u64,
     /// The number of dead letters that a redrive skipped because they have expired.
     pub expired: u64,
     /// The number of dead letters that a redrive skipped because they were resent.
@@ -168,6 +171,7 @@ impl DeadLetters<'_> {
     /// - Its reason is `not-permitted`, and the filter does not select it by reason or id.
     /// - A redrive could repeat its database transaction, and the filter does not select it by id.
     /// - It is marked as expired or resent, and the filter does not include such messages.
+    /// - The filter also selects an older dead letter of its message group on another queue.
     ///
     /// # Errors
     /// `unknown-queue`, `plugin-loading`, or a failed write.
@@ -180,7 +184,8 @@ impl DeadLetters<'_> {
         plugins
             .handlers_current(self.origins(queue, filter))
             .await?;
-        let mut origins = BTreeSet::new();
+        let elsewhere = self.oldest_elsewhere(queue, filter).await?;
+        let (mut origins, mut held_back) = (BTreeSet::new(), 0);
         let settled = self.settle_dead_letters(queue, filter, |message, record| {
             if filter.ids.is_empty() && self.evades_inbox(message, record) {
                 return None;
@@ -189,6 +194,11 @@ impl DeadLetters<'_> {
             let routed = || Some(self.shared.route(&record.queue).ok()?.queue);
             let origin = local.or_else(|| record.queue.is_remote().then(routed)?)?;
             if is_being_cleared(&origin) || !filter.frees(record) {
+                return None;
+            }
+            let oldest = group_of(message, record).and_then(|group| elsewhere.get(&group));
+            if oldest.is_some_and(|oldest| *oldest < message.header.id.sequence) {
+                held_back += 1;
                 return None;
             }
             if !origins.contains(&record.queue) {
@@ -201,6 +211,7 @@ impl DeadLetters<'_> {
             })
         });
         let mut answer = settled.await?;
+        answer.held_back = held_back;
         // The messages have moved, so report success even if the scheduler does not reply.
         let handlers = plugins.handlers(Some(origins)).await.unwrap_or_default();
         for (name, plugin) in handlers.plugins {
@@ -240,7 +251,61 @@ impl DeadLetters<'_> {
         }
         let selection = self.select_dead_letters(queue, filter).await?;
         let selected = selection.oldest.into_values();
-        Ok(selected.map(|(_, origin)| origin).collect())
+        Ok(selected.map(|(_, origin, _)| origin).collect())
+    }
+
+    /// Returns, for each message group that a redrive of `queue` selects, the oldest dead letter
+    /// that the same filter would redrive from the dead-letter queue or another backout queue.
+    async fn oldest_elsewhere(
+        self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+    ) -> Result<BTreeMap<MessageGroup, Sequence>, ApiError> {
+        let mut others = self.backout_queues();
+        others.insert(QueueName::dead_letter());
+        others.retain(|other| other != queue && self.shared.depth(other) > 0);
+        let mut oldest = BTreeMap::new();
+        if others.is_empty() {
+            return Ok(oldest);
+        }
+        let selection = self.select_dead_letters(queue, filter).await?;
+        let groups: BTreeSet<MessageGroup> = (selection.oldest.into_values())
+            .filter_map(|(_, origin, group)| Some((origin, group?)))
+            .collect();
+        if groups.is_empty() {
+            return Ok(oldest);
+        }
+        for other in &others {
+            let mut cursor = None;
+            for _ in 0..MAX_BULK_PAGES {
+                let page = self.handle.bulk_page(other, cursor)?;
+                for browsed in &page.messages {
+                    let group = self.redriven_group(browsed, filter);
+                    if let Some(group) = group.filter(|group| groups.contains(group)) {
+                        let sequence = browsed.message.header.id.sequence;
+                        let known = oldest.entry(group).or_insert(sequence);
+                        *known = sequence.min(*known);
+                    }
+                }
+                cursor = page.next;
+                if cursor.is_none() {
+                    break;
+                }
+                self.handle.give_way().await?;
+            }
+        }
+        Ok(oldest)
+    }
+
+    /// Returns the message group of a dead letter that a redrive with this filter would move.
+    fn redriven_group(self, browsed: &Browsed, filter: &DeadLetterFilter) -> Option<MessageGroup> {
+        let message = &browsed.message;
+        let record = message.dead_letter.as_deref()?;
+        let is_redriven = filter.wants(browsed)
+            && filter.frees(record)
+            && !filter.skips(record)
+            && !(filter.ids.is_empty() && self.evades_inbox(message, record));
+        group_of(message, record).filter(|_| is_redriven)
     }
 
     /// Selects the oldest dead letters that match the filter. The store returns messages in
@@ -258,7 +323,7 @@ impl DeadLetters<'_> {
             for Browsed { message, .. } in page.messages.iter().filter(|it| filter.wants(it)) {
                 let record = message.dead_letter.as_deref();
                 if let Some(record) = record.filter(|_| !meanwhile.covers(record)) {
-                    selection.add(message.header.id, record, filter);
+                    selection.add(message, record, filter);
                 }
             }
             cursor = page.next;
@@ -301,7 +366,7 @@ impl DeadLetters<'_> {
         let began = self.shared.now();
         let Selection { oldest, mut answer } = self.select_dead_letters(queue, filter).await?;
         answer.started = self.shared.to_wall(began);
-        let ids = Vec::from_iter(oldest.into_values().map(|(id, _)| id));
+        let ids = Vec::from_iter(oldest.into_values().map(|(id, ..)| id));
         for (index, ids) in ids.chunks(BULK_PAGE).enumerate() {
             let settle = async {
                 if index > 0 {
@@ -331,20 +396,30 @@ impl DeadLetters<'_> {
     }
 }
 
+/// A source queue and the name of a message group on that queue.
+type MessageGroup = (QueueName, String);
+
+fn group_of(message: &Message, record: &DeadLetter) -> Option<MessageGroup> {
+    let name = message.header.group.clone()?;
+    Some((record.queue.clone(), name))
+}
+
 /// The dead letters that a redrive or discard will settle.
 #[derive(Default)]
 struct Selection {
-    /// At most [`MAX_REDRIVE`] messages, each with the queue that it came from.
-    oldest: BTreeMap<Sequence, (MessageId, QueueName)>,
+    /// At most [`MAX_REDRIVE`] messages, each with the queue that it came from and its group.
+    oldest: BTreeMap<Sequence, (MessageId, QueueName, Option<String>)>,
     /// The result that will be returned to the caller, with the counts of skipped dead letters.
     answer: DeadLettersDone,
 }
 
 impl Selection {
-    fn add(&mut self, id: MessageId, record: &DeadLetter, filter: &DeadLetterFilter) {
+    fn add(&mut self, message: &Message, record: &DeadLetter, filter: &DeadLetterFilter) {
         // Skipped messages do not count toward `max`, or they could hide all later messages.
         if !filter.skips(record) {
-            self.oldest.insert(id.sequence, (id, record.queue.clone()));
+            let (id, group) = (message.header.id, message.header.group.clone());
+            self.oldest
+                .insert(id.sequence, (id, record.queue.clone(), group));
             if self.oldest.len() > filter.max() {
                 self.oldest.pop_last();
             }

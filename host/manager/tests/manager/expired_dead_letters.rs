@@ -54,6 +54,32 @@ fn an_expired_dead_letter_stays_and_is_redriven_only_when_asked() {
 }
 
 #[test]
+fn a_group_whose_dead_letters_are_on_two_queues_is_redriven_in_order() {
+    let mut rig = Rig::new();
+    rig.define("failed", &[("trigger", "none")]);
+    rig.plugin("q", &[], &[("q", &[])]);
+    for (body, holder) in [("1", DEAD), ("2", "failed"), ("3", DEAD)] {
+        rig.define("q", &[("backout-queue", holder)]);
+        let options = PutOptions {
+            group: Some("g".to_owned()),
+            ..PutOptions::default()
+        };
+        rig.put_with("q", body, options);
+        rig.run(|_| CallEnd::Failed(Failure::Reject("no".to_owned())));
+    }
+    for (holder, wanted) in [
+        ("failed", (0, 1)),
+        (DEAD, (1, 1)),
+        ("failed", (1, 0)),
+        (DEAD, (1, 0)),
+    ] {
+        let result = redrive(&mut rig, holder, false);
+        assert_eq!((result.done, result.held_back), wanted, "{holder}");
+    }
+    assert_eq!(rig.run_all(), ["1", "2", "3"]);
+}
+
+#[test]
 fn the_handler_of_a_backout_queue_does_not_get_an_expired_dead_letter() {
     let mut rig = Rig::new();
     rig.plugin("second", &[], &[("second", &[("trigger-control", "off")])]);

@@ -76,6 +76,7 @@ async fn redrive_messages(
         redriven: done.done,
         started: Some(done.started),
         stayed: done.stayed,
+        held_back: Some(done.held_back).filter(|count| *count > 0),
         skipped_expired: Some(done.expired).filter(|count| *count > 0),
         skipped_resent: Some(done.resent).filter(|count| *count > 0),
         compiling: done.compiling,
