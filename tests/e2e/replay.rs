@@ -143,7 +143,7 @@ fn another_version_cures_ends_otherwise_or_diverges() {
     // The host's grants hold until a manifest is named.
     let report = desk.replay(&with("echo")[1..], "other-end");
     says(&report["replayed"], "no grant to put");
-    says(&report["notes"], "grants.put; see --manifest");
+    says(&report["notes"], "grants.put; pass --manifest");
     let manifest = ["--manifest", sample("echo").manifest.unwrap()];
     let cured = desk.run(&[&with("echo")[..], &manifest].concat(), 0);
     says(&cured, "cured: task");

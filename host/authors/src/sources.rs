@@ -46,9 +46,9 @@ impl Project {
     pub(crate) fn warn_if_stale(&self, screen: &Screen) {
         if let (Some(build), Some(source)) = (&self.build, self.newer_source()) {
             screen.say(&format!(
-                "warning: \"{}\" is newer than the component that is tested; in the project's \
+                "warning: \"{file}\" is newer than the component that is tested; in the project's \
                  folder run: {build}",
-                source.display()
+                file = source.display()
             ));
         }
     }

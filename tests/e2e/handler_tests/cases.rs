@@ -139,9 +139,9 @@ fn faults_of_cases_are_told_at_once() {
     assert!(made.expect("mkfifo runs").success());
     let told = [
         "no case was run",
-        "\"messages[0]\" has a bad reply-to",
-        "\"messages[0]\" has a bad field: \"priority\" is 12",
-        "\"messages[0]\" has a bad field: \"group\" has 0 bytes",
+        "\"messages[0]\" has an invalid reply-to",
+        "\"messages[0]\" has an invalid field: \"priority\" is 12",
+        "\"messages[0]\" has an invalid field: \"group\" has 0 bytes",
         "\"messages[1]\" has more than one of text, base64",
         "\"trigger\"",
         "it is not a regular file",

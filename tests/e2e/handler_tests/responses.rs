@@ -68,8 +68,10 @@ fn recorded_http_needs_no_server_and_a_different_request_fails_the_case() {
     case.input(&[&get, &format!("{post} times=2")]);
     case.test(&["--bless"]).is(1, &["(nothing more)"]);
     case.input(&[&get]);
-    case.test(&["--bless"])
-        .is(1, &["did not make this request", "/echo"]);
+    case.test(&["--bless"]).is(
+        1,
+        &["lists a request that the handler did not make", "/echo"],
+    );
 
     let by_hand = json!({"http": [{"request": "GET {{any}}/hello", "status": 503, "json": [1]}]});
     case.cases.write("one/responses.json", &by_hand.to_string());

@@ -49,10 +49,10 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
         return screen.json(&answer);
     }
     let what = match &made.style {
-        Some(style) => format!("a handler of {style} style: {}", made.why),
+        Some(style) => format!("a {style}-style handler: {}", made.why),
         None => format!(
-            "the result is a component, but not a handler that a host can call: {}",
-            made.why
+            "the result is a component, but not a handler that a host can call: {reason}",
+            reason = made.why
         ),
     };
     let size = format_bytes(size);
@@ -139,8 +139,8 @@ fn refuse_overwriting(out: &Path, source: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "\"{}\" is an input file and would be overwritten; name another file with --out",
-        out.display()
+        "\"{file}\" is an input file and would be overwritten; name another file with --out",
+        file = out.display()
     );
     Err(Failure::new(Exit::Refused, message))
 }

@@ -105,9 +105,9 @@ pub fn run(screen: &Screen, args: &NewArgs) -> Result<(), Failure> {
         }));
     }
     let made = format!(
-        "created \"{}\", a handler project in {}; next steps:",
-        folder.display(),
-        template.lang
+        "created \"{folder}\", a handler project in {language}; next steps:",
+        folder = folder.display(),
+        language = template.lang
     );
     screen.line(&made)?;
     for command in &next {
@@ -158,9 +158,9 @@ fn name_fault(name: &str) -> Option<String> {
     // Most programs would take such a file name for an option, or hide the file.
     if name.starts_with('-') || name.starts_with('.') {
         return Some(format!(
-            "plugin name \"{name}\" begins with {:?}, which is awkward at the start of a file \
-             name; begin with a letter or a digit [invalid-name]",
-            &name[..1]
+            "plugin name \"{name}\" begins with {character:?}, which would make its file hidden or \
+             look like an option; begin with a letter or a digit [invalid-name]",
+            character = &name[..1]
         ));
     }
     // The name of the handler's output queue must be valid too.
@@ -179,9 +179,9 @@ fn language_fault(lang: &str) -> String {
         .and_then(templates::find)
         .map(|template| format!("; did you mean \"{}\"?", template.lang));
     format!(
-        "language \"{lang}\" has no template; use one of {}{}",
-        words.join(", "),
-        meant.unwrap_or_default()
+        "language \"{lang}\" has no template; use one of {languages}{suggestion}",
+        languages = words.join(", "),
+        suggestion = meant.unwrap_or_default()
     )
 }
 

@@ -253,8 +253,8 @@ impl<'a> ActiveRun<'a> {
                 }
                 if self.begun.elapsed() > MAX_RUN {
                     let text = format!(
-                        "queue \"{}\" is still busy after an hour; giving up",
-                        self.queue
+                        "queue \"{queue}\" is still busy after an hour; giving up",
+                        queue = self.queue
                     );
                     return Err(Failure::new(Exit::Failed, text));
                 }

@@ -87,8 +87,8 @@ impl InputBody {
         let path = folder.join(file);
         let bytes = whole_file(&path, MAX_FILE).map_err(|error| {
             format!(
-                "refers to the file \"{}\", which cannot be read ({error})",
-                path.display()
+                "refers to the file \"{file}\", which cannot be read ({error})",
+                file = path.display()
             )
         })?;
         Ok(Bytes::from(bytes))

@@ -277,7 +277,7 @@ fn unwritable(path: &Path, error: &std::io::Error) -> Failure {
 pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
     let shown = folder.display();
     if !folder.is_dir() {
-        let message = format!("\"{shown}\" is not a folder; name a folder with an {INPUT}");
+        let message = format!("\"{shown}\" is not a folder; name a folder that contains {INPUT}");
         return Err(Failure::new(Exit::NotFound, message));
     }
     let mut found = Vec::new();
@@ -286,7 +286,8 @@ pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
         Failure::new(Exit::Failed, message)
     })?;
     if found.is_empty() {
-        let message = format!("\"{shown}\" has no test case; create a subfolder with an {INPUT}");
+        let message =
+            format!("\"{shown}\" has no test case; create a subfolder that contains {INPUT}");
         return Err(Failure::new(Exit::NotFound, message));
     }
     found.sort();
@@ -350,7 +351,7 @@ fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<T, Vec<String>> 
     let value: Value =
         serde_json::from_str(&text).map_err(|error| fault(format!("is not JSON: {error}")))?;
     let read: T = serde_json::from_value(value.clone())
-        .map_err(|error| fault(format!("is not a case: {error}")))?;
+        .map_err(|error| fault(format!("is not a valid test case file: {error}")))?;
     let again = serde_json::to_value(&read).expect("what was read can be written");
     let mut unknown = Vec::new();
     unknown_names("", &value, &again, &mut unknown);

@@ -147,8 +147,8 @@ fn retry_with_enough_fuel(
     let mut lines = Vec::new();
     if failed && (after.puts.len() > known.puts.len() || after.state != known.state) {
         lines.push(format!(
-            "with a fuel limit of {}, the handler fails but part of its work is committed",
-            format_number(low)
+            "with a fuel limit of {limit}, the handler fails but part of its work is committed",
+            limit = format_number(low)
         ));
     }
     running.set_fuel(enough)?;

@@ -274,7 +274,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
     let mut faults = Vec::new();
     let reply_to = fields.reply_to.as_deref().map(QueueName::new);
     let reply_to = reply_to.transpose().unwrap_or_else(|error| {
-        faults.push(format!("has a bad reply-to: {error}"));
+        faults.push(format!("has an invalid reply-to: {error}"));
         None
     });
     let properties = properties(&fields.properties).unwrap_or_else(|text| {
@@ -301,7 +301,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
     faults.extend(
         found
             .iter()
-            .map(|fault| format!("has a bad field: {fault}")),
+            .map(|fault| format!("has an invalid field: {fault}")),
     );
     if faults.is_empty() {
         Ok(options)

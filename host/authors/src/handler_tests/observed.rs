@@ -249,8 +249,9 @@ impl Observed {
             .filter(|record| record.reason == DeadLetterReason::HopLimit)
             .map(|record| {
                 format!(
-                    "a put to queue \"{}\" became a dead letter: {} [hop-limit]",
-                    record.queue, record.detail
+                    "a put to queue \"{queue}\" became a dead letter: {reason} [hop-limit]",
+                    queue = record.queue,
+                    reason = record.detail
                 )
             })
             .collect()

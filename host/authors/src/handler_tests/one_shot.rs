@@ -262,7 +262,8 @@ fn set(fields: &mut Fields, name: &str, value: String) -> Result<(), String> {
         name => {
             let Some(property) = name.strip_prefix("property ") else {
                 return Err(
-                    "is not known; use the message fields that \"oncue put\" accepts".to_owned(),
+                    "is not a known field; use the message fields that \"oncue put\" accepts"
+                        .to_owned(),
                 );
             };
             add_property(&mut fields.properties, property, value);

@@ -69,17 +69,18 @@ fn notes(profile: &Profile) -> Vec<String> {
     // Generated adapters have no names even in a component that was not stripped.
     if unnamed > 0.5 {
         notes.push(format!(
-            "the component has no function names for {:.0}% of the fuel, so indexes are shown; \
-             build it without stripping the name section (in Rust, strip = \"debuginfo\")",
-            100.0 * unnamed
+            "the component has no function names for {percent:.0}% of the fuel, so indexes are \
+             shown; build it without stripping the name section (in Rust, strip = \"debuginfo\")",
+            percent = 100.0 * unnamed
         ));
     }
     if profile.truncated_fuel > 0 {
         notes.push(format!(
-            "{:.1}% of the fuel was used at a depth of {} calls or more, so the totals that \
-             include called functions may be too low; each function's own fuel is still correct",
-            100.0 * share(profile, profile.truncated_fuel),
-            Profile::MAX_FRAMES
+            "{percent:.1}% of the fuel was used at a depth of {depth} calls or more, so the totals \
+             that include called functions may be too low; each function's own fuel is still \
+             correct",
+            percent = 100.0 * share(profile, profile.truncated_fuel),
+            depth = Profile::MAX_FRAMES
         ));
     }
     notes

@@ -52,8 +52,8 @@ impl Subject {
                 .build
                 .unwrap_or_else(|| "your build command".to_owned());
             let message = format!(
-                "\"{}\" is not built; in the project's folder run: {build}",
-                project.component.display()
+                "\"{component}\" is not built; in the project's folder run: {build}",
+                component = project.component.display()
             );
             return Err(Failure::new(Exit::NotFound, message));
         }
@@ -187,8 +187,8 @@ fn run_case(
         (Some(expected), false) => expected.clone(),
         (None, false) => {
             plain.wrong = vec![format!(
-                "\"{}\" does not exist; create it with --bless, then review it",
-                case.folder.join(case::EXPECTED).display()
+                "\"{file}\" does not exist; create it with --bless, then review it",
+                file = case.folder.join(case::EXPECTED).display()
             )];
             return Ok((vec![plain], false));
         }

@@ -96,8 +96,8 @@ fn nothing_half_done(rig: &Rig<'_>, injection: &Injection) -> Result<(), Vec<Str
         .iter()
         .map(|put| {
             format!(
-                "a put was committed although its unit of work failed: {}",
-                shown(put)
+                "a put was committed although its unit of work failed: {put}",
+                put = shown(put)
             )
         })
         .collect();

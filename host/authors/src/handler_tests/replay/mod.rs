@@ -89,8 +89,10 @@ pub fn run(
         let reason = match new.style.works_the_queue() == old.style.works_the_queue() {
             true => error.0,
             false => format!(
-                "its handler uses the \"{}\" style; use a component with the recorded \"{}\" style",
-                new.style, old.style
+                "its handler uses the \"{style}\" style; use a component with the recorded \
+                 \"{recorded_style}\" style",
+                style = new.style,
+                recorded_style = old.style
             ),
         };
         let file = plugin.component.display();
@@ -129,7 +131,8 @@ fn input_notes(args: &ReplayArgs, changes: &[&str]) -> impl Iterator<Item = Stri
     let manifest = (!changes.is_empty()).then(|| match args.manifest {
         Some(_) => format!("taken from the manifest: {changes}"),
         None => format!(
-            "the replay uses recorded values instead of the manifest's: {changes}; see --manifest"
+            "the replay uses recorded values instead of the manifest's: {changes}; pass --manifest \
+             to use the manifest's values"
         ),
     });
     let state = (!args.state.is_empty()).then_some(

@@ -123,7 +123,7 @@ impl Report {
 
     pub(super) fn show(&self, screen: &Screen) -> Result<(), Failure> {
         if screen.is_json() {
-            return screen.json(&serde_json::to_value(self).context("write the report")?);
+            return screen.json(&serde_json::to_value(self).context("cannot write the report")?);
         }
         let (task, queue) = (self.task, &self.queue);
         let (verdict, meaning) = match self.verdict {
@@ -160,7 +160,7 @@ impl Report {
     fn facts(&self) -> Vec<(&'static str, String)> {
         let (old, new) = (&self.recorded.digest, &self.replayed.digest);
         let version = match old == new {
-            true => format!("{new:.12}, the one that failed"),
+            true => format!("{new:.12}, the version that failed"),
             false => format!("{new:.12} ({}) in place of {old:.12}", self.component),
         };
         let mut facts = vec![

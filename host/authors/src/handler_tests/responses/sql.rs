@@ -95,8 +95,9 @@ impl Outside {
         };
         exchange.result().unwrap_or_else(|| {
             let problem = format!(
-                "{RESPONSES}: a row for {} has an invalid value, or not one for each column",
-                request.head()
+                "{RESPONSES}: a row for {statement} has an invalid value or the wrong number of \
+                 columns",
+                statement = request.head()
             );
             self.sql.report(problem.clone());
             Err(SqlError::Other(problem))

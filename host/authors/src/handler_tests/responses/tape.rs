@@ -117,8 +117,8 @@ impl<E: Exchange> Tape<E> {
         if state.recorded_bytes > MAX_BYTES {
             drop(state);
             return self.report(format!(
-                "the responses exceed {MAX_BYTES} bytes at {}; record a smaller case",
-                cut_line(&exchange.head(), MAX_SHOWN)
+                "the responses exceed {MAX_BYTES} bytes at {request}; record a smaller case",
+                request = cut_line(&exchange.head(), MAX_SHOWN)
             ));
         }
         let message = state.message;
@@ -164,8 +164,9 @@ impl<E: Exchange> Tape<E> {
         self.report(format!("  recorded  {nearest}"));
         self.report(format!("  got       {}", describe(request)));
         self.report(format!(
-            "  if the request is right, record it with {}; write {ANY} for a part that varies",
-            E::HOW_TO_RECORD
+            "  if the request is correct, record its response with {command}; use {ANY} as a \
+             wildcard for parts that vary",
+            command = E::HOW_TO_RECORD
         ));
         None
     }
@@ -187,7 +188,7 @@ impl<E: Exchange> Tape<E> {
         let unused = state.entries.iter().filter(|entry| !entry.is_used);
         let lines = unused.filter(|_| !self.is_live()).map(|entry| {
             let request = describe(&entry.exchange);
-            format!("the handler did not make this request in {RESPONSES}: {request}")
+            format!("{RESPONSES} lists a request that the handler did not make: {request}")
         });
         lines.take(MAX_PROBLEMS).collect()
     }
