@@ -62,7 +62,7 @@ async function story({ open, shoot }) {
   await page.getByLabel("Content type").fill("text/plain");
   await page.getByLabel("Properties, one NAME=VALUE per line").fill("customer=Zoë\nlane=7");
   await page.getByRole("button", { name: "Put", exact: true }).click();
-  await shows(page, "is on \"orders\"");
+  await shows(page, "was put to \"orders\"");
   await page.goto(`${url}/dead-letters`);
   await page.getByRole("row", { name: /trapped/ }).first().waitFor();
   await shoot(page, "story-3-dead-letters");
@@ -199,7 +199,7 @@ async function withoutScript({ open }) {
   await page.getByRole("link", { name: "Put a message" }).click();
   await page.getByLabel("Body", { exact: true }).fill("plain");
   await page.getByRole("button", { name: "Put", exact: true }).click();
-  await shows(page, "is on \"audit.events\"");
+  await shows(page, "was put to \"audit.events\"");
 }
 
 /** Two pages of one queue: what is done on one is seen on the other, and only then. */

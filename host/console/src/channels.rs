@@ -97,8 +97,8 @@ pub(super) async fn stop(viewer: Viewer, name: Named, _form: Form) -> PageResult
     let done = viewer.channels().stop(&name?.0).await;
     let notice = done.map(|it| {
         format!(
-            "Channel \"{}\" is stopped. Its messages stay on the transmission queue.",
-            it.name
+            "Channel \"{name}\" is stopped. Its messages stay on the transmission queue.",
+            name = it.name
         )
     });
     Ok(back(&viewer, PATH, notice.map_err(Into::into)))

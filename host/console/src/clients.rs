@@ -118,7 +118,9 @@ pub(super) async fn cancel(
 ) -> PageResult {
     let ConsumerPath(id) = id?;
     let done = viewer.consumers().cancel(ConsumerId(id)).await;
-    let done = done.map(|()| format!("Consumer {id} is cancelled. It keeps its messages."));
+    let done = done.map(|()| {
+        format!("Consumer {id} is cancelled. Its unacknowledged messages are not requeued.")
+    });
     Ok(back(
         &viewer,
         return_path(&form, PATH),

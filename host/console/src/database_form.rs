@@ -76,7 +76,7 @@ impl Draft {
             Editor::new(frame, format!("Alter {}", view.name), action)
         } else {
             let mut editor = Editor::new(frame, "New database".to_owned(), "/databases/define");
-            let hint = "The name by which grants refer to the database.";
+            let hint = "The name that a handler's grants.database refers to.";
             let field = Field::new(NAME, String::new(), hint, form);
             editor.fields.push(field);
             editor

@@ -51,8 +51,10 @@ pub(super) async fn ping(
 ) -> PageResult {
     let notice = viewer.databases().ping(&name?.0).await.map(|ping| {
         format!(
-            "Database \"{}\" responded in {} ms, with version {}.",
-            ping.name, ping.round_trip, ping.version
+            "Database \"{name}\" responded in {millis} ms, with version {version}.",
+            name = ping.name,
+            millis = ping.round_trip,
+            version = ping.version
         )
     });
     Ok(back(&viewer, PATH, notice.map_err(Into::into)))

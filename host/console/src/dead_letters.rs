@@ -335,10 +335,10 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
     let stayed = match done.stayed.saturating_sub(done.held_back) {
         0 => String::new(),
         stayed => format!(
-            " {} could not be processed, because the source queue is missing or being cleared, \
-             or a task or consumer is using them. A message that may repeat a database \
+            " {count} could not be processed, because the source queue is missing or being \
+             cleared, or a task or consumer is using them. A message that may repeat a database \
              transaction must be redriven by itself.",
-            format::number(stayed)
+            count = format::number(stayed)
         ),
     };
     let held_back = match done.held_back {
@@ -399,7 +399,7 @@ pub(super) async fn export(viewer: Viewer, params: Params) -> PageResult {
     let name = format!("attachment; filename=\"{}.jsonl\"", asked.queue);
     let waiter = viewer.waiter()?;
     tokio::spawn(async move {
-        let stopping = || Problem::new(Code::Draining, "this host is stopping; export again");
+        let stopping = || Problem::new(Code::Draining, "this host is stopping; retry the export");
         let written = tokio::select! {
             written = write(&viewer, &reader, &asked, &sender) => written,
             interrupted = waiter.interrupted() => match interrupted {
@@ -409,7 +409,10 @@ pub(super) async fn export(viewer: Viewer, params: Params) -> PageResult {
             () = sender.closed() => Ok(()),
         };
         if let Err(error) = written {
-            tracing::warn!("an export of dead letters failed: {}", error.text());
+            tracing::warn!(
+                "an export of dead letters failed: {error}",
+                error = error.text()
+            );
             // Aborting the response makes the browser report a failed download.
             let error = std::io::Error::other(error.text().to_owned());
             let _ = sender.send(Err(error)).await;

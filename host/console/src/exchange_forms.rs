@@ -32,7 +32,8 @@ pub(super) fn pairs(text: &str) -> Result<Vec<(String, String)>, PageError> {
     });
     let pairs: Option<Vec<_>> = pairs.collect();
     pairs.filter(|it| it.len() <= MAX_PAIRS).ok_or_else(|| {
-        let detail = format!("a list cannot be read; write up to {MAX_PAIRS} lines of name=value");
+        let detail =
+            format!("a list in the form is invalid; write up to {MAX_PAIRS} lines of name=value");
         Problem::new(Code::InvalidParameter, detail).into()
     })
 }
@@ -64,7 +65,7 @@ pub(super) async fn define(viewer: Viewer, form: Form) -> PageResult {
     let patch = Raw::Table(fields.map(|(name, raw)| (name.to_owned(), raw)).into());
     let exists = viewer.exchanges().show(&name).is_ok();
     let done = if exists && form.is_on("new") {
-        let detail = format!("exchange \"{name}\" already exists; alter it here");
+        let detail = format!("exchange \"{name}\" already exists; you can alter it on this page");
         Err(ApiError::new(Code::ExchangeMismatch, detail))
     } else {
         viewer.exchanges().patch(&name, &patch).await
@@ -150,7 +151,7 @@ pub(super) async fn publish(viewer: Viewer, form: Form) -> PageResult {
         };
         let queues = viewer.exchanges().publish_counted(publish, false).await?;
         Ok::<_, PageError>(format!(
-            "The message is on {}.",
+            "The message was published to {}.",
             format::of(queues.into(), "queue")
         ))
     };

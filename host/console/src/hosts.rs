@@ -28,10 +28,10 @@ impl HostsPage {
 
     fn state(host: &HostView) -> String {
         match (host.role, &host.trouble) {
-            (HostRole::Owner, _) => "runs the queues".to_owned(),
+            (HostRole::Owner, _) => "serves the queues".to_owned(),
             (HostRole::Follower, None) => "can take over".to_owned(),
             (HostRole::Follower, Some(why)) => format!("cannot take over: {why}"),
-            (HostRole::Silent, _) => format!("not heard for {}", format::age(host.heard_age)),
+            (HostRole::Silent, _) => format!("no contact for {}", format::age(host.heard_age)),
         }
     }
 

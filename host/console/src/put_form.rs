@@ -173,7 +173,7 @@ pub(super) async fn put(repeatable: Option<Extension<Repeatable>>, it: OnQueue) 
                             Ok(done),
                         ));
                     }
-                    let done = format!("Message {id} is on \"{}\".", it.queue);
+                    let done = format!("Message {id} was put to \"{}\".", it.queue);
                     return Ok(it.back::<PageError>(Ok(done)));
                 }
                 Err(error) => (Vec::new(), PageError::from(error)),
@@ -268,8 +268,9 @@ fn from_hex(text: &str) -> Result<Vec<u8>, String> {
         digits.push(digit.ok_or_else(|| {
             let shown = c.escape_debug();
             format!(
-                "has '{shown}' at position {}; write each byte as two hex digits (0-9, a-f)",
-                at + 1
+                "has '{shown}' at position {position}; write each byte as two hex digits (0-9, \
+                 a-f)",
+                position = at + 1
             )
         })?);
     }

@@ -108,17 +108,17 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
     let error = match send_form(&it, id).await {
         Ok((to, copy)) if form.get("remove").is_some() => {
             let notice = format!(
-                "The copy {} was put to \"{}\", and the original was removed.",
-                copy.id, to
+                "The copy {id} was put to \"{to}\", and the original was removed.",
+                id = copy.id
             );
             return Ok(back(viewer, &format!("/queues/{queue}"), Ok(notice)));
         }
         Ok((to, copy)) => {
             let put = format!("The copy {} was put to \"{}\"", copy.id, to);
             let notice = if copy.repeated {
-                format!("Nothing was sent now. {put} earlier. {SENT_BEFORE}.")
+                format!("No new copy was sent. {put} earlier. {SENT_BEFORE}.")
             } else {
-                format!("{put}. This is the original.")
+                format!("{put}. This page shows the original.")
             };
             return Ok(back(
                 viewer,

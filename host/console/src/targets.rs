@@ -22,8 +22,8 @@ async fn act(viewer: &Viewer, name: Named, action: CircuitAction) -> PageResult 
     let notice = done.map(|target| {
         if target.is_open() {
             format!(
-                "The next available message will be used to probe \"{}\".",
-                target.name
+                "The next available message will be used to probe \"{target}\".",
+                target = target.name
             )
         } else {
             format!("The circuit of \"{}\" is closed.", target.name)

@@ -41,7 +41,7 @@ impl WorkersPage {
 
     fn absence(worker: &WorkerView) -> String {
         match worker.heard_age {
-            Some(age) => format!("not heard for {}", format::age(age)),
+            Some(age) => format!("no contact for {}", format::age(age)),
             None => "not connected".to_owned(),
         }
     }

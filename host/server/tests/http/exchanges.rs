@@ -268,7 +268,7 @@ async fn the_console_draws_bindings_and_shows_a_route() {
         .has("[unroutable]");
     act(&server, "/exchanges/publish", "name=%3Cb%3E&key=k&body=x")
         .await
-        .has("is on 1 queue");
+        .has("was published to 1 queue");
     get(&server, "/queues/archive")
         .await
         .is(200)

@@ -189,10 +189,10 @@ async fn a_form_that_has_sent_its_copy_says_that_it_sends_no_other() {
     let path = format!("/queues/q/messages/{id}/resend");
     console::act(&server, &path, "to=r&key=k")
         .await
-        .has_not("Nothing was sent");
+        .has_not("No new copy was sent");
     console::act(&server, &path, "to=r&key=k&properties=a%3D2")
         .await
-        .has("Nothing was sent");
+        .has("No new copy was sent");
     let form = format!("to=r&key=k&body=y&csrf={}", console::token(&server).await);
     console::post(&server, &path, &form)
         .await
