@@ -258,7 +258,7 @@ fn other_machines_are_listened_to_with_tokens_and_tls_only() {
         let complaint = start_open(&home, flags).err().expect("refused");
         assert!(complaint.contains(part), "{complaint}");
         assert!(
-            complaint.contains("refuses to listen on 0.0.0.0"),
+            complaint.contains("refusing to listen on 0.0.0.0"),
             "{complaint}"
         );
     };

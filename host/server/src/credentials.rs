@@ -20,7 +20,8 @@ const MAX_TOKEN: usize = 256;
 /// the request also carries the session's CSRF header.
 pub(crate) fn credential(headers: &HeaderMap, needs_csrf: bool, is_secure: bool) -> Credential<'_> {
     if headers.contains_key(header::AUTHORIZATION) {
-        let malformed = "the authorization header is not \"Bearer\" and a token of this host";
+        let malformed = "the authorization header is invalid; send \"Bearer\" followed by a token \
+                         of this host";
         return bearer(headers).map_or(Credential::Missing(malformed), Credential::Token);
     }
     let Some(id) = session_id(headers, is_secure) else {

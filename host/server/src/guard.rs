@@ -352,8 +352,8 @@ async fn not_found(request: Request) -> Response {
         return Problem::new(Code::NotFound, detail).into_page();
     }
     let detail = format!(
-        "path \"{}\" does not exist; see /openapi.json",
-        path.escape_debug()
+        "path \"{path}\" does not exist; see /openapi.json",
+        path = path.escape_debug()
     );
     Problem::new(Code::NotFound, detail).into_response()
 }
@@ -363,8 +363,8 @@ async fn method_not_allowed(request: Request) -> Problem {
     let (method, path) = (request.method(), request.uri().path());
     let path: String = path.chars().take(200).collect();
     let detail = format!(
-        "path \"{}\" has no method {method}; see the allow header or /openapi.json",
-        path.escape_debug()
+        "path \"{path}\" does not support method {method}; see the Allow header or /openapi.json",
+        path = path.escape_debug()
     );
     Problem::new(Code::MethodNotAllowed, detail)
 }

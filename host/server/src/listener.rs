@@ -36,7 +36,7 @@ const OTHER_PROTOCOL: &[u8] = b"PRI ";
 /// The error for a listen address that other machines could reach without tokens and TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "refuses to listen on {address}, where other machines could reach it: {missing}, or use \
+    "refusing to listen on {address}, which other machines can reach, because {missing}, or use \
      127.0.0.1 [invalid-configuration]"
 )]
 pub struct AddressRefused {
@@ -148,7 +148,11 @@ where
     let protocol = Protocol {
         alpn: b"http/1.1",
         rejected_preface: OTHER_PROTOCOL,
-        refusal_when_full: response("the host has no free connection", "max-connections").await,
+        refusal_when_full: response(
+            "the host has reached its connection limit",
+            "max-connections",
+        )
+        .await,
         refusal_per_address: response(
             "this address has too many connections",
             "connections-per-address",
@@ -258,11 +262,11 @@ mod tests {
         check("127.3.2.1:0", Ok(()));
         check("[::1]:7373", Ok(()));
         check("[::ffff:127.0.0.1]:7373", Ok(()));
-        let sentence = "refuses to listen on 0.0.0.0:7373, where other machines could reach it: \
-                        no token is required; create one with \"oncue token create\", or use \
-                        127.0.0.1";
+        let sentence = "refusing to listen on 0.0.0.0:7373, which other machines can reach, \
+                        because no token is required; create one with \"oncue token create\", \
+                        or use 127.0.0.1";
         check("0.0.0.0:7373", Err(sentence));
-        check("10.0.0.1:7373", Err("refuses to listen on 10.0.0.1:7373"));
-        check("[::]:7373", Err("refuses to listen on [::]:7373"));
+        check("10.0.0.1:7373", Err("refusing to listen on 10.0.0.1:7373"));
+        check("[::]:7373", Err("refusing to listen on [::]:7373"));
     }
 }

@@ -17,7 +17,7 @@ fn the_amqp_listener_is_off_by_default_and_needs_tokens_for_other_machines() {
     let home = Dirs::new();
     let open = home.try_start(&["--amqp-listen", "0.0.0.0:0"], &[]);
     let complaint = open.err().unwrap();
-    assert!(complaint.contains("refuses to listen"), "{complaint}");
+    assert!(complaint.contains("refusing to listen"), "{complaint}");
     assert!(
         !home
             .start_with(&["--volatile"], &[])

@@ -84,11 +84,11 @@ fn a_token_is_known_and_what_is_none_is_refused() {
         Some(&format!("Bearer {good}x")),
         "is not known to this host",
     );
-    refused(&access, Some("Bearer "), "is not \"Bearer\"");
-    refused(&access, Some(&format!("Basic {good}")), "is not \"Bearer\"");
-    refused(&access, Some(&good), "is not \"Bearer\"");
+    refused(&access, Some("Bearer "), "header is invalid");
+    refused(&access, Some(&format!("Basic {good}")), "header is invalid");
+    refused(&access, Some(&good), "header is invalid");
     let long = format!("Bearer {}", "x".repeat(MAX_TOKEN + 1));
-    refused(&access, Some(&long), "is not \"Bearer\"");
+    refused(&access, Some(&long), "header is invalid");
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl Clients {
             ),
             (
                 "amqp_connections_blocked",
-                "Connections that may not publish now",
+                "Connections that are blocked from publishing",
                 blocked,
             ),
             ("amqp_channels", "Open AMQP channels", channels),
@@ -57,7 +57,7 @@ impl Clients {
             ),
             (
                 "consumer_memory_bytes",
-                "Memory charged to consumers",
+                "Memory attributed to consumers",
                 totals.bytes,
             ),
         ] {
@@ -88,10 +88,10 @@ impl Clients {
         let by_reason = |value: fn(&Discarded) -> u64| {
             (self.discarded.iter()).map(move |it| (it.reason.as_str(), value(it)))
         };
-        let help = "Messages that declared queues deleted unacknowledged";
+        let help = "Messages dropped without an acknowledgement from client-declared queues";
         let dropped = by_reason(|it| it.dropped);
         page.counters("oncue_declared_messages_dropped", help, "reason", dropped)?;
-        let help = "Messages that declared queues passed to a dead-letter exchange";
+        let help = "Messages sent from client-declared queues to a dead-letter exchange";
         let passed = by_reason(|it| it.dead_lettered);
         page.counters(
             "oncue_declared_messages_dead_lettered",

@@ -214,7 +214,7 @@ impl HostPage {
         page.gauge("oncue_triggers_pending", help, state.pending)?;
         let help = "Messages that are eligible to fire their queue's trigger";
         page.gauge("oncue_trigger_messages_counted", help, state.counted)?;
-        let help = "Messages that can fire the trigger and have no task starting for them yet";
+        let help = "Messages eligible to fire the trigger for which no task is starting yet";
         page.gauge("oncue_triggers_owed", help, state.owed)
     }
 

@@ -171,7 +171,7 @@ impl QueuesPage {
             ),
             (
                 "triggers_owed",
-                "Messages that can fire the trigger and have no task starting for them yet",
+                "Messages eligible to fire the trigger for which no task is starting yet",
                 |q| q.owed,
             ),
             ("trigger_pending", "1 while a trigger is in progress", |q| {

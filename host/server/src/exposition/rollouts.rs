@@ -14,7 +14,7 @@ type Counter = (&'static str, &'static str, fn(&VersionView) -> f64);
 const COUNTERS: [Counter; 4] = [
     (
         "oncue_rollout_calls",
-        "Handler calls of a plugin version for its share of a rollout's messages",
+        "Handler calls made by each plugin version during a rollout",
         |version| (version.handled + version.failed) as f64,
     ),
     (

@@ -26,7 +26,7 @@ const GAUGES: [Family; 6] = [
     ),
     (
         "oncue_worker_troubles",
-        "Refused plugins and failing starts",
+        "Problems on a worker: rejected plugins and failing task starts",
         |it| it.troubles.len() as u64,
     ),
 ];

@@ -204,7 +204,8 @@ fn too_large(length: Option<u64>, limit: usize, options: &ServerOptions) -> Prob
         ""
     };
     let limit = format_bytes(limit as u64);
-    let detail = format!("the body{length} exceeds the limit of {limit}; send less{hint}");
+    let detail =
+        format!("the body{length} exceeds the limit of {limit}; send a smaller body{hint}");
     Problem::new(Code::BodyTooLarge, detail)
 }
 

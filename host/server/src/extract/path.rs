@@ -109,7 +109,7 @@ macro_rules! number_path {
 
             async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
                 let number = parameter(parts, state, $parameter).await?.parse().map(Self);
-                let message = "is not a whole number; copy it from the list";
+                let message = "is not a whole number; use an id from the corresponding list";
                 number.map_err(|_not_a_number| invalid($parameter, message))
             }
         }
@@ -243,7 +243,7 @@ impl<S: Send + Sync> FromRequestParts<S> for TaskPath {
         read.map_err(|_not_a_number| {
             invalid(
                 "task",
-                "is not a whole number; copy it from the list of tasks",
+                "is not a whole number; use an id from the list of tasks",
             )
         })
     }

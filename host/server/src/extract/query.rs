@@ -28,8 +28,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
             .map_err(|error| Problem::new(Code::InvalidParameter, format!("the query: {error}")))?;
         if pairs.len() > MAX_PARAMETERS {
             let detail = format!(
-                "the query has {} parameters; the limit is {MAX_PARAMETERS}",
-                pairs.len()
+                "the query has {count} parameters; the limit is {MAX_PARAMETERS}",
+                count = pairs.len()
             );
             return Err(Problem::new(Code::InvalidParameter, detail));
         }

@@ -81,7 +81,7 @@ impl Front {
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {
                     attempts.doubt.get_or_insert(began);
-                    "the store's owner could not tell whether the request was carried out"
+                    "the store's owner could not determine whether the request was carried out"
                         .to_owned()
                 }
                 Outcome::Answered(response)

@@ -86,9 +86,9 @@ impl Front {
     pub(super) fn check_tokens(&self, owner: &Process, greeting: Greeting) -> Result<(), String> {
         if self.options.security.access.is_enforced() && !greeting.has_tokens {
             return Err(format!(
-                "this host requires tokens but host \"{}\" does not; give all hosts the same \
+                "this host requires tokens but host \"{owner}\" does not; give all hosts the same \
                  auth setting",
-                owner.identity.name
+                owner = owner.identity.name
             ));
         }
         Ok(())
@@ -219,7 +219,7 @@ impl Front {
 
 fn not_serving(owner: &Process) -> String {
     format!(
-        "host \"{}\" is changing its role, or has lost its database connection",
-        owner.identity.name
+        "host \"{owner}\" is changing its role, or has lost its database connection",
+        owner = owner.identity.name
     )
 }

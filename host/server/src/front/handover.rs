@@ -134,7 +134,7 @@ impl Front {
                         .as_deref()
                         .unwrap_or("its copy of the store is behind");
                     let why = match roster.is_alive(row) {
-                        false => "it is silent",
+                        false => "it has stopped sending heartbeats",
                         true if roster.is_too_old(host) => "its version is too old; upgrade it",
                         true => trouble,
                     };

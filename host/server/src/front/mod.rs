@@ -322,7 +322,9 @@ impl Front {
             Role::Waiting(why) => {
                 format!("this host does not know which host owns the store: {why}")
             }
-            Role::Following { owner, .. } => format!("this host follows \"{}\"", owner.name),
+            Role::Following { owner, .. } => {
+                format!("this host is a follower of \"{}\"", owner.name)
+            }
             Role::Owning if self.member.is_confirmed() => "the owner is changing".to_owned(),
             Role::Owning => "the database has not confirmed this host as the owner".to_owned(),
         }

@@ -51,7 +51,7 @@ impl HomeLink for Relay {
                 .and_then(|id| id.to_str().ok()?.parse().ok())
                 .ok_or_else(|| {
                     Forward::new(None, &home, &parts)
-                        .unknown("the remote manager's response has no message id")
+                        .unknown("the remote queue manager's response has no message id")
                 })?;
             Ok(PutAnswer {
                 id,
@@ -164,7 +164,7 @@ impl<'a> Forward<'a> {
         let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;
         let peers = self
             .peers
-            .ok_or_else(|| self.not_done("this host cannot connect to other managers"))?;
+            .ok_or_else(|| self.not_done("this host cannot connect to other queue managers"))?;
         let reach = peers
             .reach(&self.to.manager, channel)
             .await
@@ -191,8 +191,8 @@ impl<'a> Forward<'a> {
             .await
             .unwrap_or_else(|_late| {
                 Err(this.unknown(format!(
-                    "the remote manager's response is more than {} overdue",
-                    format_millis(channel.timeout)
+                    "the remote queue manager's response is more than {timeout} overdue",
+                    timeout = format_millis(channel.timeout)
                 )))
             })
     }
@@ -248,9 +248,9 @@ impl<'a> Forward<'a> {
         }
         if status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE {
             let detail = format!(
-                "the request has too many headers to be forwarded to \"{}\"; send properties in \
-                 the one header oncue-properties",
-                self.to.manager
+                "the request has too many headers to be forwarded to \"{manager}\"; send all \
+                 properties in a single oncue-properties header",
+                manager = self.to.manager
             );
             return Err(Problem::new(Code::InvalidMessage, detail));
         }
@@ -278,17 +278,22 @@ impl<'a> Forward<'a> {
                 ),
             ),
             // Unchanged, these errors would seem to be about the client or this host.
-            Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => self.not_done(
-                format!("the remote manager refuses this manager's channel: {detail}"),
-            ),
+            Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => {
+                self.not_done(format!(
+                    "the remote queue manager refuses the channel from this queue manager: {detail}"
+                ))
+            }
             Code::StoreMoved | Code::Draining | Code::Starting => self.not_done(detail),
             Code::TooManyRequests | Code::RateLimited | Code::BodyTooLarge => Problem::new(
                 code,
-                format!("the home \"{home}\" rejected this manager's channel: {detail}"),
+                format!("home queue manager \"{home}\" rejected the forwarded request: {detail}"),
             ),
             Code::UnknownQueue => Problem::new(
                 Code::HomeDisputed,
-                format!("queue \"{queue}\" is not defined at its home \"{home}\"; define it there"),
+                format!(
+                    "queue \"{queue}\" is not defined at its home queue manager \"{home}\"; define \
+                     it there"
+                ),
             ),
             _ => Problem::from(ApiError {
                 faults: faults

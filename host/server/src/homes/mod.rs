@@ -182,8 +182,8 @@ pub(crate) async fn explain(
     let home = &home.manager;
     let silent = |_late| {
         Err(format!(
-            "queue \"{}\": its home manager \"{home}\" does not respond",
-            own.queue
+            "queue \"{queue}\": its home queue manager \"{home}\" does not respond",
+            queue = own.queue
         ))
     };
     let body = match answer.unwrap_or_else(silent) {

@@ -94,7 +94,7 @@ async fn add_binding(
     post, path = "/v1/bindings/remove", tag = "exchanges",
     request_body = BindingRequest,
     responses(
-        (status = 200, description = "The binding is gone", body = BindingChanged),
+        (status = 200, description = "The binding was removed", body = BindingChanged),
         Common, WithBody, Conflict, Unprocessable
     )
 )]

@@ -223,8 +223,8 @@ async fn ping_channel(
     params(("sender" = String, Path, description = "A queue manager that sends to this one")),
     responses(
         (status = 200,
-            description = "The sender. The next token that sends under its name becomes the only \
-             one allowed to",
+            description = "The released sender. Its name will be bound to the next token that \
+                           sends under that name",
             body = SenderView),
         Common, Absent, Conflict
     )

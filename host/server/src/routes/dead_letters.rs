@@ -158,13 +158,13 @@ fn ids(raw: &Raw) -> Result<Vec<MessageId>, String> {
     }
     if list.len() > MAX_IDS {
         return Err(format!(
-            "has {} ids; send at most {MAX_IDS} per request",
-            list.len()
+            "has {count} ids; send at most {MAX_IDS} per request",
+            count = list.len()
         ));
     }
     let read = |raw: &Raw| {
         let id = text(raw)?.parse();
-        id.map_err(|_error| format!("has {}, which is not a message id", shown(raw)))
+        id.map_err(|_error| format!("has {value}, which is not a message id", value = shown(raw)))
     };
     list.iter().map(read).collect()
 }

@@ -191,8 +191,8 @@ fn read<N: PartialEq, P, E: std::fmt::Display>(
 ) {
     let Raw::Table(definitions) = table else {
         let message = format!(
-            "is {}; use an object that maps names to definitions",
-            shown(table)
+            "is {value}; use an object that maps names to definitions",
+            value = shown(table)
         );
         faults.push(Fault::new(kind, message));
         return;

@@ -100,7 +100,8 @@ async fn show_exchange(
     delete, path = "/v1/exchanges/{exchange}", tag = "exchanges",
     params(
         ("exchange" = String, Path, description = "The exchange"),
-        ("force" = Option<bool>, Query, description = "Deletes it together with its bindings")
+        ("force" = Option<bool>, Query, description = "Deletes the exchange together with its \
+                                                       bindings")
     ),
     responses((status = 204, description = "Deleted"), Common, Absent, Conflict)
 )]
@@ -215,7 +216,8 @@ async fn trace_route(
             "key" => key = routing_key(value)?,
             _ => {
                 let packed = HeaderValue::try_from(text(value)?);
-                properties = unpack(&packed.map_err(|_| "has a control character; encode it")?)?;
+                properties =
+                    unpack(&packed.map_err(|_| "has a control character; percent-encode it")?)?;
             }
         }
         Ok(())

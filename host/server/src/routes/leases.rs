@@ -85,7 +85,7 @@ async fn get_messages(
     refuse_headers(
         &headers,
         |field| GET_PARAMETERS.contains(&field) || field == "group",
-        "a get takes wait, max, lease, id and correlation-id in the query",
+        "pass wait, max, lease, id and correlation-id as query parameters",
     )?;
     let request = read_get(queue.clone(), &query)?;
     let is_forwarded = crate::homes::is_forwarded(&headers);
@@ -170,8 +170,8 @@ fn read_get(queue: QueueName, query: &Query) -> RouteResult<GetRequest> {
                 if waits_too_long {
                     let most = format_millis(MAX_WAIT);
                     return Err(format!(
-                        "is {}; use at most {most}, and get again",
-                        shown(value)
+                        "is {value}; use at most {most}, and repeat the get to wait longer",
+                        value = shown(value)
                     ));
                 }
             }
@@ -179,10 +179,12 @@ fn read_get(queue: QueueName, query: &Query) -> RouteResult<GetRequest> {
             "lease" => request.lease = lease(value)?,
             "id" => {
                 let id = text(value)?.parse();
-                request.id =
-                    Some(id.map_err(|_error| {
-                        format!("is {}, which is not a message id", shown(value))
-                    })?);
+                request.id = Some(id.map_err(|_error| {
+                    format!(
+                        "is {value}, which is not a message id",
+                        value = shown(value)
+                    )
+                })?);
             }
             _ => request.correlation_id = Some(text(value)?.to_owned()),
         }

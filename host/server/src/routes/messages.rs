@@ -150,7 +150,10 @@ pub(crate) async fn put_to(
     }];
     let answers = session.messages().put_here(puts, repeatable).await?;
     let [answer] = answers.as_slice() else {
-        tracing::error!("one put was answered {} times", answers.len());
+        tracing::error!(
+            "a single put returned {} results instead of one",
+            answers.len()
+        );
         return Err(Problem::internal());
     };
     put_response(queue, answer).ok_or_else(Problem::internal)
@@ -185,9 +188,8 @@ pub(crate) fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let content_type = content_type.unwrap_or_default();
     if is_type(content_type, BATCH) {
-        let detail = format!(
-            "content-type is \"{BATCH}\"; send events one by one, or put them by POST /v1/units"
-        );
+        let detail =
+            format!("content-type is \"{BATCH}\"; send events one by one, or use POST /v1/units");
         return Err(Problem::new(Code::UnsupportedMediaType, detail));
     }
     Ok(is_type(content_type, STRUCTURED))

@@ -134,8 +134,8 @@ async fn promote_plugin(
 fn read_wait(value: &Raw, wait: &mut Option<Millis>) -> Result<(), String> {
     if *wait.insert(millis(value)?) > MAX_LOAD_WAIT {
         return Err(format!(
-            "is too long; the maximum wait is {}",
-            format_millis(MAX_LOAD_WAIT)
+            "is too long; the maximum wait is {limit}",
+            limit = format_millis(MAX_LOAD_WAIT)
         ));
     }
     Ok(())

@@ -78,7 +78,7 @@ async fn resend_message(
     fields: Fields,
 ) -> RouteResult<(StatusCode, Json<Resent>)> {
     let remove = query.single("remove", boolean)?.unwrap_or(false);
-    refuse_headers(&headers, |_| true, "give it as a field of the JSON")?;
+    refuse_headers(&headers, |_| true, "pass it as a field of the JSON body")?;
     let invalid = |faults| Problem::with_faults(Code::InvalidMessage, faults);
     let key = put::from_headers(&headers)
         .map_err(invalid)?

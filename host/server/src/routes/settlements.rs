@@ -96,7 +96,7 @@ async fn reject_lease(
         description = "The caller's trace context. Each message's span gets a link to it")),
     request_body = SettlementSchema,
     responses(
-        (status = 200, description = "Everything is durable", body = UnitAnswerJson),
+        (status = 200, description = "All settlements and puts are durable", body = UnitAnswerJson),
         Common, Absent, Conflict, Full, WithBody
     )
 )]
@@ -107,7 +107,7 @@ async fn settle_leases(
     fields: Fields,
 ) -> RouteResult<Json<UnitAnswerJson>> {
     query.nothing()?;
-    refuse_headers(&headers, |_| true, "give it as a field of each put")?;
+    refuse_headers(&headers, |_| true, "pass it as a JSON field of each put")?;
     let read = fields.parse(|raw| {
         settlement::read(&raw).map_err(|faults| Problem::with_faults(Code::InvalidJson, faults))
     });

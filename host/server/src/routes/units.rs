@@ -42,7 +42,7 @@ async fn put_unit(
     fields: Fields,
 ) -> RouteResult<(StatusCode, Json<UnitAnswerJson>)> {
     query.nothing()?;
-    refuse_headers(&headers, |_| true, "give it as a field of each put")?;
+    refuse_headers(&headers, |_| true, "pass it as a JSON field of each put")?;
     let puts = fields.parse(move |raw| {
         unit::read(&raw)
             .and_then(|puts| unit::with_key(puts, &headers))

@@ -381,7 +381,7 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
             let kept = body.bytes.len();
             let size = body.size;
             notes.push(format!(
-                "{what} has {size} bytes, the first {kept} were kept"
+                "{what} has {size} bytes, but only the first {kept} were kept"
             ));
         }
     };
@@ -395,12 +395,15 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
     }
     for kept in &unit.replies {
         cut(
-            format!("the answer of queue \"{}\"", kept.queue),
+            format!("the reply from queue \"{}\"", kept.queue),
             &kept.body,
         );
     }
     for kept in &unit.puts {
-        cut(format!("an undone put to \"{}\"", kept.queue), &kept.body);
+        cut(
+            format!("a rolled-back put to \"{}\"", kept.queue),
+            &kept.body,
+        );
     }
     for kept in &unit.messages {
         let (id, count) = (kept.header.id, kept.attempts.backout_count);
@@ -413,8 +416,8 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
     }
     if unit.not_kept > 0 {
         notes.push(format!(
-            "the test case omits {} more messages, puts or state keys",
-            unit.not_kept
+            "the test case omits {count} more messages, puts or state keys",
+            count = unit.not_kept
         ));
     }
     if unit.messages.is_empty() {

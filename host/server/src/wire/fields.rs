@@ -42,7 +42,10 @@ impl Faults {
     /// Returns all recorded errors.
     pub(crate) fn finish<T>(mut self, value: T) -> Result<T, Vec<Fault>> {
         if self.unlisted > 0 {
-            let message = format!("has {} more errors; correct these first", self.unlisted);
+            let message = format!(
+                "has {count} more errors; correct these first",
+                count = self.unlisted
+            );
             self.list.push(Fault::new("request", message));
         }
         if self.list.is_empty() {
@@ -93,9 +96,9 @@ pub(crate) fn known_fields<'a>(
 /// Returns the error message for an unknown field, with a suggestion.
 pub(crate) fn unknown(name: &str, known: &[&'static str]) -> String {
     match nearest(name, known.iter().copied()) {
-        Some(meant) => format!("is not known here; did you mean \"{meant}\"?"),
-        None if known.is_empty() => "is not known here; remove it".to_owned(),
-        None => format!("is not known here; use {}", known.join(", ")),
+        Some(meant) => format!("is not recognized; did you mean \"{meant}\"?"),
+        None if known.is_empty() => "is not recognized; remove it".to_owned(),
+        None => format!("is not recognized; use {}", known.join(", ")),
     }
 }
 
@@ -136,7 +139,12 @@ pub(crate) fn integer<T: TryFrom<u64>>(raw: &Raw, min: u64, max: u64) -> Result<
     number
         .filter(|number| (min..=max).contains(number))
         .and_then(|number| T::try_from(number).ok())
-        .ok_or_else(|| format!("is {}; use a whole number from {min} to {max}", shown(raw)))
+        .ok_or_else(|| {
+            format!(
+                "is {value}; use a whole number from {min} to {max}",
+                value = shown(raw)
+            )
+        })
 }
 
 /// Reads `true` or `false`.
@@ -242,9 +250,9 @@ mod tests {
         assert_eq!(
             texts,
             [
-                "\"puts.0.dely\" is not known here; did you mean \"delay\"?",
+                "\"puts.0.dely\" is not recognized; did you mean \"delay\"?",
                 "\"puts.0.delay\" is given twice; remove one",
-                "\"puts.0.zzz\" is not known here; use delay, reason",
+                "\"puts.0.zzz\" is not recognized; use delay, reason",
             ]
         );
     }

@@ -167,8 +167,8 @@ pub(crate) fn read(raw: &Raw) -> Result<(Vec<ExportedLetter>, String), Vec<Fault
     let list = fields.required("messages", |raw| match raw {
         Raw::List(list) if list.len() <= MAX_LETTERS => Ok(list),
         _ => Err(format!(
-            "is {}; use a list of at most {MAX_LETTERS}",
-            shown(raw)
+            "is {value}; use a list of at most {MAX_LETTERS}",
+            value = shown(raw)
         )),
     });
     let known = [OWN_FIELDS, PUT_FIELDS, IGNORED].concat();

@@ -102,7 +102,7 @@ impl<'a> MessageFields<'a> {
 pub(super) fn set_body(body: &mut Option<Bytes>, field: &str, raw: &Raw) -> Result<(), String> {
     if body.replace(Bytes::new()).is_some() {
         return Err(
-            "is given together with the other form of the body; use only body or body-base64"
+            "is given together with the other form of the body; use either body or body-base64"
                 .to_owned(),
         );
     }

@@ -67,8 +67,8 @@ impl Paging {
         };
         let place = cursor::open(list, given).and_then(read);
         place.map(Some).ok_or_else(|| {
-            let detail = "the cursor was not issued for this list; start again without it, \
-                          and change nothing but \"max\" from page to page";
+            let detail = "the cursor was not issued for this list; start again without a cursor, \
+                          and change no parameter except \"max\" between pages";
             Problem::new(Code::InvalidCursor, detail)
         })
     }

@@ -99,7 +99,10 @@ pub(crate) fn set_properties(
     faults: &mut Faults,
 ) {
     let Raw::Table(entries) = raw else {
-        faults.add(path, format!("is {}; use an object of strings", shown(raw)));
+        faults.add(
+            path,
+            format!("is {value}; use an object of strings", value = shown(raw)),
+        );
         return;
     };
     for (name, value) in entries {
@@ -111,7 +114,8 @@ pub(crate) fn set_properties(
             let Some(left) = room.checked_sub(name.len() + size_of::<(String, String)>()) else {
                 faults.add(
                     path,
-                    "are too many for one request; send fewer properties, or use shorter names",
+                    "exceed the size limit for one request; send fewer properties, or use shorter \
+                     names",
                 );
                 return;
             };
@@ -258,8 +262,11 @@ fn unknown_header(name: &str) -> String {
         .strip_prefix(header::PREFIX)
         .filter(|bare| names.iter().any(|n| n == bare));
     match bare.or_else(|| nearest(name, names.iter().map(String::as_str))) {
-        Some(meant) => format!("is not a header of a put; did you mean \"{meant}\"?"),
-        None => format!("is not a header of a put; use {}", names.join(", ")),
+        Some(meant) => format!("is not a valid header for a put; did you mean \"{meant}\"?"),
+        None => format!(
+            "is not a valid header for a put; use {headers}",
+            headers = names.join(", ")
+        ),
     }
 }
 
@@ -368,9 +375,10 @@ mod tests {
             "\"oncue-expiry\" is \"10\", which has no unit",
             "\"oncue-group\" is given twice",
             "\"oncue-id\" is set by the queue manager",
-            "\"oncue-idempotency-key\" is not a header of a put; did you mean \"idempotency-key\"?",
+            "\"oncue-idempotency-key\" is not a valid header for a put; did you mean \
+             \"idempotency-key\"?",
             "\"oncue-priority\" is \"12\"; use a whole number from 0 to 9",
-            "\"oncue-prority\" is not a header of a put; did you mean \"oncue-priority\"?",
+            "\"oncue-prority\" is not a valid header for a put; did you mean \"oncue-priority\"?",
             "\"oncue-put-time\" is only valid in responses",
             "\"oncue-reply-to\" is \"a b\", which has ' ' at position 2",
         ];

@@ -89,7 +89,7 @@ pub(crate) fn with_key(
     if key.is_empty() || given.next().is_some() {
         return Err(vec![Fault::new(
             NAME,
-            "is empty or given twice; give one key",
+            "is empty or given twice; send exactly one non-empty key",
         )]);
     }
     let digest = STANDARD.encode(Sha256::digest(key.as_bytes()));
@@ -160,11 +160,11 @@ mod tests {
                 {"queue":"a","properties":{"p":1,"q":["x",2]}}
             ],"x":1}"#,
             Err(&[
-                "\"x\" is not known here",
+                "\"x\" is not recognized",
                 "\"puts.0.queue\" is \"a b\", which has ' ' at position 2",
                 "\"puts.0.priority\" is 12; use a whole number from 0 to 9",
                 "\"puts.0.body\" is 5; use a string",
-                "\"puts.1.quue\" is not known here; did you mean \"queue\"?",
+                "\"puts.1.quue\" is not recognized; did you mean \"queue\"?",
                 "\"puts.1.body-base64\" is given together with the other form",
                 "\"puts.1.queue\" is missing",
                 "\"puts.2\" is 7; use an object",

@@ -188,7 +188,8 @@ fn config_error(url: &str, error: &LinkError) -> Option<(Code, String)> {
     let (fact, _) = Code::split(message);
     let code = *Code::ALL.iter().find(|known| known.as_str() == code)?;
     let no_route = || {
-        let why = format!("{url} has no route for workers; upgrade that host, or check the URL");
+        let why =
+            format!("{url} has no API endpoint for workers; upgrade that host, or check the URL");
         (Code::NotFound, why)
     };
     Some(match code {

@@ -63,9 +63,9 @@ async fn expired_revoked_malformed_and_unknown_tokens_are_refused() {
             "Bearer oncue_unknown".to_owned(),
             "is not known to this host",
         ),
-        ("Basic b25jdWU6b25jdWU=".to_owned(), "is not \"Bearer\""),
-        ("Bearer".to_owned(), "is not \"Bearer\""),
-        (format!("Bearer {}", "x".repeat(5_000)), "is not \"Bearer\""),
+        ("Basic b25jdWU6b25jdWU=".to_owned(), "header is invalid"),
+        ("Bearer".to_owned(), "header is invalid"),
+        (format!("Bearer {}", "x".repeat(5_000)), "header is invalid"),
     ] {
         let headers = [("authorization", authorization.as_str())];
         let answered = server.call("GET", "/v1/status", &headers, "").await;

@@ -51,7 +51,7 @@ async fn a_body_full_of_faults_gets_a_short_answer() {
             "POST",
             "/v1/units",
             with(json!(vec![""; 200])),
-            "too many for one request",
+            "exceed the size limit for one request",
         ),
     ] {
         let answered = server.json(method, path, body).await;
