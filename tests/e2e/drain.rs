@@ -41,7 +41,7 @@ fn a_drain_of_the_host_waits_for_its_task_and_outlives_a_restart() {
     says(host, "drain hos", 3, "[unknown-machine]");
     says(host, "drain host --undo", 0, "back in service");
     says(host, "workers", 0, "eu, gpu");
-    says(host, "config show --labels worker", 2, "built in");
+    says(host, "config show --labels worker", 2, "built-in label");
 }
 
 #[test]

@@ -102,7 +102,7 @@ impl Bound {
         let (stop, stopping) = oneshot::channel();
         let shutdown = async { stopping.await.unwrap_or_default() };
         let serving = self.server.listen(self.listener, router, shutdown);
-        let serving = serving.context("set up the AMQP listener")?;
+        let serving = serving.context("cannot set up the AMQP listener")?;
         let task = tokio::spawn(oncue_manager::panics::essential(serving));
         Ok(Running { stop, task })
     }

@@ -123,7 +123,7 @@ fn capacity(config: &Config, folder: &Path, sandbox: &Sandbox) -> Resources {
     if raised.memory > wanted.memory {
         let memory = format_bytes(raised.memory);
         tracing::warn!(
-            "memory for tasks is raised to {memory}, so that one task with default limits fits"
+            "raising the memory for tasks to {memory}, the minimum for one task with default limits"
         );
     }
     raised

@@ -46,18 +46,18 @@ pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     let (store, restoring) = (data.join(STORE), data.join(RESTORING));
     if restoring.exists() && !store.exists() {
         let message = format!(
-            "a restore into \"{}\" has not finished; wait for it, run `oncue restore` again, or \
-             remove \"{}\" to begin with empty queues",
-            data.display(),
-            restoring.display()
+            "a restore into \"{directory}\" has not finished; wait for it, run `oncue restore` \
+             again, or remove \"{partial}\" to begin with empty queues",
+            directory = data.display(),
+            partial = restoring.display()
         );
         return Err(Failure::coded(Code::RestoreUnfinished, message));
     }
     if data.join(COPY).exists() && !store.exists() {
         let message = format!(
-            "data directory \"{}\" holds a copy of a shared store; start its host with --store, \
-             or name another --data-dir",
-            data.display()
+            "data directory \"{directory}\" holds a copy of a shared store; start its host with \
+             --store, or name another --data-dir",
+            directory = data.display()
         );
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
@@ -83,9 +83,10 @@ pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
         return Ok(());
     }
     let fact = format!(
-        "data directory \"{}\" previously had a store, but \"{}\" is missing or empty",
-        data.display(),
-        store.display()
+        "data directory \"{directory}\" previously had a store, but \"{store}\" is missing or \
+         empty",
+        directory = data.display(),
+        store = store.display()
     );
     if config.is_on("accept-loss") {
         tracing::warn!("{fact}; starting with empty queues, because accept-loss is on");
@@ -119,9 +120,9 @@ pub fn record_store(data: &Path) {
 pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
     if data.join(STORE).exists() {
         let message = format!(
-            "data directory \"{}\" holds a local store; name another --data-dir, and move the \
-             messages with `oncue backup` and `oncue restore`",
-            data.display()
+            "data directory \"{directory}\" holds a local store; name another --data-dir, and move \
+             the messages with `oncue backup` and `oncue restore`",
+            directory = data.display()
         );
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
@@ -134,8 +135,8 @@ pub fn refuse_copy(data: &Path, cure: &str) -> Result<(), Failure> {
     let copy = data.join(COPY);
     if copy.exists() && !data.join(STORE).exists() {
         let message = format!(
-            "\"{}\" is only a copy of a shared store; {cure}",
-            copy.display()
+            "\"{directory}\" is only a copy of a shared store; {cure}",
+            directory = copy.display()
         );
         return Err(Failure::new(Exit::Refused, message));
     }

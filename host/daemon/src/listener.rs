@@ -63,7 +63,9 @@ pub(crate) fn bind(
 }
 
 pub fn address_of(listener: &TcpListener) -> Result<SocketAddr, Failure> {
-    Ok(listener.local_addr().context("read the listen address")?)
+    Ok(listener
+        .local_addr()
+        .context("cannot read the listen address")?)
 }
 
 /// Serves HTTP for a host with a local store, until the returned sender is dropped.
@@ -167,7 +169,7 @@ pub fn server_result(ended: Result<io::Result<Stopped>, JoinError>) -> Result<()
         )),
         Err(error) => Err(Failure::new(
             Exit::Failed,
-            format!("the listener died: {error}"),
+            format!("the listener task ended unexpectedly: {error}"),
         )),
     }
 }

@@ -72,7 +72,7 @@ pub fn start(config: &Config) -> Result<Log, Failure> {
         let replace = replacing(builder.reload_handle());
         (builder.try_init(), replace)
     };
-    started.map_err(|error| anyhow::anyhow!("start the log: {error}"))?;
+    started.map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))?;
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for sentence in crate::config::unknown_variables(names) {
         tracing::warn!("{sentence}");

@@ -53,10 +53,10 @@ fn write_error(is_json: bool, message: &str) {
 )]
 fn exit(is_json: bool) -> ! {
     let message = format!(
-        "exiting, because essential work on thread \"{}\" has panicked; restart the process and \
-         report this bug [{}]",
-        thread_name(),
-        Code::Internal
+        "exiting because a critical task panicked on thread \"{thread}\"; restart the process and \
+         report this bug [{code}]",
+        thread = thread_name(),
+        code = Code::Internal
     );
     write_error(is_json, &message);
     // Not an abort, which would count against the plugins that happen to be running.

@@ -47,9 +47,9 @@ pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
 pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failure> {
     let audit = Audit::open(data).map_err(|error| {
         let message = format!(
-            "audit log \"{}\" cannot be opened: {error}; check that its directory exists, is \
-             writable and has room",
-            data.join(oncue_access::audit::DIRECTORY).display()
+            "audit log \"{path}\" cannot be opened: {error}; check that its directory exists, is \
+             writable and has free space",
+            path = data.join(oncue_access::audit::DIRECTORY).display()
         );
         Failure::coded(Code::StoreStopped, message)
     })?;
@@ -100,8 +100,9 @@ fn warn_of_copies(files: [&str; 2]) {
         .find(|file| Path::new(file).starts_with(&copies))
     {
         tracing::warn!(
-            "\"{file}\" is a copy that systemd made at startup (LoadCredential): restart the \
-             service after a renewal, or name the original in tls-cert and tls-key"
+            "\"{file}\" is a copy that systemd made at startup (LoadCredential), so a renewed \
+             certificate is not picked up; restart the service after a renewal, or set tls-cert \
+             and tls-key to the original files"
         );
     }
 }

@@ -71,11 +71,11 @@ pub fn start_runtime() -> Result<(Runtime, Signals), Failure> {
         .enable_all()
         .thread_name("oncue-io")
         .build()
-        .context("start the I/O threads")?;
+        .context("cannot start the I/O threads")?;
     // Install the handlers first, so that a signal during startup leads to a clean shutdown.
     let signals = {
         let _entered = runtime.enter();
-        Signals::catch().context("catch signals")?
+        Signals::catch().context("cannot install signal handlers")?
     };
     Ok((runtime, signals))
 }

@@ -55,7 +55,12 @@ fn what_cannot_work_is_refused_with_a_cure_and_without_the_password() {
     }
 
     let (homes, [a]) = hosts::start(&url, &[LONG_LEASE, ["--log", "debug"]].concat());
-    refused(&home, &url, &["--host-name", "a"], "another --host-name");
+    refused(
+        &home,
+        &url,
+        &["--host-name", "a"],
+        "a different --host-name",
+    );
     refused(&homes[0], &url, &[], "store-in-use");
     assert!(!a.get("/v1/doctor").json().to_string().contains(PASSWORD));
     a.signal("TERM");

@@ -127,9 +127,9 @@ impl File {
             Ok(text) => Ok(Some(Self { path, text })),
             Err(error) => {
                 let message = format!(
-                    "settings file \"{}\" cannot be read: {error}; name another with --config \
+                    "settings file \"{file}\" cannot be read: {error}; name another with --config \
                      (/dev/null for none)",
-                    path.display()
+                    file = path.display()
                 );
                 Err(Failure::coded(Code::InvalidConfiguration, message))
             }

@@ -437,7 +437,9 @@ pub(super) fn read(kind: SettingKind, text: &str) -> Result<Value, String> {
 
 pub(super) fn read_labels(text: &str) -> Result<BTreeSet<Label>, String> {
     let read = |word| match word {
-        HOST | WORKER => Err(format!("\"{word}\" is built in, so remove it")),
+        HOST | WORKER => Err(format!(
+            "\"{word}\" is a built-in label and cannot be set; remove it"
+        )),
         _ => Label::new(word).map_err(|error| format!("a label {}", error.fact())),
     };
     let words = text.split(',').map(str::trim).filter(|it| !it.is_empty());

@@ -39,8 +39,8 @@ pub(super) fn check(config: &Config, handle: &Handle) -> Vec<Line> {
 fn name(setting: &str, in_force: &str) -> Option<Line> {
     if setting != in_force {
         let fact = format!(
-            "other queue managers already know this one as \"{in_force}\", so that name stays in \
-             effect"
+            "other queue managers already know this queue manager as \"{in_force}\", so that name \
+             stays in effect"
         );
         return Some(Line::warn("name", fact, "correct the setting \"name\""));
     }

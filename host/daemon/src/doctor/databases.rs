@@ -75,13 +75,13 @@ async fn unusable_grants(handle: &Handle, databases: &[DatabaseView]) -> Vec<Lin
                 ),
                 Some(view) if view.attributes.admits(&process.name) => continue,
                 Some(_) => (
-                    "does not admit that process",
+                    "does not allow that process",
                     "Add the process to the database's attribute \"processes\".",
                 ),
             };
             let fact = format!(
-                "process \"{}\" has a grant for it, but it {fault}",
-                process.name
+                "process \"{process}\" has a grant for this database, but the database {fault}",
+                process = process.name
             );
             lines.push(line(name, FindingState::Fail, fact, cure));
         }

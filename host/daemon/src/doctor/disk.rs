@@ -152,7 +152,9 @@ fn write_hint(error: &io::Error, free_inodes: Option<u64>) -> &'static str {
     match error.kind() {
         io::ErrorKind::StorageFull if free_inodes == Some(0) => NO_INODES,
         io::ErrorKind::StorageFull => "The disk is full: free some space.",
-        io::ErrorKind::QuotaExceeded => "The user's quota of space or inodes is used up: raise it.",
+        io::ErrorKind::QuotaExceeded => {
+            "Raise the user's disk quota, because its space or inodes are used up."
+        }
         io::ErrorKind::ReadOnlyFilesystem => {
             "Mount the file system writable, or choose another directory."
         }
@@ -169,13 +171,13 @@ fn judge_mode(name: &'static str, shown: &str, mode: u32, owner: u32) -> Line {
     let is_data = name.starts_with("data");
     if bits & 0o002 != 0 {
         let cure = if is_data {
-            format!("Any user can modify messages: chmod o-w \"{shown}\".")
+            format!("Any user can modify messages. Run: chmod o-w \"{shown}\".")
         } else {
-            format!("Any user can add code that the host runs: chmod o-w \"{shown}\".")
+            format!("Any user can add code that the host runs. Run: chmod o-w \"{shown}\".")
         };
         Line::fail(name, fact, cure)
     } else if is_data && bits & 0o005 != 0 {
-        let cure = format!("Any user can read messages: chmod o-rx \"{shown}\".");
+        let cure = format!("Any user can read messages. Run: chmod o-rx \"{shown}\".");
         Line::warn(name, fact, cure)
     } else {
         Line::ok(name, fact)
@@ -288,15 +290,15 @@ fn recorded_syncs(times: &Distribution) -> Syncs {
     let slowest = times.classes.iter().rposition(|syncs| *syncs > 0);
     let bound = slowest.and_then(|class| BOUNDS.get(class));
     let longest = match bound {
-        Some(bound) => format!("none above {}", short(Duration::from_micros(*bound))),
-        None => "some above a minute".to_owned(),
+        Some(bound) => format!("none longer than {}", short(Duration::from_micros(*bound))),
+        None => "some longer than a minute".to_owned(),
     };
     let count = format_number(count);
     Syncs {
         usual,
         fact: format!(
-            "{count} syncs since the host started, {} on average, {longest}",
-            short(usual)
+            "{count} syncs since the host started, {average} on average, {longest}",
+            average = short(usual)
         ),
     }
 }
@@ -362,9 +364,10 @@ fn judge_watching(
     Line::ok(
         NAME,
         format!(
-            "plugin file changes are reported (inotify: {} instances, {} watches per user)",
-            shown(instances),
-            shown(watches)
+            "plugin file changes are reported (inotify: {instances} instances, {watches} watches \
+             per user)",
+            instances = shown(instances),
+            watches = shown(watches)
         ),
     )
 }
@@ -443,7 +446,7 @@ mod tests {
         measured.classes[6] = 2;
         let bound = short(Duration::from_micros(BOUNDS[6]));
         let wanted =
-            format!("40 syncs since the host started, 1.0ms on average, none above {bound}");
+            format!("40 syncs since the host started, 1.0ms on average, none longer than {bound}");
         assert_eq!(recorded_syncs(&measured).fact, wanted);
         let refused = io::Error::other("too many");
         check(

@@ -84,8 +84,8 @@ fn judge_mappings(maps: Option<u64>, allowed: u32, configured: Option<u64>) -> L
         ),
         None if allowed < 100 => Line::warn(
             NAME,
-            format!("{known} allows {allowed_text} task slots only"),
-            "Raise it: sysctl vm.max_map_count=262144.",
+            format!("{known} allows only {allowed_text} task slots"),
+            "Raise the memory mapping limit: sysctl vm.max_map_count=262144.",
         ),
         None => Line::ok(NAME, format!("{known} allows {allowed_text} task slots")),
     }
@@ -184,8 +184,8 @@ fn judge_processors(cores: u64, workers: Option<u64>) -> Line {
         Some(workers) if workers > cores * 4 => Line::warn(
             NAME,
             format!("{cores}, for {workers} workers"),
-            "More workers than processors make tasks wait for each other; remove the \"workers\" \
-             setting.",
+            "There are more task threads than processors, so tasks wait for each other; remove the \
+             \"workers\" setting.",
         ),
         _ => Line::ok(NAME, cores.to_string()),
     }

@@ -82,7 +82,10 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
     let off = view.hosts.iter().filter(|host| host.is_clock_off());
     let off: Vec<_> = off.map(|host| host.name.as_str()).collect();
     if !off.is_empty() {
-        let fact = format!("clocks out of sync with the database: {}", off.join(", "));
+        let fact = format!(
+            "clocks out of sync with the database: {hosts}",
+            hosts = off.join(", ")
+        );
         let cure = "Run a time service on every machine. Messages and schedules use the \
                     database's clock, while tokens, logs and handlers use the host's.";
         lines.push(Line::warn("host clocks", fact, cure));

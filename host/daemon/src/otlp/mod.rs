@@ -88,7 +88,7 @@ impl Otlp {
         }
         let environment = Environment::of_process();
         if let Some(why) = environment.turned_off() {
-            tracing::info!("traces are not recorded: {why}");
+            tracing::info!("tracing is disabled: {why}");
             return Ok(None);
         }
         let variable = |name: &str| environment.get(name).map(str::to_owned);
@@ -112,7 +112,7 @@ impl Otlp {
         let (spans, taken) = mpsc::channel(WAITING_SPANS);
         let counts = Arc::new(TraceCounts::default());
         let endpoint = mask_url(&endpoint);
-        tracing::info!(endpoint, ratio, "traces are recorded");
+        tracing::info!(endpoint, ratio, "tracing is enabled");
         Ok(Some(Self {
             config: TraceConfig {
                 spans,
@@ -191,9 +191,9 @@ fn check_headers(variable: impl Fn(&str) -> Option<String>) -> Result<(), Failur
     for (number, part) in text.split_terminator(',').enumerate() {
         if is_header(part.trim()).is_none() {
             let message = format!(
-                "variable {name}: part {} is not a valid header; use comma-separated NAME=VALUE \
-                 pairs, with %2C for a comma",
-                number + 1
+                "variable {name}: part {position} is not a valid header; use comma-separated \
+                 NAME=VALUE pairs, with %2C for a comma",
+                position = number + 1
             );
             return Err(Failure::coded(Code::InvalidConfiguration, message));
         }
@@ -259,7 +259,7 @@ fn exporter(endpoint: &str, ca_file: Option<&str>) -> Result<SpanExporter, Failu
         .with_timeout(TIMEOUT)
         .with_headers(HashMap::from([("user-agent".to_owned(), agent)]))
         .build()
-        .context("create the trace exporter")?;
+        .context("cannot create the trace exporter")?;
     Ok(exporter)
 }
 

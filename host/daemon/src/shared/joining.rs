@@ -34,7 +34,7 @@ pub(super) async fn with_retries<T: Send + 'static>(
     loop {
         let (ask, asked) = (ask.clone(), database.clone());
         let answer = tokio::task::spawn_blocking(move || ask(asked)).await;
-        match answer.context("query the database")? {
+        match answer.context("cannot query the database")? {
             Ok(answer) => return Ok(answer),
             Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => {
                 return Err(invalid(error));
@@ -75,11 +75,10 @@ pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(),
         return Ok(());
     }
     Err(invalid(format!(
-        "\"{}\" holds a copy of a different store from the one in {database}; check --store and \
-         --data-dir. To move \
-         this host with its tokens and plugins to that store, for example after a restore, start \
-         the host once with --accept-loss",
-        copy.display()
+        "\"{directory}\" holds a copy of a different store from the one in {database}; check \
+         --store and --data-dir. To switch this host, with its tokens and plugins, to the store in \
+         that database, for example after a restore, start the host once with --accept-loss",
+        directory = copy.display()
     )))
 }
 
@@ -96,9 +95,10 @@ fn guard_claims(database: &Postgres, member: &Member, front: &Arc<Front>) {
         match front.and_then(|front| runtime.block_on(front.find_rival(&leases))) {
             None => Ok(()),
             Some(rival) => Err(format!(
-                "host \"{}\" at {} still serves the store, probably on another database server; \
-                 stop the old primary, and list the same servers in --store on all hosts",
-                rival.name, rival.url
+                "host \"{name}\" at {url} still serves the store, probably on another database \
+                 server; stop the old primary, and list the same servers in --store on all hosts",
+                name = rival.name,
+                url = rival.url
             )),
         }
     });
@@ -121,7 +121,7 @@ pub(super) async fn register(
             // The entry usually belongs to this host's previous process, which was killed.
             if *url != me.url && front.reaches(&row.report).await {
                 return Err(invalid(format!(
-                    "a host named \"{name}\" runs at {url}; give this one another --host-name"
+                    "a host named \"{name}\" runs at {url}; give this host a different --host-name"
                 )));
             }
             continue;
@@ -132,10 +132,10 @@ pub(super) async fn register(
         };
         if may_be_apart {
             return Err(invalid(format!(
-                "this host is at {} and host \"{name}\" at {url}, but a loopback address is \
-                 reachable from one machine only; give each host a --listen or --advertise \
-                 address that all hosts can reach",
-                me.url
+                "this host is at {own_url} and host \"{name}\" at {url}, but a loopback address is \
+                 reachable from one machine only; give each host a --listen or --advertise address \
+                 that all hosts can reach",
+                own_url = me.url
             )));
         }
     }

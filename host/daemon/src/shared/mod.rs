@@ -140,10 +140,10 @@ impl<'a> SharedHost<'a> {
             ..server_options(config, security.clone())
         };
         let front = Front::new(Arc::clone(&member), secret, roots, options);
-        let front = front.context("set up TLS to other hosts")?;
+        let front = front.context("cannot set up TLS for connections to other hosts")?;
         peers::follow_ca_file(config, front.trust());
         joining::register(database, &member, &front).await?;
-        database_watch::start(database, &member).context("start the vacuum thread")?;
+        database_watch::start(database, &member).context("cannot start the vacuum thread")?;
         let directory = plugin_directory(config, home, &runtime)?;
         let tokens = (tokens, &security.access);
         let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);
@@ -170,7 +170,10 @@ impl<'a> SharedHost<'a> {
         let amqp_address = amqp.as_ref().map(amqp::Bound::address);
         let amqp = amqp.map(|bound| bound.serve_shared(Arc::clone(&self.front)));
         let amqp = amqp.transpose()?;
-        let presence = self.member.attend().context("start the heartbeat thread")?;
+        let presence = self
+            .member
+            .attend()
+            .context("cannot start the heartbeat thread")?;
         let (leave, leaving) = oneshot::channel::<()>();
         // Dropping `presence` blocks on the database, and a forced exit must not wait for that.
         let left = spawn_blocking(move || {

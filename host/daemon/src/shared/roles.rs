@@ -69,7 +69,9 @@ impl SharedHost<'_> {
                 following.await
             }
         };
-        ended.context("follow the store")?.map_err(open_failure)
+        ended
+            .context("cannot replicate the shared store")?
+            .map_err(open_failure)
     }
 
     /// Starts the queue manager as the new owner. Returns `None` if ownership was lost in the

@@ -53,7 +53,7 @@ pub(super) async fn check(
         }
         None => tracing::warn!(
             "setting \"name\" is {name:?}, and the store at {database} is in use without a \
-             recorded name; check that --store is the right one"
+             recorded name; check that --store points to the right database"
         ),
     }
     Ok(())

@@ -139,8 +139,8 @@ impl Parts {
         )
         .context("the threads for tasks cannot be started")?
         .with_network(network);
-        let compiler =
-            CompileCommand::this_binary().context("locate this executable to run the compiler")?;
+        let compiler = CompileCommand::this_binary()
+            .context("cannot locate the oncue executable to run the compiler")?;
         let plugins =
             ReceivedPlugins::open(sandbox, components, Compiler::Child(compiler), &cache, keys);
         let threads = u32::try_from(tasks.workers()).unwrap_or(u32::MAX);

@@ -36,7 +36,7 @@ impl SharedFiles {
     ) -> Result<Self, Failure> {
         tokens
             .follow(member.clone(), access.clone())
-            .context("start the token synchronization thread")?;
+            .context("cannot start the token synchronization thread")?;
         let store = plugins::store(database, member.clone());
         let plugins = PluginSharing::start(directory, sandbox, store)
             .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;

@@ -228,8 +228,8 @@ impl Exchange {
 
 fn damaged(error: serde_json::Error) -> io::Error {
     let text = format!(
-        "the tokens in the database are damaged ({error}); clear the body column of their row in \
-         table \"documents\", so that the hosts upload their own tokens again"
+        "the tokens in the database are damaged ({error}); clear the \"body\" column of the tokens \
+         row in table \"documents\", so that the hosts upload their own tokens again"
     );
     io::Error::new(io::ErrorKind::Unsupported, text)
 }
