@@ -116,7 +116,10 @@ fn answers_and_lists_without_an_end_are_given_up() {
         let body = json!({ "queues": [], "next": format!("page-{page}") }).to_string();
         head(body.len()) + &body
     }));
-    assert!(talk.contains("an endless list of queues"), "{talk}");
+    assert!(
+        talk.contains("keeps returning more pages of queues"),
+        "{talk}"
+    );
 }
 
 #[test]

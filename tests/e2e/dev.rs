@@ -186,7 +186,7 @@ fn a_module_beside_the_watched_file_builds_and_outputs_do_not() {
     for name in ["out/bundle.js", "made.js", "build.log", "lib/prices.js"] {
         folder.write(name, b"1");
     }
-    says(&host, "the same plugin as before");
+    says(&host, "the plugin is unchanged");
     let said = host.out();
     assert!(said.contains("changed: lib/prices.js\n"), "{said}");
     assert_eq!(said.matches("changed").count(), 1, "{said}");

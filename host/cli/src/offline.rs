@@ -49,8 +49,8 @@ const SHOWN: &[&str] = &[
 ];
 
 fn compiler() -> Result<Compiler, Failure> {
-    let command =
-        CompileCommand::this_binary().context("locate this executable to run the compiler")?;
+    let command = CompileCommand::this_binary()
+        .context("cannot locate the oncue executable to run the compiler")?;
     Ok(Compiler::Child(command))
 }
 
@@ -67,8 +67,8 @@ fn sandbox() -> Result<Sandbox, Failure> {
 pub(crate) fn inspect(screen: &Screen, file: &Path) -> Result<(), Failure> {
     if !file.is_file() {
         let message = format!(
-            "\"{}\" is not a file; give the path of a WebAssembly component",
-            file.display()
+            "\"{path}\" is not a file; give the path of a WebAssembly component",
+            path = file.display()
         );
         return Err(Failure::new(Exit::NotFound, message));
     }
@@ -96,10 +96,7 @@ pub(crate) fn inspect(screen: &Screen, file: &Path) -> Result<(), Failure> {
 fn headline(inspection: &Inspection) -> String {
     let file = inspection.file.display();
     match &inspection.style {
-        Some(style) => format!(
-            "\"{file}\" is a handler of {style} style: {}",
-            inspection.why
-        ),
+        Some(style) => format!("\"{file}\" is a {style}-style handler: {}", inspection.why),
         None => inspection.why.clone(),
     }
 }
@@ -280,7 +277,7 @@ fn report_table(report: &CheckReport) -> Table {
     }
     fact("digest", report.digest.clone().unwrap_or_default());
     match report.compile_time {
-        Some(0) => fact("compiled", "before, from the cache".to_owned()),
+        Some(0) => fact("compiled", "earlier (loaded from the cache)".to_owned()),
         time => fact("compiled in", time.map(format_duration).unwrap_or_default()),
     }
     let imports = report.imports.iter().map(String::as_str);

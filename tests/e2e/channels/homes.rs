@@ -43,7 +43,11 @@ fn a_client_works_at_any_manager_within_its_own_rights() {
         "at \"berlin\", queue \"orders\" is held",
     );
     paris.says("queue list", 0, "at berlin");
-    paris.says("check queue orders", 3, "check it there");
+    paris.says(
+        "check queue orders",
+        3,
+        "run this check against that queue manager",
+    );
     paris.post("/v1/queues/orders/clear", b"").expect(409);
     paris.get("/queues/orders/messages").expect(409);
     let bad = paris.post("/v1/queues/orders/get?max=0", b"").expect(400);

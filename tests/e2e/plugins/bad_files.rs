@@ -58,7 +58,7 @@ fn a_bad_file_never_replaces_a_good_version() {
         // Of several faults the list has the first.
         let first = reason.split("; also ").next().unwrap_or_default();
         assert!(
-            line.contains("quarantined, serving on") && line.contains(first),
+            line.contains("quarantined, previous version active") && line.contains(first),
             "{list}"
         );
         // The good file again: nothing is left of the bad one.

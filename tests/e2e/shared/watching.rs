@@ -52,7 +52,7 @@ fn every_view_shows_followers_a_takeover_and_a_database_that_is_away() {
     hosts::owner([&b]);
     let news = [
         "b owns the store; no follower",
-        "not heard for",
+        "no contact for",
         "lease-expired",
     ];
     shows(|| said(&["hosts"]), &news);

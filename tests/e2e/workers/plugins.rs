@@ -91,7 +91,12 @@ fn a_worker_loads_only_what_has_its_digest_and_a_signature_that_it_trusts() {
     wait_for_text(&host, "/v1/workers", "the wrong digest");
     fs::remove_file(kept).unwrap();
     wait_for_text(&host, "/v1/workers", "[signature-missing]");
-    says(&host, "plugin wait p", 0, "worker \"w\" refuses");
+    says(
+        &host,
+        "plugin wait p",
+        0,
+        "worker \"w\" could not load a plugin",
+    );
     sign(&ours, &file);
     handled(&host, "p", b"tea");
     assert!(worker.log().contains("compiled=true"));

@@ -323,9 +323,7 @@ pub(crate) struct SettleArgs {
 }
 
 fn queue_and_text(argument: &str) -> Result<(QueueName, String), String> {
-    let (queue, text) = argument
-        .split_once('=')
-        .ok_or("write the queue's name, then \"=\", then the text")?;
+    let (queue, text) = argument.split_once('=').ok_or("expected QUEUE=TEXT")?;
     let queue = queue_name(queue).map_err(|error| error.to_string())?;
     Ok((queue, text.to_owned()))
 }

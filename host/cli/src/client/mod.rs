@@ -256,7 +256,7 @@ impl Client {
         let failure = problem(answer);
         if answer.status == NOT_AUTHORIZED {
             if let Some(why) = &self.withheld {
-                let message = format!("host \"{}\" asks for a token; {why}", self.base);
+                let message = format!("host \"{}\" requires a token, but {why}", self.base);
                 return Failure::coded(Code::NotAuthorized, message);
             }
             return token::wanted(&self.base, self.token.as_ref(), &failure);
@@ -288,7 +288,7 @@ fn base_of(url: &str) -> Result<String, Failure> {
     if is_whole {
         Ok(base)
     } else {
-        Err(wrong("is not an address"))
+        Err(wrong("is not a valid address"))
     }
 }
 
@@ -327,8 +327,8 @@ mod tests {
         );
         check("https://host:1/", Ok("https://host:1"));
         check("ftp://host", Err("unknown scheme"));
-        check("", Err("is not an address"));
-        check("http://a b", Err("is not an address"));
+        check("", Err("is not a valid address"));
+        check("http://a b", Err("is not a valid address"));
         assert!(is_loopback("http://127.0.0.1:1"));
         assert!(is_loopback("http://[::1]:1"));
         assert!(is_loopback("http://localhost:1"));

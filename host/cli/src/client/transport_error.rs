@@ -33,8 +33,8 @@ impl RequestTarget<'_> {
         }
         if let ureq::Error::BodyExceedsLimit(limit) = error {
             let fact = format!(
-                "host \"{base}\" sent a response of more than {}",
-                format_bytes(*limit)
+                "host \"{base}\" sent a response of more than {limit}",
+                limit = format_bytes(*limit)
             );
             return match self.when_unknown {
                 Some(unknown) => Failure::coded(Code::CommitUnknown, format!("{fact}: {unknown}")),

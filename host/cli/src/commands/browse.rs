@@ -28,7 +28,9 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
         request(context, name, args.search.as_deref()).query("ready", args.ready.then_some(true))
     })?;
     let none = match (&args.cursor, args.ready) {
-        _ if args.search.is_some() => format!("queue \"{name}\" has no message with that text"),
+        _ if args.search.is_some() => {
+            format!("queue \"{name}\" has no message that contains the search text")
+        }
         (Some(_), _) => format!("queue \"{name}\" has no more messages"),
         (None, true) => format!("queue \"{name}\" has no message that is ready"),
         (None, false) if !items(&page).is_empty() || context.screen.is_json() => String::new(),
@@ -45,9 +47,9 @@ fn describe_unlisted(context: &Context, name: &str) -> String {
     match view.ok().and_then(|view| view["depth"].as_u64()) {
         None | Some(0) => format!("queue \"{name}\" is empty"),
         Some(depth) => format!(
-            "queue \"{name}\" holds {}, but expired messages are not listed; see \"oncue explain \
-             {name}\"",
-            number_of(depth, "message")
+            "queue \"{name}\" holds {messages}, but expired messages are not listed; see \"oncue \
+             explain {name}\"",
+            messages = number_of(depth, "message")
         ),
     }
 }

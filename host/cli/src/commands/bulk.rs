@@ -41,7 +41,7 @@ pub(super) fn ask(
     let client = context.client.waiting(WORK_TIMEOUT);
     std::thread::Builder::new()
         .spawn(move || drop(sender.send(client.ask(request))))
-        .context("start a thread")?;
+        .context("cannot start a thread")?;
     let note = interruption_note(doing);
     let doing = format!("{doing} queue \"{queue}\"");
     context.screen.progress(|| format!("{doing} ..."));
@@ -52,7 +52,7 @@ pub(super) fn ask(
             Err(RecvTimeoutError::Timeout) => polls += 1,
             ended => {
                 context.screen.end_progress();
-                return ended.context("wait for the host's answer")?;
+                return ended.context("cannot get the host's response")?;
             }
         }
         if polls == 1 {
@@ -80,8 +80,8 @@ pub(super) fn ask(
 
 fn interruption_note(doing: &str) -> &'static str {
     if doing == REDRIVING {
-        "a redrive first waits for plugins that are being written or compiled; Ctrl-C cancels it \
-         during that wait, but not once messages are moving"
+        "a redrive first waits for plugins that are being written or compiled; Ctrl-C cancels the \
+         redrive during that wait, but not after it has begun to move messages"
     } else {
         "Ctrl-C does not stop this operation; the host completes it anyway"
     }

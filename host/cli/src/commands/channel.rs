@@ -44,7 +44,11 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
         }
         ChannelCommand::Stop(args) => {
             let name = args.channel.as_str();
-            (name, act(name, "stop"), "stopped; its messages wait")
+            (
+                name,
+                act(name, "stop"),
+                "stopped; its messages wait on the transmission queue",
+            )
         }
         ChannelCommand::Start(args) => {
             let name = args.channel.as_str();
@@ -235,8 +239,8 @@ pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Fai
     let answer = context.client.ask(request)?;
     let ping: PingView = decode(&answer)?;
     let answered = format!(
-        "channel \"{name}\" got a ping response in {} ms",
-        ping.round_trip
+        "channel \"{name}\" got a ping response in {millis} ms",
+        millis = ping.round_trip
     );
     let faults: Vec<_> = ping.mismatch.into_iter().chain(ping.failing).collect();
     if faults.is_empty() {
@@ -250,7 +254,10 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let name = args.channel.as_str();
     let view = fetch(context, name)?;
     if view.state != "stopped" {
-        let message = format!("{}; only a stopped channel can be reset", headline(&view));
+        let message = format!(
+            "{channel_status}; only a stopped channel can be reset",
+            channel_status = headline(&view)
+        );
         return Err(Failure::coded(Code::ChannelNotStopped, message));
     }
     let (queue, waiting) = (&view.transmission_queue, messages(view.depth));

@@ -290,7 +290,7 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
         let why = reason.unwrap_or_default();
         return Verdict {
             state: CheckState::Unknown,
-            text: format!("queue {name}: {why}; check it there"),
+            text: format!("queue {name}: {why}; run this check against that queue manager"),
             data: Vec::new(),
         };
     }

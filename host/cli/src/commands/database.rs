@@ -116,8 +116,9 @@ fn ping(context: &Context, name: &str) -> Result<(), Failure> {
         false => "no process commits to this database yet, so its inbox table was not checked",
     };
     let sentence = format!(
-        "database \"{name}\" responded in {} ms, with version {}; {inbox}",
-        ping.round_trip, ping.version
+        "database \"{name}\" responded in {millis} ms, with version {version}; {inbox}",
+        millis = ping.round_trip,
+        version = ping.version
     );
     done(context, &answer, &sentence)
 }

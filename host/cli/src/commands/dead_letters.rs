@@ -68,7 +68,7 @@ fn show(context: &Context, args: &ShowArgs) -> Result<(), Failure> {
 /// Returns the text to print when no dead letters are found.
 fn none_in(holders: &[String], is_filtered: bool) -> String {
     let what = match is_filtered {
-        true => "no such dead letter",
+        true => "no matching dead letters",
         false => "no dead letters",
     };
     match holders {
@@ -124,8 +124,8 @@ fn report_uncounted(context: &Context, view: &DeadLettersView) {
     if view.without_record > 0 {
         screen.say(&format!(
             "messages not listed because they were put on the queue directly and have no \
-             dead-letter record: {}; see \"oncue browse {queue}\"",
-            format_number(view.without_record)
+             dead-letter record: {count}; see \"oncue browse {queue}\"",
+            count = format_number(view.without_record)
         ));
     }
     if view.more {
@@ -361,13 +361,14 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     let matched = result.redriven.saturating_add(result.stayed);
     context.screen.say(&limit_hint(matched));
     let count = messages(result.redriven);
-    say_done(context, &format!("queue \"{queue}\": {count} went back"));
+    say_done(context, &format!("queue \"{queue}\": {count} redriven"));
     let (expired, resent) = (result.skipped_expired, result.skipped_resent);
     for (mark, skipped) in [("expired", expired), ("resent", resent)] {
         if let Some(skipped) = skipped {
             context.screen.say(&format!(
-                "{} skipped (marked as {mark}); add --include-{mark} to redrive such messages too",
-                messages(skipped)
+                "{messages} skipped (marked as {mark}); add --include-{mark} to redrive such \
+                 messages too",
+                messages = messages(skipped)
             ));
         }
     }
@@ -376,9 +377,9 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
         result
             .stayed
             .saturating_sub(result.held_back.unwrap_or_default()),
-        "their original queue was deleted or is being cleared, or they are in flight. Messages \
-         that were not permitted need --reason not-permitted, and messages that may repeat a \
-         database transaction must be selected by id",
+        "their original queue was deleted or is being cleared, or they are in flight. Dead letters \
+         with the reason not-permitted are redriven only with --reason not-permitted. Those that \
+         could repeat a database transaction must be selected by id",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));

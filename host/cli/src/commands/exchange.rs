@@ -29,7 +29,7 @@ pub(super) fn run(context: &Context, command: &ExchangeCommand) -> Result<(), Fa
         ExchangeCommand::List => {
             let answer = context.client.list("exchanges", &[], None)?;
             context.present(&answer, |page: ExchangesPage| {
-                let empty = "the token has no right on any exchange";
+                let empty = "the token has no permission for any exchange";
                 context.screen.table(&exchanges(&page.exchanges), empty)
             })
         }
@@ -204,7 +204,12 @@ fn delete(context: &Context, args: &DeleteArgs) -> Result<(), Failure> {
 fn binding_of(args: &BindArgs) -> Result<Binding, Failure> {
     let queue = args.queue.clone().map(Destination::Queue);
     let destination = queue.or_else(|| args.to_exchange.clone().map(Destination::Exchange));
-    let missing = || Failure::new(Exit::Usage, "no destination is given; name a queue");
+    let missing = || {
+        Failure::new(
+            Exit::Usage,
+            "the binding has no destination; name a queue, or use --to-exchange",
+        )
+    };
     let given = args.argument.iter();
     let given = given.map(|(name, value)| (name.clone(), argument_of_text(value)));
     Ok(Binding {
@@ -297,8 +302,8 @@ pub(super) fn publish(context: &Context, args: &PublishArgs) -> Result<(), Failu
         .query("allow-unroutable", args.allow_unroutable.then_some(true))
         .body(put::read_body(args.body.as_deref(), args.file.as_deref())?)
         .when_unknown(
-            "whether the message was published is not known; with --idempotency-key a publish \
-             can be repeated safely",
+            "it is unknown whether the message was published; use --idempotency-key to make \
+             retries safe",
         );
     let answer = context
         .client

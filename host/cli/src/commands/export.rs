@@ -53,8 +53,9 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     if !others.is_empty() {
         let others: Vec<String> = others.iter().map(plain).collect();
         screen.say(&format!(
-            "the task failed on other messages too; to export one, pass its id with --message: {}",
-            others.join(", ")
+            "the task failed on other messages too; to export one, pass its id with --message: \
+             {ids}",
+            ids = others.join(", ")
         ));
     }
     Ok(())
@@ -80,7 +81,7 @@ fn write(folder: &Path, case: &Value) -> Result<(), Failure> {
     let shown = folder.display();
     let parent = folder.parent().unwrap_or(Path::new("."));
     fs::create_dir_all(parent)
-        .with_context(|| format!("directory \"{}\" cannot be made", parent.display()))?;
+        .with_context(|| format!("directory \"{}\" cannot be created", parent.display()))?;
     match fs::create_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             let message = format!(
@@ -88,7 +89,7 @@ fn write(folder: &Path, case: &Value) -> Result<(), Failure> {
             );
             return Err(Failure::new(Exit::Refused, message));
         }
-        made => made.with_context(|| format!("case \"{shown}\" cannot be made"))?,
+        made => made.with_context(|| format!("case \"{shown}\" cannot be created"))?,
     }
     let mut input = at(case, "input").clone();
     for (path, body) in take_long_bodies(&mut input) {

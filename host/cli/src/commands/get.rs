@@ -159,7 +159,8 @@ fn acknowledge(context: &Context, message: &MessageJson) -> Result<(), Failure> 
     let request = Request::post(&["leases", &token, "ack"]);
     context.client.send(request).map_err(|mut failure| {
         let (id, cause) = (&message.id, &failure.message);
-        failure.message = format!("message \"{id}\" was printed, not acknowledged: {cause}");
+        failure.message =
+            format!("message \"{id}\" was printed but could not be acknowledged: {cause}");
         failure
     })?;
     Ok(())

@@ -75,7 +75,7 @@ fn hosts(view: &HostsView, drained: &[String]) -> Table {
 
 fn state(host: &HostView) -> (Tone, String) {
     match (host.role.as_str(), &host.trouble) {
-        ("owner", _) => (Tone::Strong, "runs the queues".to_owned()),
+        ("owner", _) => (Tone::Strong, "serves the queues".to_owned()),
         ("follower", None) => (Tone::Good, "can take over".to_owned()),
         ("follower", Some(why)) if why.starts_with(UNFIT) => (
             Tone::Warn,
@@ -84,7 +84,7 @@ fn state(host: &HostView) -> (Tone, String) {
         ("follower", Some(why)) => (Tone::Warn, format!("cannot take over: {why}")),
         _ => {
             let age = format_duration(host.heard_age);
-            (Tone::Bad, format!("not heard for {age}"))
+            (Tone::Bad, format!("no contact for {age}"))
         }
     }
 }

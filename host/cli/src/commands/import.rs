@@ -73,7 +73,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         ),
         (
             expired,
-            "expired; remove \"expires\" from a line to keep it",
+            "expired; to import such a message, remove \"expires\" from its line",
         ),
     ] {
         if skipped > 0 {
@@ -100,8 +100,8 @@ fn open(path: &Path, max_size: u64) -> io::Result<Box<dyn BufRead>> {
 
 fn too_long(what: &str, max_size: u64) -> Failure {
     let message = format!(
-        "{what} is longer than {}; check that the input is an export, or raise --max-size",
-        format_bytes(max_size)
+        "{what} is longer than {limit}; check that the input is an export, or raise --max-size",
+        limit = format_bytes(max_size)
     );
     Failure::new(Exit::Usage, message)
 }
@@ -111,7 +111,7 @@ fn parse(line: &[u8], number: u64) -> Result<Value, Failure> {
         Ok(letter) if letter.is_object() => return Ok(letter),
         Ok(_) => "is not a JSON object".to_owned(),
         Err(_) if std::str::from_utf8(line).is_err() => "is not UTF-8".to_owned(),
-        Err(error) if error.is_eof() => "ends before its JSON does".to_owned(),
+        Err(error) if error.is_eof() => "is incomplete JSON".to_owned(),
         Err(error) => format!("is not JSON at column {}", error.column()),
     };
     let cure = "each line must be one dead letter, as \"oncue dlq export\" or \"jq -c\" writes it";
@@ -125,7 +125,7 @@ impl Importer<'_> {
     fn read(&mut self) -> Result<(), Failure> {
         let (path, max_size) = (&self.args.file, self.args.max_size);
         let mut reader = open(path, max_size).map_err(|error| match error.kind() {
-            io::ErrorKind::FileTooLarge => too_long("the input is not UTF-8 and", max_size),
+            io::ErrorKind::FileTooLarge => too_long("the input, which is not UTF-8,", max_size),
             _ => unreadable(path, error),
         })?;
         // Blank lines count toward the line after them, so that an endless run of them ends too.
@@ -140,7 +140,7 @@ impl Importer<'_> {
             }
             pending += line.len() as u64;
             if pending > max_size {
-                let what = format!("line {number}, with the blank lines before it,");
+                let what = format!("line {number} (including any blank lines before it)");
                 return Err(too_long(&what, max_size));
             }
             if line.trim_ascii().is_empty() {

@@ -160,7 +160,7 @@ fn show(screen: &Screen, Record { json, task }: &Record) -> Result<(), Failure> 
     }
     screen.headline(&headline(task))?;
     if let cut @ 1.. = task.cost.log_cut {
-        screen.line(&format!("  ({} cut before this)", format_bytes(cut)))?;
+        screen.line(&format!("  (first {} omitted)", format_bytes(cut)))?;
     }
     for line in task.cost.log_tail.lines() {
         screen.line(&format!("  {}", escape_line(line)))?;
@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(
             shared.text(),
             "1970-01-01 00:00:01.000Z task 17 of queue orders, plugin route-orders: trapped, \
-             unreachable\n  (2.0 KiB cut before this)\n  one\\u{1b}[2J\n  two\n"
+             unreachable\n  (first 2.0 KiB omitted)\n  one\\u{1b}[2J\n  two\n"
         );
     }
 

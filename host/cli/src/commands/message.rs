@@ -97,8 +97,8 @@ pub(super) fn body_of(message: &MessageJson) -> Result<Vec<u8>, Failure> {
     }
     from_base64(message.body_base64.as_deref().unwrap_or_default()).ok_or_else(|| {
         let fact = format!(
-            "message \"{}\": the host sent its body as invalid base64",
-            message.id
+            "message \"{id}\": the host sent its body as invalid base64",
+            id = message.id
         );
         Failure::new(Exit::Failed, fact)
     })

@@ -118,11 +118,11 @@ fn state_text(plugin: &PluginView) -> String {
     // When a new file is quarantined, the previous version keeps serving.
     let serves_on = plugin.state == "quarantined" && plugin.digest.is_some();
     let mut text = plugin.state.clone();
-    text.extend(serves_on.then_some(", serving on"));
+    text.extend(serves_on.then_some(", previous version active"));
     text.extend(plugin.rollout.is_some().then_some(", rolling out"));
     text.extend(failures::is_failing(&plugin.failures).then_some(", failing"));
     text.extend(has_fact(plugin, PINNED).then_some(", pinned"));
-    text.extend(has_fact(plugin, NEXT_VERSION).then_some(", compiling the next"));
+    text.extend(has_fact(plugin, NEXT_VERSION).then_some(", compiling next version"));
     text
 }
 
@@ -242,7 +242,10 @@ mod tests {
         let text = table(sample(json!({ "plugins": answer }))).render(None, false);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[3].starts_with("a       ready                    0123456789ab  message"));
-        assert!(lines[1].contains("quarantined, serving on"), "{text}");
+        assert!(
+            lines[1].contains("quarantined, previous version active"),
+            "{text}"
+        );
         assert!(
             lines[1].ends_with("file \"b.wasm\" is no component"),
             "{text}"
@@ -253,7 +256,7 @@ mod tests {
         });
         assert_eq!(
             state_text(&sample(held)),
-            "ready, pinned, compiling the next"
+            "ready, pinned, compiling next version"
         );
         let mended: PluginView = sample(json!({
             "state": "quarantined", "digest": "ff", "reason": "of the file before",
@@ -261,7 +264,7 @@ mod tests {
         }));
         assert_eq!(
             state_text(&mended),
-            "quarantined, serving on, compiling the next"
+            "quarantined, previous version active, compiling next version"
         );
         assert_eq!(reason(&mended), "");
     }

@@ -182,20 +182,20 @@ impl Fields {
         let key = self.0.iter().find(|(name, _)| name == IDEMPOTENCY_KEY);
         let cure = match key {
             Some((_, key)) => format!(
-                "repeat the same command soon: within the queue's idempotency-window, the \
+                "repeat the same command within the queue's idempotency-window, so that the \
                  idempotency key \"{key}\" keeps {them} from being put twice"
             ),
             None if queue.contains('@') => {
-                "check the other queue manager before you retry; --idempotency-key makes a \
-                 repeat safe"
+                "check the other queue manager before you retry; use --idempotency-key to make \
+                 retries safe"
                     .to_owned()
             }
             None => format!(
-                "see \"oncue browse {queue}\" before you put {them} again; with \
-                 --idempotency-key a put can be repeated safely"
+                "see \"oncue browse {queue}\" before you put {them} again; use --idempotency-key \
+                 to make retries safe"
             ),
         };
-        format!("whether {what} put is not known; {cure}")
+        format!("it is unknown whether {what} put; {cure}")
     }
 }
 

@@ -52,8 +52,8 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
             0 => "no queue is defined".to_owned(),
             1 => "the only queue does not match the filter".to_owned(),
             defined => format!(
-                "none of the {} queues match the filter",
-                format_number(defined)
+                "none of the {count} queues match the filter",
+                count = format_number(defined)
             ),
         };
         context.screen.table(&table(&page.queues), &none)?;
@@ -248,7 +248,7 @@ fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {
              --from {name}"
         )
     } else {
-        format!("{} stopped waiting for a retry", messages(retried))
+        format!("{} released for immediate retry", messages(retried))
     };
     done(context, &answer, &format!("queue \"{name}\": {what}"))
 }

@@ -85,8 +85,8 @@ fn last_task(context: &Context, queue: &QueueName, id: MessageId) -> Result<Stri
         .and_then(|record| record.task)
         .ok_or_else(|| {
             let text = format!(
-                "message {id} was not moved to \"{queue}\" by a handler's failure; choose a task \
-             from: oncue tasks --failed"
+                "message {id} has no task to replay, because no handler failure moved it to \
+                 \"{queue}\"; choose a task from: oncue tasks --failed"
             );
             Failure::new(Exit::Refused, text)
         })

@@ -34,14 +34,14 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
     let original = context.client.send(request)?.body;
     let file = tempfile::NamedTempFile::with_prefix("oncue-body-");
     let file = file
-        .context("create a temporary file for the editor")?
+        .context("cannot create a temporary file for the editor")?
         .into_temp_path();
     let body = edit(&file, &original)?;
     send(context, args, Some(body)).map_err(|mut failure| {
         if let Ok(path) = file.keep() {
             failure.faults.push(format!(
-                "your edited body was saved; send it with --file {}",
-                path.display()
+                "your edited body was saved; send it with --file {file}",
+                file = path.display()
             ));
         }
         failure
@@ -59,7 +59,8 @@ fn read_body(path: &Path, max_size: u64) -> Result<Vec<u8>, Failure> {
 
 /// Opens `original` in the user's editor and returns the edited body.
 fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
-    fs::write(file, original).context("save the message body to a temporary file for editing")?;
+    fs::write(file, original)
+        .context("cannot save the message body to a temporary file for editing")?;
     let named = |name| std::env::var(name).ok().filter(|editor| !editor.is_empty());
     let editor = named("VISUAL")
         .or_else(|| named("EDITOR"))
@@ -77,8 +78,8 @@ fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
     // Remove the trailing newline that many editors add.
     body.pop_if(|last| *last == b'\n' && !original.ends_with(b"\n"));
     if body == original || body.is_empty() {
-        let message = "nothing was sent: the body is unchanged or empty; leave --edit out to send \
-                       it as it is";
+        let message = "nothing was sent: the body is unchanged or empty; omit --edit to send the \
+                       original body";
         return Err(Failure::new(Exit::Refused, message));
     }
     Ok(body)
@@ -98,8 +99,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
         Some(Err(binary)) => edit["body-base64"] = to_base64(binary.as_bytes()).into(),
         None => {}
     }
-    let unknown = "whether the copy was put is not known; check the destination queue before you \
-         retry, unless you gave an --idempotency-key";
+    let unknown = "it is unknown whether the copy was put; check the destination queue before you \
+                   retry, unless you gave an --idempotency-key";
     let request = Request::post(&["queues", queue, "messages", &id, "resend"]);
     let request = request.query("remove", args.remove.then_some(true));
     let answer = context

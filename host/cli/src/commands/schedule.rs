@@ -27,7 +27,7 @@ fn run_now(context: &Context, queue: &str) -> Result<(), Failure> {
     done(
         context,
         &answer,
-        &format!("queue \"{queue}\": message {id} is put"),
+        &format!("queue \"{queue}\": message {id} was put"),
     )
 }
 

@@ -25,7 +25,7 @@ pub(super) fn completions(context: &Context, args: &CompletionsArgs) -> Result<(
 pub(super) fn man(context: &Context, args: &ManArgs) -> Result<(), Failure> {
     let directory = &args.directory;
     fs::create_dir_all(directory)
-        .with_context(|| format!("directory \"{}\" cannot be made", directory.display()))?;
+        .with_context(|| format!("directory \"{}\" cannot be created", directory.display()))?;
     let mut command = Cli::command();
     command.build();
     let mut pages = Vec::new();

@@ -87,7 +87,7 @@ pub(super) fn run(context: &Context, command: &TaskCommand) -> Result<(), Failur
         }
         let title = match task.cost.log_cut {
             0 => "log:".to_owned(),
-            cut => format!("log ({} cut before this):", format_bytes(cut)),
+            cut => format!("log (first {} omitted):", format_bytes(cut)),
         };
         section(context, &title, Some(task.cost.log_tail))?;
         section(context, "backtrace:", task.backtrace)

@@ -75,7 +75,7 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
     let data = path.parent().unwrap_or(Path::new("."));
     make_data(data).map_err(|error| {
         let message = format!(
-            "data directory \"{}\" cannot be made: {error}",
+            "data directory \"{}\" cannot be created: {error}",
             data.display()
         );
         Failure::coded(Code::InvalidConfiguration, message)
@@ -120,9 +120,9 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
     if !Owner::of(data).is_ok_and(|owner| owner.has_served) {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         context.screen.say(&format!(
-            "no host has run on \"{}\" yet; if your host uses another data directory, create the \
-             token again and pass that directory with --data-dir",
-            data.display()
+            "no host has run on \"{directory}\" yet; if your host uses another data directory, \
+             create the token again and pass that directory with --data-dir",
+            directory = data.display()
         ));
     }
     if tokens::shared::is_pending(path) {
@@ -139,10 +139,11 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
 
 fn say_where(context: &Context, args: &CreateArgs, path: &Path) {
     context.screen.say(&format!(
-        "token \"{}\" ({}) is in {}; save the token printed above, because it is not shown again",
-        args.name,
-        args.role,
-        path.display()
+        "token \"{name}\" ({role}) was added to {file}; save the token printed above, because it \
+         is not shown again",
+        name = args.name,
+        role = args.role,
+        file = path.display()
     ));
 }
 
@@ -173,8 +174,9 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
     let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
     if data.try_exists().is_ok_and(|exists| !exists) {
         let message = format!(
-            "data directory \"{}\" does not exist; give the host's data directory with --data-dir",
-            data.display()
+            "data directory \"{directory}\" does not exist; give the host's data directory with \
+             --data-dir",
+            directory = data.display()
         );
         return Err(Failure::coded(Code::NotFound, message));
     }
@@ -241,9 +243,9 @@ fn revoke(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     }
     let then = if left == 0 {
         format!(
-            "; no tokens remain, so the host rejects all requests until you create one, or \
-             remove {} and restart the host",
-            path.display()
+            "; no tokens remain, so the host rejects all requests until you create one, or remove \
+             {file} and restart the host",
+            file = path.display()
         )
     } else {
         String::new()

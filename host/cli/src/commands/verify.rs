@@ -16,7 +16,8 @@ use crate::args::Cli;
 use crate::args::token::DataArgs;
 use crate::args::verify::{RepairArgs, VerifyArgs};
 
-const REPAIR: &str = "restore a backup, or keep what can be read: oncue repair --accept-loss";
+const REPAIR: &str =
+    "restore a backup, or salvage the readable data with: oncue repair --accept-loss";
 
 pub(super) fn verify(context: &Context, cli: &Cli, args: &VerifyArgs) -> Result<(), Failure> {
     let store = find_store(cli, &args.data)?;
@@ -71,8 +72,8 @@ fn find_store(cli: &Cli, data: &DataArgs) -> Result<PathBuf, Failure> {
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {
         let message = format!(
-            "\"{}\" holds no store; name the host's data directory with --data-dir",
-            data.display()
+            "\"{directory}\" holds no store; name the host's data directory with --data-dir",
+            directory = data.display()
         );
         return Err(Failure::new(Exit::NotFound, message));
     }

@@ -82,7 +82,7 @@ pub(super) fn await_loading(
         let Some(late) = names_where("loading").pop() else {
             for name in names_where("refused") {
                 context.screen.say(&format!(
-                    "worker \"{name}\" refuses a plugin; see \"oncue workers\""
+                    "worker \"{name}\" could not load a plugin; see \"oncue workers\""
                 ));
             }
             return Ok(());
@@ -150,7 +150,7 @@ pub(super) fn tasks(worker: &WorkerView) -> String {
 fn activity(worker: &WorkerView) -> String {
     if !worker.connected {
         return match worker.heard_age {
-            Some(age) => format!("not heard for {}", format_duration(age)),
+            Some(age) => format!("no contact for {}", format_duration(age)),
             None => "not connected".to_owned(),
         };
     }

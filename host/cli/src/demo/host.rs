@@ -56,7 +56,7 @@ impl HostProcess {
     /// Fails if the host cannot be spawned, exits, or is not ready in time. The error includes the
     /// end of the host's log.
     pub(super) fn start(home: &Path, args: &DemoArgs) -> Result<Self, Failure> {
-        let program = std::env::current_exe().context("find this program")?;
+        let program = std::env::current_exe().context("cannot locate the oncue executable")?;
         let log = home.join("host.log");
         let mut command = Command::new(program);
         command
@@ -76,14 +76,17 @@ impl HostProcess {
             .current_dir(home)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(File::create(&log).context("make the host's log")?);
+            .stderr(File::create(&log).context("cannot create the host's log file")?);
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("ONCUE_") {
                 command.env_remove(name);
             }
         }
-        let mut child = command.spawn().context("start the host")?;
-        let out = child.stdout.take().context("read the host's output")?;
+        let mut child = command.spawn().context("cannot start the host")?;
+        let out = child
+            .stdout
+            .take()
+            .context("cannot read the host's output")?;
         let (sender, receiver) = mpsc::sync_channel(1);
         let reading = std::thread::spawn(move || read_out(out, &sender));
         let mut host = Self {
@@ -129,8 +132,8 @@ impl HostProcess {
         let last = &lines[lines.len().saturating_sub(LOG_LINES)..];
         let last = last.iter().map(|line| (*line).to_owned()).collect();
         let message = format!(
-            "the demo's host did not start; its log \"{}\" ends:",
-            self.log.display()
+            "the demo's host did not start; its log \"{file}\" ends:",
+            file = self.log.display()
         );
         Failure::new(Exit::Failed, message).with_faults(last)
     }
@@ -179,7 +182,9 @@ impl HostProcess {
                 }
                 Ok(None) => std::thread::sleep(POLL_INTERVAL),
                 Err(error) => {
-                    return Err(anyhow::Error::from(error).context("end the host").into());
+                    return Err(anyhow::Error::from(error)
+                        .context("cannot stop the host")
+                        .into());
                 }
             }
         }

@@ -71,7 +71,7 @@ pub(crate) fn run(
     };
     let screen = Screen::standard(Format::Table, globals.quiet);
     let home = tempfile::Builder::new().prefix("oncue-demo-").tempdir();
-    let home = home.context("create a directory for the demo")?;
+    let home = home.context("cannot create a directory for the demo")?;
     let mut demo = Demo::start(screen, home.path(), args)?;
     demo.define_outputs()?;
     demo.drop_plugins(&samples)?;
@@ -93,8 +93,8 @@ pub(crate) fn run(
     // Keep the directory for debugging.
     let kept = home.keep();
     let message = format!(
-        "the demo's totals do not match; see {}",
-        kept.join("host.log").display()
+        "the demo's totals do not match; see {log_file}",
+        log_file = kept.join("host.log").display()
     );
     Err(Failure::new(Exit::Failed, message))
 }
@@ -164,8 +164,8 @@ impl Demo {
         self.step(
             "queues",
             &format!(
-                "defined the output queues {} and totals",
-                outputs.join(", ")
+                "defined the output queues {queues} and totals",
+                queues = outputs.join(", ")
             ),
         )
     }
@@ -226,8 +226,8 @@ impl Demo {
         self.step(
             "put",
             &format!(
-                "{} orders, each sent to both input queues",
-                format_number(first)
+                "{count} orders, each sent to both input queues",
+                count = format_number(first)
             ),
         )?;
         let old = self.wait_for_plugin("route-orders", |digest| !digest.is_empty())?;
@@ -238,8 +238,8 @@ impl Demo {
         let new = self.wait_for_plugin("route-orders", |digest| digest != old)?;
         let (old, new) = (short(&old), short(&new));
         let text = format!(
-            "replaced route-orders {old} with {new} in {}, while orders kept arriving",
-            since(begun)
+            "replaced route-orders {old} with {new} in {duration}, while orders kept arriving",
+            duration = since(begun)
         );
         self.step("swap", &text)?;
         self.put_range(second, count)?;
@@ -314,9 +314,9 @@ impl Demo {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .context("wait for signals")?;
+            .context("cannot wait for signals")?;
         runtime.block_on(async {
-            let mut signals = Signals::catch().context("catch signals")?;
+            let mut signals = Signals::catch().context("cannot install signal handlers")?;
             while !self.host.has_ended() {
                 let tick = tokio::time::sleep(POLL_INTERVAL * 4);
                 tokio::select! {
@@ -346,7 +346,7 @@ fn copy_sample(sample: &Sample, plugins: &Path, name: &str) -> Result<(), Failur
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    Ok(fs::read(path).with_context(|| format!("read sample \"{}\"", path.display()))?)
+    Ok(fs::read(path).with_context(|| format!("cannot read sample \"{}\"", path.display()))?)
 }
 
 /// Writes a file atomically, by creating it outside the plugins directory and renaming it to
@@ -356,11 +356,13 @@ fn place(bytes: &[u8], path: &Path) -> Result<(), Failure> {
         .parent()
         .and_then(Path::parent)
         .unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(outside).context("make a file")?;
-    file.write_all(bytes).context("write a file")?;
+    let mut file =
+        tempfile::NamedTempFile::new_in(outside).context("cannot create a temporary file")?;
+    file.write_all(bytes)
+        .context("cannot write a temporary file")?;
     let placed = file
         .persist(path)
-        .with_context(|| format!("place \"{}\"", path.display()));
+        .with_context(|| format!("cannot install \"{}\"", path.display()));
     placed?;
     Ok(())
 }

@@ -65,7 +65,7 @@ impl Demo {
             ">SLOWEST",
             ">FUEL",
             "VERSIONS",
-            "STEPS OF THE FIRST",
+            "FIRST TRIGGER'S STEPS",
         ]);
         for (queue, tasks) in all {
             table.row(trigger_row(queue, tasks));

@@ -43,15 +43,15 @@ impl DevDir {
     pub(super) fn take(project: &Path, fresh: bool) -> Result<Self, Failure> {
         let folder = project.join(FOLDER);
         let shown = folder.display().to_string();
-        fs::create_dir_all(&folder).with_context(|| format!("\"{shown}\" cannot be made"))?;
+        fs::create_dir_all(&folder).with_context(|| format!("\"{shown}\" cannot be created"))?;
         let lock = File::create(folder.join("lock"))
             .with_context(|| format!("\"{shown}\" cannot be written to"))?;
         match lock_file::lock(&lock) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let message = format!(
-                    "project \"{}\" is already in use by another \"oncue dev\"",
-                    project.display()
+                    "project \"{project}\" is already in use by another \"oncue dev\"",
+                    project = project.display()
                 );
                 return Err(Failure::coded(Code::StoreInUse, message));
             }
@@ -138,7 +138,7 @@ impl DevDir {
                 .with_context(|| format!("\"{}\" cannot be written", path.display()))?;
             installed = Installed::Changed;
         }
-        let entries = fs::read_dir(&plugins).context("read the plugins directory")?;
+        let entries = fs::read_dir(&plugins).context("cannot read the plugins directory")?;
         for entry in entries.flatten() {
             let name = entry.file_name();
             let ours = files.iter().any(|(file, _)| name == file.as_str());
@@ -156,8 +156,9 @@ fn read(path: &Path, what: &str) -> Result<Vec<u8>, Failure> {
         let shown = path.display();
         let message = match error.kind() {
             io::ErrorKind::NotFound => format!(
-                "{what} \"{shown}\" does not exist; the build should have created it, see {}",
-                oncue_authors::project::PROJECT_FILE
+                "{what} \"{shown}\" does not exist after the build; check the build command and \
+                 the paths in {project_file}",
+                project_file = oncue_authors::project::PROJECT_FILE
             ),
             _ => format!("{what} \"{shown}\" cannot be read: {error}"),
         };
@@ -195,7 +196,7 @@ mod tests {
         let mut files = project(folder.path(), "");
         let missing = place.install_plugin(&files).expect_err("nothing is built");
         assert!(
-            missing.message.contains("should have created it"),
+            missing.message.contains("does not exist after the build"),
             "{missing}"
         );
         fs::write(folder.path().join("out.wasm"), "one").expect("written");

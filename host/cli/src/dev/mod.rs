@@ -188,7 +188,7 @@ struct DevLoop<'a> {
 impl DevLoop<'_> {
     async fn work(&mut self, mut inbox: mpsc::Receiver<Event>, url: &str) -> Result<(), Failure> {
         let name = &self.project.name;
-        let line = format!("oncue: dev of \"{name}\" on {url} (Ctrl-C ends it)");
+        let line = format!("oncue: dev of \"{name}\" on {url} (press Ctrl-C to stop)");
         let fields = json!({ "project": name, "url": url });
         self.reporter.say("ready", &line, fields)?;
         self.reporter.plugin_state().await?;
@@ -294,7 +294,7 @@ impl DevLoop<'_> {
             // The receiver is gone during shutdown.
             let _ = events.blocking_send(Event::Built(ended, took));
         });
-        self.build = Some(running.context("start the build")?);
+        self.build = Some(running.context("cannot start the build")?);
         Ok(())
     }
 
@@ -327,7 +327,7 @@ impl DevLoop<'_> {
             Ok(installed) => {
                 let what = match installed {
                     Installed::Changed => "",
-                    Installed::Same => ": the same plugin as before",
+                    Installed::Same => ": the plugin is unchanged",
                 };
                 let fields = json!({
                     "took": took.map(millis), "changed": installed == Installed::Changed,
@@ -348,7 +348,8 @@ impl DevLoop<'_> {
         if !self.with_cases || !cases.is_some_and(|cases| cases.is_dir()) {
             return Ok(());
         }
-        let program = std::env::current_exe().context("locate this executable to run the tests")?;
+        let program = std::env::current_exe()
+            .context("cannot locate the oncue executable to run the tests")?;
         let mut command = Command::new(program);
         // Fault injection is meant for before a commit, not for every save.
         command.args(["test", ".", "--faults", "none"]);
@@ -356,7 +357,7 @@ impl DevLoop<'_> {
         let running = RunningCommand::start(command, &self.project.folder, move |ended, _| {
             let _ = events.blocking_send(Event::Tested(ended));
         });
-        self.test = Some(running.context("start the golden cases")?);
+        self.test = Some(running.context("cannot run the golden cases")?);
         Ok(())
     }
 

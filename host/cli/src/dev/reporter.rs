@@ -93,7 +93,7 @@ impl<'a> Reporter<'a> {
                 self.say("parked", &line, fields)?;
             }
             HostEvent::Store { state, .. } => {
-                let line = format!("the store is {state} now");
+                let line = format!("the store is now {state}");
                 self.say("store", &line, json!({ "state": state }))?;
             }
             _ => {}
@@ -182,7 +182,9 @@ impl<'a> Reporter<'a> {
         }
         for refusal in &record.cost.refused {
             let (what, times) = (escape_line(&refusal.what), number_of(refusal.times, "time"));
-            lines.push(format!("  refused: {what} ({times}); see grants"));
+            lines.push(format!(
+                "  refused: {what} ({times}); check the grants in the manifest"
+            ));
         }
         for note in &record.cost.notes {
             lines.push(format!("  note: {}", escape_line(note)));

@@ -58,7 +58,7 @@ impl Watcher {
             std::thread::Builder::new()
                 .name("oncue-dev-watch".to_owned())
                 .spawn(body)
-                .context("start the thread that watches the project")?
+                .context("cannot start the thread that watches the project")?
         };
         Ok(Self {
             stop,

@@ -66,11 +66,11 @@ impl BackupInfo {
 fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
     if reader.databases() > 0 {
         screen.say(&format!(
-            "the backup has the definition of {} but none of its data. A restored message that the \
-             database has already committed is skipped only if the inbox table still has its row \
-             (see inbox-retention). A message that an application puts again is handled as a new \
-             message",
-            number_of(reader.databases(), "database")
+            "the backup has the definition of {databases} but no database contents. If a restored \
+             message's transaction was already committed, the message is skipped only while the \
+             inbox table still records it (see inbox-retention). A message that an application \
+             puts again is handled as a new message",
+            databases = number_of(reader.databases(), "database")
         ));
     }
 }
@@ -113,8 +113,9 @@ fn bad_file(file: &Path, error: &FileError) -> Failure {
 
 fn unwritable(path: &Path, error: impl std::fmt::Display) -> Failure {
     let message = format!(
-        "\"{}\" cannot be written: {error}; check the folder, its permissions and its free space",
-        path.display()
+        "\"{file}\" cannot be written: {error}; check the folder, its permissions and its free \
+         space",
+        file = path.display()
     );
     Failure::new(Exit::Failed, message)
 }

@@ -117,9 +117,9 @@ fn accept(built: Result<(), RestoreError>, place: &Path, file: &Path) -> Result<
             return Failure::new(Exit::Failed, error.message);
         }
         let message = format!(
-            "no host of this version can start from file \"{}\"; restore it with the version of \
-             oncue that wrote it, or a later one",
-            file.display()
+            "this version of oncue cannot start from backup file \"{file}\"; restore it with the \
+             version of oncue that wrote it, or a later one",
+            file = file.display()
         );
         Failure::coded(Code::BackupVersion, message).with_faults(vec![error.message])
     })
@@ -157,8 +157,8 @@ pub(super) fn lock(data: &Path) -> Result<File, Failure> {
     match folder.try_lock() {
         Err(TryLockError::WouldBlock) => {
             let message = format!(
-                "another restore is writing to \"{}\"; wait for that restore to finish",
-                data.display()
+                "another restore is writing to \"{directory}\"; wait for that restore to finish",
+                directory = data.display()
             );
             return Err(Failure::coded(Code::StoreInUse, message));
         }
@@ -177,9 +177,9 @@ fn claim(data: &Path) -> Result<(File, HostLock), Failure> {
     // `remove_dir` succeeds only if the store directory is empty.
     if store.symlink_metadata().is_ok() && fs::remove_dir(&store).is_err() {
         let message = format!(
-            "\"{}\" exists, and a restore never overwrites a store; stop the host and move that \
-             directory aside, or use another --data-dir",
-            store.display()
+            "\"{directory}\" exists, and a restore never overwrites a store; stop the host and \
+             move that directory aside, or use another --data-dir",
+            directory = store.display()
         );
         return Err(Failure::new(Exit::Refused, message));
     }

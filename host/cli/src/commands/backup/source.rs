@@ -144,22 +144,25 @@ impl<'a> Source<'a> {
         let copy = copy.map_err(|error| match error {
             OpenError::InUse { .. } => {
                 let message = format!(
-                    "a host is running on \"{}\"; omit --data-dir to back it up while it runs. If \
-                     the shared store's database is lost, stop the host first",
-                    data.display()
+                    "a host is running on \"{directory}\"; omit --data-dir to back it up while it \
+                     runs. If the shared store's database is lost, stop the host first",
+                    directory = data.display()
                 );
                 Failure::coded(Code::StoreInUse, message)
             }
             other => failed(other),
         })?;
         let known = match copy.loss_accepted() {
-            Some(time) => format!("the loss accepted at {}", format_timestamp(time.0)),
-            None => "no accepted loss".to_owned(),
+            Some(time) => format!(
+                "a data loss accepted with --accept-loss at {}",
+                format_timestamp(time.0)
+            ),
+            None => "no data loss accepted with --accept-loss".to_owned(),
         };
         let history = format!(
-            "this copy knows of {known}; if a host was started with --accept-loss after that, this \
-             copy is out of date, so back up the copy of a host that has recorded the most recent \
-             loss, even if its log is shorter"
+            "this copy of the store records {known}. If a host has been started with --accept-loss \
+             since then, this copy is out of date. In that case, back up the copy that records the \
+             most recent loss, even if its log is shorter"
         );
         for warning in copy.warnings().iter().chain([&history]) {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.

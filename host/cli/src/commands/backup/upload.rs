@@ -76,7 +76,7 @@ fn upload(built: &Path, database: &Postgres) -> Result<(), Failure> {
     store.close();
     done.map_err(|error| {
         let cure =
-            "it is unknown whether the restore succeeded, but it cannot be partial; run this \
+            "it is unknown whether the restore succeeded (a restore is all or nothing); run this \
              command again";
         let is_refused = error.kind() == io::ErrorKind::AlreadyExists;
         failed(error).with_faults(Vec::from_iter((!is_refused).then(|| cure.to_owned())))

@@ -67,7 +67,7 @@ fn beside(path: &Path) -> Result<tempfile::NamedTempFile, Failure> {
         _ => Path::new("."),
     };
     let file = tempfile::NamedTempFile::new_in(folder)
-        .with_context(|| format!("file \"{}\" cannot be made", path.display()))?;
+        .with_context(|| format!("file \"{}\" cannot be created", path.display()))?;
     Ok(file)
 }
 

@@ -28,17 +28,17 @@ const FOREIGN: [(&str, &str, &str); 5] = [
     (
         "permissions",
         "permission of user",
-        "give the user's token the same grants",
+        "create a token with the same permissions for this user",
     ),
     (
         "topic_permissions",
         "topic permission of user",
-        "a grant covers a whole exchange",
+        "oncue grants rights per exchange, not per routing key",
     ),
     (
         "parameters",
         "parameter",
-        "shovels, federation, limits and operator policies do not exist",
+        "oncue does not support shovels, federation, limits or operator policies",
     ),
     (
         "global_parameters",
@@ -52,9 +52,9 @@ const IDENTIFIERS: [&str; 3] = ["internal_cluster_id", "cluster_name", "cluster_
 
 const NOT_DURABLE: &str = "it is not durable; its client declares it again when it connects";
 
-const NOT_EXPORTED: &str = "it is a dead-letter or alternate exchange, but the file lacks it \
-                            (RabbitMQ exports no internal exchanges); define and bind it, or its \
-                            messages are dropped";
+const NOT_EXPORTED: &str = "it is used as a dead-letter or alternate exchange, but the file does \
+                            not define it (RabbitMQ does not export internal exchanges); define \
+                            and bind the exchange, or its messages are dropped";
 
 /// A definition that was left out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -114,11 +114,12 @@ fn choose_vhost<'a>(file: &'a Raw, wanted: Option<&'a str>) -> Result<Option<&'a
         _ if used.is_empty() => Ok(None),
         Some(wanted) if used.contains(wanted) => Ok(Some(wanted)),
         Some(wanted) => Err(format!(
-            "it has no definitions for virtual host {wanted:?}; choose one of {names}"
+            "the file has no definitions for virtual host {wanted:?}; choose one of {names}"
         )),
         None if used.len() == 1 => Ok(used.first().copied()),
         None => Err(format!(
-            "it has the virtual hosts {names}, and an oncue host has one; choose it with --vhost"
+            "the file has the virtual hosts {names}, but oncue supports only one; choose one with \
+             --vhost"
         )),
     }
 }
@@ -178,10 +179,10 @@ fn policy_reason(policy: &Raw) -> String {
         .iter()
         .map(|(key, _)| key.as_str());
     format!(
-        "its settings ({}) will not apply to the names that match {:?}; put them into the \
-         clients' arguments",
-        Vec::from_iter(keys).join(", "),
-        text(policy, "pattern").unwrap_or_default()
+        "its settings ({settings}) will not apply to the names that match {pattern:?}; have \
+         clients pass them as arguments when they declare those names",
+        settings = Vec::from_iter(keys).join(", "),
+        pattern = text(policy, "pattern").unwrap_or_default()
     )
 }
 
@@ -310,7 +311,8 @@ impl Import {
             |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));
         let arguments = fields(entry, "arguments").iter();
         let arguments = arguments.map(|(name, value)| Some((name.clone(), exact(value)?)));
-        let inexact = "an argument is a list, a table or \"undefined\"; let its client bind it";
+        let inexact = "an argument is a list, a table or \"undefined\", which cannot be imported; \
+                       have the client create this binding";
         let key = text(entry, "routing_key").unwrap_or_default();
         topology.bindings.insert(Binding {
             arguments: Arguments(arguments.collect::<Option<_>>().ok_or(inexact)?),

@@ -57,9 +57,10 @@ pub(super) fn file(path: &Path, vhost: Option<&str>) -> Result<DefinitionsFile, 
 /// Parses TOML or JSON definitions. `vhost` selects a virtual host in an export of RabbitMQ.
 pub(super) fn definitions(text: &str, vhost: Option<&str>) -> Result<DefinitionsFile, Vec<String>> {
     let raw = if text.trim_start().starts_with('{') {
-        serde_json::from_str::<Raw>(text).map_err(|error| format!("it is not valid JSON: {error}"))
+        serde_json::from_str::<Raw>(text)
+            .map_err(|error| format!("the file is not valid JSON: {error}"))
     } else {
-        input::parse_toml(text).map_err(|error| format!("it is not valid TOML: {error}"))
+        input::parse_toml(text).map_err(|error| format!("the file is not valid TOML: {error}"))
     };
     let raw = raw.map_err(|fault| vec![fault.trim_end().to_owned()])?;
     if rabbitmq::is_export(&raw) {
@@ -72,7 +73,7 @@ pub(super) fn definitions(text: &str, vhost: Option<&str>) -> Result<Definitions
     }
     if vhost.is_some() {
         return Err(vec![
-            "it is not an export of RabbitMQ; remove --vhost".to_owned(),
+            "the file is not a RabbitMQ definitions export; remove --vhost".to_owned(),
         ]);
     }
     let Raw::Table(tables) = raw else {

@@ -203,7 +203,7 @@ fn judge_queues(queues: &[QueueView]) -> Line {
     }
     Line::warn(
         NAME,
-        format!("{} held by an error: {}", bad.len(), some(&bad)),
+        format!("{} blocked by an error: {}", bad.len(), some(&bad)),
         "\"oncue explain QUEUE\" shows the blocking condition and how to fix it.",
     )
 }

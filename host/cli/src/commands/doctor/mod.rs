@@ -96,7 +96,10 @@ fn check_all(context: &Context, config: &Config) -> Vec<Line> {
             lines.extend(checks.into_iter().flatten().filter_map(parse_finding));
         }
         Err(failure) => {
-            let fact = format!("the host did not report its checks: {}", failure.message);
+            let fact = format!(
+                "the host did not report its checks: {error}",
+                error = failure.message
+            );
             let cure = "The checks marked \"here\" describe this shell and machine, which may \
                  not be the host's. Use a token with the observer role, or run this command \
                  with --here as the host's user.";

@@ -161,8 +161,8 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Translation {
         Some(why) if text.unwrap_or_default().is_empty() => Translation::Ignored(why),
         Some(why) => Translation::Refused(why),
         None => Translation::Unknown(format!(
-            "not a known attribute of a {}; remove it",
-            object.word()
+            "not a known attribute of a {object_type}; remove it",
+            object_type = object.word()
         )),
     }
 }

@@ -86,8 +86,8 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
         String::new()
     } else {
         format!(
-            "at least one of these attributes is not supported: {}",
-            wanted.join(", ")
+            "at least one of these attributes is not supported: {attributes}",
+            attributes = wanted.join(", ")
         )
     };
     Ok(Report {

@@ -176,8 +176,10 @@ impl<'a> Executor<'a> {
         if let Some(name) = &translated.like {
             match like {
                 None => {
-                    let sentence =
-                        format!("{} \"{name}\", named in LIKE, does not exist", what.word());
+                    let sentence = format!(
+                        "{object_type} \"{name}\", named in LIKE, does not exist",
+                        object_type = what.word()
+                    );
                     return Ok(report(sentence, true));
                 }
                 Some(like) => merge_entries(
@@ -292,8 +294,8 @@ fn keeps(mut spared: Vec<&str>, set: &[AttributeEntry]) -> String {
         return String::new();
     }
     format!(
-        "; kept the attributes that MQSC cannot set: {}",
-        spared.join(", ")
+        "; kept these attributes, which MQSC cannot set: {attributes}",
+        attributes = spared.join(", ")
     )
 }
 

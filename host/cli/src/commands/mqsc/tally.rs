@@ -54,8 +54,8 @@ impl Tally {
                 .map(|(kind, count)| format!("{count} {kind}"))
                 .collect();
             sentences.push(format!(
-                "object types that oncue does not support: {}",
-                kinds.join(", ")
+                "object types that oncue does not support: {types}",
+                types = kinds.join(", ")
             ));
         }
         let Some(last) = self.lines.last() else {
@@ -73,7 +73,7 @@ impl Tally {
         } else {
             ""
         };
-        sentences.push(format!("to correct: line {}{more}", lines.join(", ")));
+        sentences.push(format!("lines to correct: {}{more}", lines.join(", ")));
         if self.gives_up() {
             sentences.push(format!(
                 "stopped after line {last} because {MAX_UNKNOWN} keywords or commands were not \
