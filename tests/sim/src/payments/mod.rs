@@ -212,6 +212,27 @@ impl Payments {
         Ok(intents.first().map(|it| format!("intent {it} remains")))
     }
 
+    /// Releases the queues of a store that was restored from a backup without a record of the inbox
+    /// table. Every other store must serve its queues without an operator.
+    fn accept_early_backup(&mut self) -> Checked {
+        let mut has_unrecorded = false;
+        let manager = self.fleet.manager(0);
+        let store = manager.store();
+        let own = store.next_id().origin;
+        for queue in BOOKING {
+            for found in read_queue(store, name(queue)).unwrap_or_default() {
+                let origin = found.message.header.id.origin;
+                let record = store.state("oncue/inbox", &format!("table/ledger/{origin:08x}"));
+                has_unrecorded |= origin != own && matches!(record, Ok(None));
+            }
+        }
+        if !has_unrecorded {
+            return Ok(());
+        }
+        let accepted = manager.ask(async |handle| definitions::accept_restore(handle, own).await);
+        self.expect(accepted)
+    }
+
     fn serve_everything(&mut self) -> Checked {
         let mut unfinished = None;
         for _ in 0..PATIENCE / ROUND {
@@ -233,6 +254,7 @@ impl Payments {
         for _ in 0..2 {
             self.end(0, End::PowerCut);
             self.start(0)?;
+            self.accept_early_backup()?;
             self.serve_everything()?;
         }
         let table = self.bank.database.table();

@@ -2,7 +2,8 @@
 //!
 //! A missing row shows that a restored message was not handled only if the table is the one that
 //! the original store used. There is one record per database and store origin, so a restored store
-//! never overwrites the records of its original.
+//! never overwrites the records of its original. A backup from before the first transaction has no
+//! record, so a missing row then shows nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -24,7 +25,7 @@ fn record_name(database: &DatabaseName, origin: u32) -> String {
     format!("table/{database}/{origin:08x}")
 }
 
-/// A task's finding that restored messages have met a different inbox table.
+/// A task's finding that restored messages have met a different or an unknown inbox table.
 #[derive(Clone)]
 pub(crate) struct Mismatch {
     pub(crate) database: DatabaseName,
@@ -64,16 +65,18 @@ pub(crate) fn record(
 }
 
 /// Returns why the messages `keys` must not be handled with the inbox table `inbox`, or `None` if
-/// they may be. The scheduler then holds their queue.
+/// they may be. The scheduler then holds their queue. `completed` lists the keys whose rows are
+/// complete.
 pub(crate) fn refusal(
     shared: &ManagerState,
     database: &DatabaseName,
     inbox: &str,
     keys: &[InboxKey],
+    completed: &[InboxKey],
 ) -> Option<String> {
     let origin = own_origin(shared);
     let mut restored = keys.iter().filter(|key| key.message.origin != origin);
-    restored.find_map(|key| check_restored(shared, database, inbox, key))
+    restored.find_map(|key| check_restored(shared, database, inbox, key, completed))
 }
 
 #[cold]
@@ -82,15 +85,25 @@ fn check_restored(
     database: &DatabaseName,
     inbox: &str,
     key: &InboxKey,
+    completed: &[InboxKey],
 ) -> Option<String> {
     let name = record_name(database, key.message.origin);
-    let (known, _) = match shared.store.state(NAMESPACE, &name) {
-        Ok(stored) => stored?,
+    let (problem, fix) = match shared.store.state(NAMESPACE, &name) {
+        Ok(Some((known, _))) if known == inbox.as_bytes() => return None,
+        Ok(Some(_)) => (
+            "now has a different inbox table",
+            "Correct the database's URL, or restore the original oncue_inbox table and restart \
+             the host. Alternatively, remove the messages that were already handled and run",
+        ),
+        Ok(None) if completed.contains(key) => return None,
+        Ok(None) => (
+            "had not been used when the store was saved, and its inbox table may have been \
+             replaced since",
+            "If oncue_inbox was dropped or truncated, or the URL was changed, remove the messages \
+             that were already handled. In any case, then run",
+        ),
         Err(error) => return Some(error.to_string()),
     };
-    if known == inbox.as_bytes() {
-        return None;
-    }
     let store = format!("{:08x}", own_origin(shared));
     let attributes = shared.database_definitions.get(database);
     if (attributes.as_ref()).is_some_and(|it| it.accept_restore == store) {
@@ -98,9 +111,7 @@ fn check_restored(
     }
     let why = format!(
         "queue \"{queue}\" has messages from before a restore or a repair, but database \
-         \"{database}\" now has a different inbox table, so the messages could be committed \
-         twice. Correct the database's URL, or restore the original oncue_inbox table and restart \
-         the host. Alternatively, remove the messages that were already handled and run \"oncue \
+         \"{database}\" {problem}, so the messages could be committed twice. {fix} \"oncue \
          database alter {database} accept-restore={store}\"",
         queue = key.queue
     );

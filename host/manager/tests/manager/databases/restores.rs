@@ -13,6 +13,11 @@ use crate::values::name;
 
 /// Books the payment `a`, and returns a restored bank that has it unhandled and has no handler yet.
 fn restored(expiry: Option<u64>) -> Bank {
+    restored_with(expiry, |_| true)
+}
+
+/// Does the same as [`restored`], from a backup with the inbox records that `is_saved` selects.
+fn restored_with(expiry: Option<u64>, is_saved: fn(&String) -> bool) -> Bank {
     let mut old = Bank::serving(&[], &[]);
     let options = PutOptions {
         expiry,
@@ -25,7 +30,7 @@ fn restored(expiry: Option<u64>) -> Bank {
     let end = old.store.next_id().sequence;
     while memory.next_id().sequence < end {}
     let keys = old.store.state_keys("oncue/inbox", None, 10).unwrap();
-    let writes = keys.into_iter().map(|key| StateWrite {
+    let writes = keys.into_iter().filter(is_saved).map(|key| StateWrite {
         namespace: "oncue/inbox".to_owned(),
         value: old.store.state("oncue/inbox", &key).unwrap().map(|it| it.0),
         key,
@@ -74,7 +79,16 @@ fn a_restored_message_that_expires_becomes_a_dead_letter_that_brings_back_its_pu
 
 #[test]
 fn restored_messages_wait_for_an_operator_if_the_inbox_table_has_changed() {
-    let mut bank = restored(None);
+    assert_held_without_its_inbox(restored(None));
+}
+
+#[test]
+fn restored_messages_wait_for_an_operator_if_the_backup_predates_the_first_transaction() {
+    assert_held_without_its_inbox(restored_with(None, |record| record == "secret"));
+}
+
+/// Replaces the inbox table, and asserts that the payment waits until the restore is accepted.
+fn assert_held_without_its_inbox(mut bank: Bank) {
     bank.database.edit_inbox(|rows| rows.clear());
     bank.database.set_inbox_identity(1);
     bank.serve(&[], &[]);

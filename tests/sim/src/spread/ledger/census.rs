@@ -19,7 +19,7 @@ use crate::plan::{
 const ALL: usize = 1_000;
 
 pub(crate) struct Found {
-    message: Message,
+    pub(crate) message: Message,
     pub(crate) body: Bytes,
 }
 

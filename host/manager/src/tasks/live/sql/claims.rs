@@ -137,7 +137,8 @@ impl LiveSession {
         };
         fail_point::abort_at(SQL_CLAIMED_ABORT);
         if let Some(inbox) = &transactions.exactly_once {
-            if let Some(why) = identity::refusal(&self.shared, database, &inbox.inbox, &keys) {
+            let (shared, table) = (&self.shared, &inbox.inbox);
+            if let Some(why) = identity::refusal(shared, database, table, &keys, &completed) {
                 transactions.broken = Some(why.clone());
                 return Err(sql.interrupted(why));
             }
