@@ -34,6 +34,8 @@ pub(crate) struct CallReads {
     /// The replies that the handler call received to its requests. Each is paired with the queue
     /// that the request was sent to.
     pub(crate) replies: Vec<(QueueName, Arc<Delivered>)>,
+    /// The number of messages that the call took with `get`.
+    pub(crate) gets: u32,
     /// Whether the call listed state keys.
     pub(crate) listed_keys: bool,
     /// Whether the call browsed a queue or read a depth.

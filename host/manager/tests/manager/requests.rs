@@ -7,7 +7,7 @@ use oncue_core::admission::Resources;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::time::Millis;
 use oncue_manager::ManagerConfig;
-use oncue_manager::contract::port::{Got, PortError, PutOptions};
+use oncue_manager::contract::port::{GetOptions, Got, PortError, PutOptions};
 use oncue_manager::contract::task::{Delivered, TaskCost};
 use oncue_manager::tasks::TaskSession;
 
@@ -201,6 +201,41 @@ fn two_requests_of_one_message_are_two_and_each_meets_its_own_answer_again() {
     }
     assert_ne!(met[0], met[1]);
     assert_eq!(met[..2], met[2..]);
+}
+
+#[test]
+fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
+    let mut rig = Rig::new();
+    for queue in ["serve", "side"] {
+        rig.define(queue, &[("trigger", "none")]);
+    }
+    let grants = &[("grants.put", "serve"), ("grants.get", "side")];
+    rig.trigger_plugin("ask", grants, &[("ask", &[])]);
+    rig.put("ask", "a");
+    rig.put("ask", "b");
+    rig.put("side", "shared");
+    let inputs = rig.browse("ask");
+    // Every attempt gets the same message last. The third attempt is a retry of the second.
+    for (input, question) in [(0, "about a"), (1, "about b"), (1, "about b again")] {
+        let task = rig.next_task();
+        let own = GetOptions {
+            id: Some(inputs[input].message.header.id),
+            ..GetOptions::default()
+        };
+        let side = GetOptions {
+            queue: Some(name("side")),
+            ..GetOptions::default()
+        };
+        for options in [own, side] {
+            assert!(matches!(rig.drive(task.get(options)), Ok(Got::Message(_))));
+        }
+        let mut asking = Box::pin(task.request(plain("serve", question), 60_000));
+        assert!(rig.poll(&mut asking).is_none());
+        drop(asking);
+        rig.end(&task, CallEnd::HostFailed("stopped".to_owned()));
+        rig.advance(60_000);
+    }
+    assert_eq!(rig.bodies("serve"), ["about a", "about b"]);
 }
 
 #[test]

@@ -116,6 +116,7 @@ impl LiveSession {
         self.shared.metrics.handlers.got.add(1);
         let slot = self.mark(&delivered);
         unit.got(Arc::clone(&delivered), slot);
+        unit.call_reads.gets += 1;
         if self.spec.component.style.works_the_queue() {
             match &mut unit.trace {
                 Some(trace) => trace.also(&delivered.message.header),

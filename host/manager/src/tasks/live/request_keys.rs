@@ -2,27 +2,79 @@
 //!
 //! The usual key is `request/ID/N`, which older releases use too. It can be taken by a producer,
 //! because it is predictable, or by another handler, because a message keeps its id when it moves
-//! to a backout queue. The key's digest therefore identifies the handler instead of the body. If
-//! the usual key is taken, the request uses a reserved key that contains the process name.
+//! to a backout queue. The key's digest therefore identifies the handler. If the usual key is
+//! taken, the request uses a reserved key that contains the process name.
+//!
+//! The key names only one message, but a handler can get several, and may get others when it is
+//! retried. The digest therefore also identifies those messages and the request's content. If both
+//! differ, the stored request may be about another message, so the new request gets its own key.
 
 use oncue_store::{KnownKey, StoreError};
 use sha2::{Digest as _, Sha256};
 
+use crate::contract::port::PutRequest;
 use crate::contract::put::REQUEST_KEY_PREFIX;
+use crate::tasks::open_unit::OpenUnit;
 
-/// The handler that makes a request.
+/// The first bytes of a SHA-256 hash. A handler's own requests are only compared with each other,
+/// so this is long enough.
+type ShortHash = [u8; 6];
+
+fn shorten(hash: &[u8]) -> ShortHash {
+    std::array::from_fn(|index| hash[index])
+}
+
+/// Returns a hash of the ids of the messages that the current call has taken with `get`.
+pub(super) fn gets_hash(unit: &OpenUnit) -> ShortHash {
+    let newest_first = unit.taken.iter().rev().filter(|taken| !taken.is_reply);
+    let mut hash = Sha256::new();
+    for taken in newest_first.take(unit.call_reads.gets as usize) {
+        hash.update(taken.delivered.message.header.id.to_string().as_bytes());
+    }
+    shorten(&hash.finalize())
+}
+
+/// Returns a hash of the parts of a request that its reply can depend on.
+pub(super) fn content_hash(request: &PutRequest) -> ShortHash {
+    let options = &request.options;
+    let headers = (
+        &options.correlation_id,
+        &options.group,
+        &options.content_type,
+        &options.properties,
+    );
+    let mut hash = Sha256::new();
+    hash.update(serde_json::to_vec(&headers).expect("headers are plain data"));
+    hash.update(&request.body[..]);
+    shorten(&hash.finalize())
+}
+
+/// The handler that makes a request, and the hashes that tell its requests apart.
 pub(super) struct Requester<'a> {
     pub(super) process: &'a str,
     pub(super) queue: &'a str,
+    /// The result of [`gets_hash`].
+    pub(super) gets: ShortHash,
+    /// The result of [`content_hash`].
+    pub(super) content: ShortHash,
 }
 
 impl Requester<'_> {
-    /// Returns the digest to store with a new key. One half identifies the process, and the other
-    /// half identifies its queue.
-    pub(super) fn digest(&self) -> [u8; 32] {
+    /// Returns a digest in which one half identifies the process, and the other half its queue.
+    /// Older releases stored this digest.
+    fn handler_digest(&self) -> [u8; 32] {
         let mut digest = [0; 32];
         digest[..16].copy_from_slice(&Sha256::digest(self.process.as_bytes())[..16]);
         digest[16..].copy_from_slice(&Sha256::digest(self.queue.as_bytes())[..16]);
+        digest
+    }
+
+    /// Returns the digest to store with a new key. It is the handler's digest, with one of the
+    /// request's hashes at the end of each half.
+    pub(super) fn digest(&self) -> [u8; 32] {
+        let mut digest = self.handler_digest();
+        digest[10..16].copy_from_slice(&self.gets);
+        digest[26..].copy_from_slice(&self.content);
         digest
     }
 
@@ -33,7 +85,16 @@ impl Requester<'_> {
         let own = self.digest();
         known
             .body_digest
-            .is_none_or(|stored| stored[..16] == own[..16] || stored[16..] == own[16..])
+            .is_none_or(|stored| stored[..10] == own[..10] || stored[16..26] == own[16..26])
+    }
+
+    /// Returns whether the reply to this handler's stored request also answers the new request.
+    fn repeats(&self, known: &KnownKey) -> bool {
+        let older = self.handler_digest();
+        known.body_digest.is_none_or(|stored| {
+            let is_older = stored[..16] == older[..16] || stored[16..] == older[16..];
+            is_older || stored[10..16] == self.gets || stored[26..] == self.content
+        })
     }
 
     /// Returns the key for the request that `name` identifies, and the stored key if an earlier
@@ -43,15 +104,24 @@ impl Requester<'_> {
         name: &str,
         look_up: impl Fn(&str) -> Result<Option<KnownKey>, StoreError>,
     ) -> Result<(String, Option<KnownKey>), StoreError> {
-        // The reserved key comes first, because the usual key may have expired since it was taken.
         let reserved = format!("{REQUEST_KEY_PREFIX}{name}/{}", self.process);
-        if let Some(known) = look_up(&reserved)? {
-            return Ok((reserved, Some(known)));
+        let gets = (self.gets.iter()).fold(0_u64, |all, byte| (all << 8) | u64::from(*byte));
+        let separate = format!("{reserved}/{gets:012x}");
+        // The longer keys come first, because a shorter key may have expired since it was taken.
+        if let Some(known) = look_up(&separate)? {
+            return Ok((separate, Some(known)));
         }
         let usual = format!("request/{name}");
-        Ok(match look_up(&usual)? {
-            Some(known) if !self.owns(&known) => (reserved, None),
-            known => (usual, known),
+        let (key, known) = match look_up(&reserved)? {
+            Some(known) => (reserved, Some(known)),
+            None => match look_up(&usual)? {
+                Some(known) if !self.owns(&known) => (reserved, None),
+                known => (usual, known),
+            },
+        };
+        Ok(match known {
+            Some(known) if !self.repeats(&known) => (separate, None),
+            known => (key, known),
         })
     }
 }
@@ -62,17 +132,31 @@ mod tests {
 
     const USUAL: &str = "request/7/1";
     const RESERVED: &str = "oncue.request/7/1/charge";
+    const SEPARATE: &str = "oncue.request/7/1/charge/010101010101";
+
+    fn requester<'a>(process: &'a str, queue: &'a str) -> Requester<'a> {
+        Requester {
+            process,
+            queue,
+            gets: [1; 6],
+            content: [1; 6],
+        }
+    }
 
     fn digest(process: &str, queue: &str) -> [u8; 32] {
-        Requester { process, queue }.digest()
+        requester(process, queue).digest()
+    }
+
+    /// Returns the digest of an earlier attempt, in which the value 1 means "the same as now".
+    fn attempt(gets: u8, content: u8) -> [u8; 32] {
+        let mut earlier = requester("charge", "orders");
+        (earlier.gets, earlier.content) = ([gets; 6], [content; 6]);
+        earlier.digest()
     }
 
     #[test]
     fn a_request_is_a_duplicate_only_of_the_same_handlers_request() {
-        let requester = Requester {
-            process: "charge",
-            queue: "orders",
-        };
+        let requester = requester("charge", "orders");
         for (stored, body_digest, expected) in [
             ("unrelated", None, (USUAL, false)),
             (USUAL, None, (USUAL, true)),
@@ -82,6 +166,12 @@ mod tests {
             (USUAL, Some(digest("refund", "failed")), (RESERVED, false)),
             (USUAL, Some([1; 32]), (RESERVED, false)),
             (RESERVED, Some(digest("charge", "orders")), (RESERVED, true)),
+            (USUAL, Some(requester.handler_digest()), (USUAL, true)),
+            (USUAL, Some(attempt(1, 2)), (USUAL, true)),
+            (USUAL, Some(attempt(2, 1)), (USUAL, true)),
+            (USUAL, Some(attempt(2, 2)), (SEPARATE, false)),
+            (RESERVED, Some(attempt(2, 2)), (SEPARATE, false)),
+            (SEPARATE, Some(attempt(1, 2)), (SEPARATE, true)),
         ] {
             let id = "0".repeat(24).parse().expect("an id");
             let look_up = |key: &str| Ok((key == stored).then_some(KnownKey { id, body_digest }));

@@ -18,7 +18,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
-use super::request_keys::Requester;
+use super::request_keys::{self, Requester};
 use super::session::LiveSession;
 use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
@@ -208,6 +208,7 @@ impl LiveSession {
         let (queue_state, attributes) = (&route.queue, &route.attributes);
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
+        let content = request_keys::content_hash(&request);
         let mut unit = self.unit.lock();
         // Replies stay in the unit until it ends, so they count against its limit.
         if unit.input_bytes >= self.byte_limit() {
@@ -232,6 +233,8 @@ impl LiveSession {
         let requester = Requester {
             process: self.spec.process.as_str(),
             queue: self.spec.queue.as_str(),
+            gets: request_keys::gets_hash(&unit),
+            content,
         };
         // Moving a queue changes its route, but a key stays on the queue that accepted the put.
         let (shared, target) = (&self.shared, route.target().local());
