@@ -68,10 +68,6 @@ class Connection:
         finally:
             self.close()
 
-    def bind(self, statement: str, parameters: Parameters | None) -> tuple[str, list[Any]]:
-        """Returns the statement and its parameters in PostgreSQL's form."""
-        return (statement, []) if parameters is None else number(statement, parameters)
-
     def _check_open(self) -> None:
         if self.closed:
             raise InterfaceError("the connection is closed")
@@ -88,7 +84,8 @@ class Connection:
 
     def _run(self, statement: str, parameters: Parameters | None) -> postgres.Rows:
         self._check_open()
-        text, values = self.bind(checked_text(required(statement, str, "statement")), parameters)
+        statement = checked_text(required(statement, str, "statement"))
+        text, values = (statement, []) if parameters is None else number(statement, parameters)
         converted = [to_parameter(value) for value in values]
         if self not in _in_transaction:
             self._check_alone()

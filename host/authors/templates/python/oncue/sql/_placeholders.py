@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Mapping, Sequence
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 
@@ -29,6 +29,13 @@ def _type_of(value: object) -> str | None:
             return "date"
         case timedelta():
             return "interval"
+        case time() if value.utcoffset() is not None:
+            return "timetz"
+        # Other arrays take the other operand's type, which must fit exactly for operators like @>.
+        case list() | tuple():
+            types = {_type_of(item) for item in value if isinstance(item, (datetime, time))}
+            widest_first = ("timestamptz", "timestamp", "timetz")
+            return next((f"{it}[]" for it in widest_first if it in types), None)
     return None
 
 

@@ -1,7 +1,7 @@
 """The SQLAlchemy dialect. Its URL is `postgresql+oncue://`, or `postgresql+oncue:///NAME` for a
 database other than the default."""
 
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Any
 
 from sqlalchemy import exc, pool
@@ -9,23 +9,15 @@ from sqlalchemy.dialects.postgresql import base, pg8000, ranges
 
 from oncue import sql
 
-from ._placeholders import Parameters
-
 SETTINGS = (
     "SELECT current_setting('server_version_num')::int, current_schema()::text, "
     "current_setting('transaction_isolation'), current_setting('standard_conforming_strings')"
 )
 
 
-class _Connection(sql.Connection):
-    def bind(self, statement: str, parameters: Parameters | None) -> tuple[str, list[Any]]:
-        """Changes nothing, because SQLAlchemy already writes the placeholders as `$1`."""
-        return statement, list(parameters or ())
-
-
 class Dialect(base.PGDialect):
     driver = "oncue"
-    default_paramstyle = "numeric_dollar"
+    default_paramstyle = sql.paramstyle
     supports_statement_cache = True
     supports_sane_multi_rowcount = True
     supports_native_json_deserialization = True
@@ -39,9 +31,7 @@ class Dialect(base.PGDialect):
 
     @classmethod
     def import_dbapi(cls) -> Any:
-        module = ModuleType(sql.__name__)
-        vars(module).update(vars(sql), paramstyle=cls.default_paramstyle)
-        return module
+        return sql
 
     @classmethod
     def get_pool_class(cls, url: Any) -> type[pool.Pool]:
@@ -56,7 +46,7 @@ class Dialect(base.PGDialect):
         return [url.database or None], {}
 
     def connect(self, *arguments: Any, **options: Any) -> Any:
-        connection = _Connection(*arguments, **options)
+        connection = sql.Connection(*arguments, **options)
         connection.parse_json = self._json_deserializer or connection.parse_json
         return connection
 
