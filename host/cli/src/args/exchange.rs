@@ -1,11 +1,11 @@
 //! Arguments of `exchange` and `publish`.
 
-use std::path::PathBuf;
-
 use clap::{Args, Subcommand};
 use oncue_core::exchange::{ExchangeKind, ExchangeName};
 use oncue_core::names::QueueName;
 use oncue_terminal::fields::{FieldArgs, pair, queue_name};
+
+use super::messages::BodyArgs;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -171,16 +171,9 @@ pub(crate) struct PublishArgs {
     /// Routing key; fanout and headers exchanges ignore it
     #[arg(value_name = "KEY")]
     pub(crate) key: String,
-    /// Message body, or - to read it from stdin
-    #[arg(
-        value_name = "BODY",
-        allow_hyphen_values = true,
-        conflicts_with = "file"
-    )]
-    pub(crate) body: Option<String>,
-    /// Read the body from this file
-    #[arg(long, short, value_name = "FILE")]
-    pub(crate) file: Option<PathBuf>,
+    /// The source of the message's body.
+    #[command(flatten)]
+    pub(crate) source: BodyArgs,
     /// Succeed even if no queue matches, in which case the message is dropped and counted
     #[arg(long)]
     pub(crate) allow_unroutable: bool,

@@ -59,13 +59,10 @@ Examples:
   oncue redrive --all                    all dead letters
   oncue redrive --from orders --detail 'not an order' --max 100";
 
-/// Arguments of `put`.
+/// The arguments that give the body of a new message.
 #[derive(Args, Debug)]
-#[command(after_long_help = PUT_EXAMPLES)]
-pub(crate) struct PutArgs {
-    /// Queue to put the message on
-    #[arg(value_name = "QUEUE", value_parser = queue_name)]
-    pub(crate) queue: QueueName,
+#[group(skip)]
+pub(crate) struct BodyArgs {
     /// Message body, or - to read it from stdin
     #[arg(
         value_name = "BODY",
@@ -76,6 +73,18 @@ pub(crate) struct PutArgs {
     /// Read the body from this file
     #[arg(long, short, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
+}
+
+/// Arguments of `put`.
+#[derive(Args, Debug)]
+#[command(after_long_help = PUT_EXAMPLES)]
+pub(crate) struct PutArgs {
+    /// Queue to put the message on
+    #[arg(value_name = "QUEUE", value_parser = queue_name)]
+    pub(crate) queue: QueueName,
+    /// The source of the message's body.
+    #[command(flatten)]
+    pub(crate) source: BodyArgs,
     /// Put one message for each non-empty line of --file or stdin
     #[arg(long, short)]
     pub(crate) lines: bool,

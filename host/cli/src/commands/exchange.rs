@@ -300,7 +300,7 @@ pub(super) fn publish(context: &Context, args: &PublishArgs) -> Result<(), Failu
     let request = Request::post(&["exchanges", name.as_str(), "messages"])
         .query("key", Some(&args.key))
         .query("allow-unroutable", args.allow_unroutable.then_some(true))
-        .body(put::read_body(args.body.as_deref(), args.file.as_deref())?)
+        .body(put::read_body(&args.source)?)
         .when_unknown(
             "it is unknown whether the message was published; use --idempotency-key to make \
              retries safe",

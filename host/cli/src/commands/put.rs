@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::Context;
 use super::batch_limit::BatchLimit;
-use crate::args::messages::PutArgs;
+use crate::args::messages::{BodyArgs, PutArgs};
 use crate::client::{Request, decode, decode_header, property_header};
 
 /// The maximum number of messages that are put in one unit of work (transaction).
@@ -49,7 +49,7 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
         putter.lines(args)?;
         return putter.finish();
     }
-    let body = read_body(args.body.as_deref(), args.file.as_deref())?;
+    let body = read_body(&args.source)?;
     if looks_like_json_lines(&body) {
         context.screen.say(
             "these JSON lines are put as a single message; use --lines to put one message \
@@ -313,7 +313,7 @@ impl Putter<'_> {
     }
 
     fn lines(&mut self, args: &PutArgs) -> Result<(), Failure> {
-        let mut reader = open_lines(args)?;
+        let mut reader = open_lines(&args.source)?;
         skip_byte_order_mark(&mut *reader)?;
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(line) = next_line(&mut *reader)? {
@@ -350,8 +350,8 @@ fn open(path: &Path) -> Result<File, Failure> {
 }
 
 /// Reads the message body from the argument, a file or stdin.
-pub(super) fn read_body(body: Option<&str>, file: Option<&Path>) -> Result<Vec<u8>, Failure> {
-    match (body, file) {
+pub(super) fn read_body(source: &BodyArgs) -> Result<Vec<u8>, Failure> {
+    match (source.body.as_deref(), source.file.as_deref()) {
         (Some(body), _) if body != "-" => Ok(body.as_bytes().to_vec()),
         (Some(_), _) => read_whole("stdin", io::stdin().lock()),
         (None, Some(path)) => read_whole(&path.display().to_string(), open(path)?),
@@ -378,8 +378,8 @@ fn too_long(name: &str) -> Failure {
     Failure::coded(oncue_core::code::Code::TooLarge, message)
 }
 
-fn open_lines(args: &PutArgs) -> Result<Box<dyn BufRead>, Failure> {
-    match (&args.body, &args.file) {
+fn open_lines(source: &BodyArgs) -> Result<Box<dyn BufRead>, Failure> {
+    match (&source.body, &source.file) {
         (Some(body), _) if body != "-" => {
             let message = "--lines takes its lines from --file or stdin, not from an argument";
             Err(Failure::new(Exit::Usage, message))
