@@ -6,7 +6,7 @@ use oncue_core::exchange::{Binding, Destination, ExchangeDefinition, ExchangeNam
 use super::refusal::{Subject, access_refused, precondition_failed};
 use super::{Context, Result, arguments, names};
 use crate::codec::methods::{ExchangeBind, ExchangeDeclare, ExchangeDelete, ExchangeUnbind};
-use crate::codec::{Method, RawTable};
+use crate::codec::{Method, RawTable, ShortStr};
 
 pub(super) async fn declare(context: &Context, method: ExchangeDeclare) -> Result {
     let exchanges = context.client.session.exchanges();
@@ -51,29 +51,27 @@ pub(super) async fn delete(context: &Context, method: ExchangeDelete) -> Result 
 }
 
 pub(super) async fn bind(context: &Context, method: ExchangeBind) -> Result {
-    let destination = Destination::Exchange(named(&method.destination)?);
-    let binding = binding(
-        &method.source,
-        destination,
-        &method.routing_key,
-        &method.arguments,
-    )?;
+    let fields = [&method.destination, &method.source, &method.routing_key];
+    let binding = exchange_binding(fields, &method.arguments)?;
     add_binding(context, binding).await?;
     context.reply(method.no_wait, Method::ExchangeBindOk);
     Ok(())
 }
 
 pub(super) async fn unbind(context: &Context, method: ExchangeUnbind) -> Result {
-    let destination = Destination::Exchange(named(&method.destination)?);
-    let binding = binding(
-        &method.source,
-        destination,
-        &method.routing_key,
-        &method.arguments,
-    )?;
+    let fields = [&method.destination, &method.source, &method.routing_key];
+    let binding = exchange_binding(fields, &method.arguments)?;
     remove_binding(context, binding).await?;
     context.reply(method.no_wait, Method::ExchangeUnbindOk);
     Ok(())
+}
+
+fn exchange_binding(
+    [destination, source, key]: [&ShortStr; 3],
+    arguments: &RawTable,
+) -> Result<Binding> {
+    let destination = Destination::Exchange(named(destination)?);
+    binding(source, destination, key, arguments)
 }
 
 /// Builds a binding from the fields that the four binding methods share.
