@@ -4,4 +4,5 @@
 pub mod exit;
 pub mod fields;
 pub mod input;
+pub mod properties;
 pub mod render;

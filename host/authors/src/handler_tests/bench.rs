@@ -27,9 +27,10 @@ use oncue_store::memory::MemoryStore;
 use oncue_terminal::exit::{Exit, Failure};
 use tokio::runtime::Runtime;
 
+use super::ids::ORIGIN;
 use super::job::{Job, QUICK_RETRY};
 use super::ledger::LedgerStore;
-use super::observed::{BUCKET, ORIGIN, Observed, is_by_handler};
+use super::observed::{BUCKET, Observed, is_by_handler};
 use super::probe::{CallProbe, InjectedFault};
 use super::responses::{LiveDatabases, Masks, Mode, Outside, Sources, TestDatabases};
 

@@ -13,7 +13,7 @@ use oncue_core::time::Timestamp;
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_manager::contract::put;
 use oncue_runtime::plugin::SinglePlugin;
-use serde_json::{Map, Value};
+use oncue_terminal::properties::property_pairs;
 
 use super::case::{Fields, Input};
 use super::responses::Sources;
@@ -277,7 +277,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         faults.push(format!("has an invalid reply-to: {error}"));
         None
     });
-    let properties = properties(&fields.properties).unwrap_or_else(|text| {
+    let properties = property_pairs(&fields.properties).unwrap_or_else(|text| {
         faults.push(text);
         Vec::new()
     });
@@ -308,26 +308,4 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
     } else {
         Err(faults)
     }
-}
-
-/// Converts a JSON object of message properties to name-value pairs. A list of strings produces one
-/// pair for each string.
-pub(super) fn properties(given: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
-    let mut properties = Vec::new();
-    for (name, value) in given {
-        let values = match value {
-            Value::Array(values) => values.as_slice(),
-            one => std::slice::from_ref(one),
-        };
-        for value in values {
-            let Value::String(text) = value else {
-                return Err(format!(
-                    "has a property \"{name}\" with the value {value}; property values must be \
-                     strings"
-                ));
-            };
-            properties.push((name.clone(), text.clone()));
-        }
-    }
-    Ok(properties)
 }

@@ -28,6 +28,7 @@ mod faults;
 mod fuel;
 #[doc(hidden)]
 pub mod fuzzing;
+mod ids;
 mod job;
 mod junit;
 mod ledger;

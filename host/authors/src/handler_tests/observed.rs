@@ -16,10 +16,8 @@ use oncue_manager::contract::task_record::TaskRecord;
 
 use super::body::ExpectedBody;
 use super::case::{Expected, ExpectedMessage, ExpectedPut, Fields};
+use super::ids::{ID_LENGTH, ORIGIN};
 use super::ledger::Committed;
-
-/// The length of a message id in hexadecimal digits.
-pub(super) const ID_LENGTH: usize = 24;
 
 /// A message that was queued for the handler in a test run, and its outcome.
 #[derive(Clone, Debug)]
@@ -364,9 +362,6 @@ fn given_message(
         is_queued: left.is_some(),
     }
 }
-
-/// The fixed prefix of all message ids in a test run. It is used to find message ids in text.
-pub(crate) const ORIGIN: u32 = 0xbe9c_0de5;
 
 /// The prefix of every stored state key: the bucket name `default` and a separator.
 pub(crate) const BUCKET: &str = "default\u{1f}";

@@ -11,8 +11,9 @@ use oncue_runtime::profile::Profiler;
 use oncue_runtime::{Network, Sandbox, Secrets};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::fields::FieldArgs;
+use oncue_terminal::properties::add_property;
 use oncue_terminal::render::Screen;
-use serde_json::{Map, Value};
+use serde_json::Map;
 
 use super::bench::Bench;
 use super::body::InputBody;
@@ -272,19 +273,10 @@ fn set(fields: &mut Fields, name: &str, value: String) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds a property to the map. The values of a repeated name are collected in a JSON array.
-pub(super) fn add_property(properties: &mut Map<String, Value>, name: &str, text: String) {
-    match properties.get_mut(name) {
-        None => {
-            properties.insert(name.to_owned(), text.into());
-        }
-        Some(Value::Array(values)) => values.push(text.into()),
-        Some(first) => *first = Value::Array(vec![first.take(), text.into()]),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]

@@ -10,6 +10,7 @@ use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::text::utf8_start;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::fields::FieldArgs;
+use oncue_terminal::properties::add_property;
 use oncue_terminal::render::text::to_base64;
 use oncue_terminal::render::time::{format_number, number_of};
 use serde_json::{Map, Value, json};
@@ -132,7 +133,8 @@ impl Fields {
         let mut properties: Map<String, Value> = Map::new();
         for (name, text) in &self.0 {
             if let Some(property) = name.strip_prefix(PROPERTY_PREFIX) {
-                add_property(&mut properties, &decode_header(property.as_bytes()), text);
+                let name = decode_header(property.as_bytes());
+                add_property(&mut properties, &name, text.clone());
             } else if name == IDEMPOTENCY_KEY {
                 json.insert(name.clone(), format!("{text}-{number}").into());
             } else if name == "content-type" {
@@ -196,17 +198,6 @@ impl Fields {
             ),
         };
         format!("it is unknown whether {what} put; {cure}")
-    }
-}
-
-/// Adds a property to `properties`. The values of a repeated name are collected into an array.
-fn add_property(properties: &mut Map<String, Value>, name: &str, text: &str) {
-    match properties.get_mut(name) {
-        None => {
-            properties.insert(name.to_owned(), text.into());
-        }
-        Some(Value::Array(values)) => values.push(text.into()),
-        Some(first) => *first = json!([first.take(), text]),
     }
 }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use oncue_runtime::network::intercept::{HttpOutcome, Interceptor, WholeRequest, WholeResponse};
 use oncue_runtime::plugin::Digest;
+use oncue_terminal::properties::{add_property, property_pairs};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -10,8 +11,6 @@ use super::masking::{Masks, REDACTED, is_credential, without_ids};
 use super::tape::Exchange;
 use super::{Outside, RESPONSES};
 use crate::handler_tests::body::InputBody;
-use crate::handler_tests::job::properties;
-use crate::handler_tests::one_shot::add_property;
 
 /// The size in bytes above which a request's body is stored as a digest.
 const MAX_INLINE: usize = 64 << 10;
@@ -101,7 +100,7 @@ impl Outside {
             return Ok(HttpOutcome::Failure(error.clone()));
         }
         let body = exchange.body.bytes(&self.folder)?;
-        let mut headers = properties(&exchange.headers)?;
+        let mut headers = property_pairs(&exchange.headers)?;
         if !exchange.headers.contains_key(CONTENT_LENGTH) {
             headers.push((CONTENT_LENGTH.to_owned(), body.len().to_string()));
         }

@@ -13,7 +13,7 @@ use oncue_runtime::Secrets;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use crate::handler_tests::observed::{ID_LENGTH, ORIGIN};
+use crate::handler_tests::ids::{ID_LENGTH, ORIGIN};
 
 /// Replaces the value of a field whose name suggests a credential.
 pub(super) const REDACTED: &str = "redacted";
