@@ -22,6 +22,7 @@ pub mod exchange;
 pub mod failing;
 pub mod fairness;
 pub mod home;
+mod labels;
 pub mod lineage;
 pub mod message;
 pub mod message_limits;

@@ -8,8 +8,8 @@ use super::limits::{MAX_ENTRIES, MAX_KEY, MAX_VALUE};
 use super::origin::WebOrigin;
 use super::pattern::Pattern;
 use super::raw::Raw;
+use crate::labels::MAX_LABELS;
 use crate::names::{Label, PluginName};
-use crate::placement::MAX_LABELS;
 
 /// Parses a list of strings with `item`, and reports each invalid element with its index.
 pub(super) fn read_list<T>(

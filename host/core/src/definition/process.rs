@@ -20,8 +20,8 @@ use super::raw::Raw;
 use super::socket::{SocketGrant, Sockets};
 use super::words::{Recordings, Style};
 use crate::exchange::ExchangeName;
+use crate::labels::WORKER;
 use crate::names::{DatabaseName, Label, QueueName};
-use crate::placement::WORKER;
 use crate::quantity::{format_bytes, format_count, format_millis};
 use crate::rollout::Policy;
 

@@ -17,17 +17,8 @@ use crate::trigger::gate::doubled;
 
 mod offer;
 
+pub use crate::labels::{HOST, MAX_LABELS, WORKER};
 pub use offer::{MAX_COMPONENTS, Offer, WorkerRights};
-
-/// The built-in label of the machine that runs the queue manager. It also serves as that machine's
-/// name.
-pub const HOST: &str = "host";
-
-/// The label of every worker.
-pub const WORKER: &str = "worker";
-
-/// The maximum number of labels on a machine or in `runs-on`.
-pub const MAX_LABELS: usize = 32;
 
 /// The initial time in milliseconds for which a machine is avoided after a failed task start.
 const FIRST_PENALTY: Millis = 1_000;
