@@ -11,7 +11,7 @@ use oncue_core::unit_of_work::Unit;
 use oncue_store::CommitError;
 
 use super::copies::{Copies, forget_queue, refused_by};
-use super::handle::{Exchanges, Handle};
+use super::handle::Exchanges;
 use super::messages::MAX_UNIT_PUTS;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
@@ -184,17 +184,15 @@ impl Exchanges<'_> {
         let routed = self.shared.route_publish(publish);
         routed.map_err(|error| self.refusal(error))
     }
-}
 
-impl Handle {
     /// Commits `unit` together with the copies of `publishes`, and returns the result of each
     /// publish. The results are only `Routed` and `Unroutable`.
     ///
     /// # Errors
-    /// Those of [`Exchanges::route`] and [`Handle::put`]. Nothing is committed then, and the unit's
-    /// owner still holds its messages. A queue that rejects its copy gives `queue-full`.
+    /// Those of [`Self::route`] and [`super::Handle::put`]. Nothing is committed then, and the
+    /// unit's owner still holds its messages. A queue that rejects its copy gives `queue-full`.
     pub async fn commit_publishing(
-        &self,
+        self,
         unit: Unit,
         publishes: Vec<Publish>,
         putter: Option<String>,
@@ -208,22 +206,22 @@ impl Handle {
     }
 
     pub(super) async fn commit_copies(
-        &self,
+        self,
         mut base: Unit,
         publishes: Vec<Publish>,
         putter: Option<String>,
     ) -> Result<Vec<Published>, ApiError> {
         let mut all = self.route_all(publishes)?;
         base.refuse_when_busy |= !all.is_empty();
-        if self.homes().in_use() {
+        if self.handle.homes().in_use() {
             let queues = Vec::from_iter(all.iter().flat_map(|it| it.queues.iter().cloned()));
-            self.homes().wait_for_switch(&queues).await;
+            self.handle.homes().wait_for_switch(&queues).await;
         }
         loop {
             let (mut unit, mut copies, mut verdicts) =
                 (base.clone(), Copies::default(), Vec::new());
             for routed in &all {
-                let verdict = copies.add(self, routed, putter.as_deref(), &mut unit)?;
+                let verdict = copies.add(self.handle, routed, putter.as_deref(), &mut unit)?;
                 if let Some(queue) = &verdict.rejected_by {
                     let text = format!(
                         "queue \"{queue}\" has reached the length limit that it was declared \
@@ -237,11 +235,13 @@ impl Handle {
                 }
                 verdicts.push(verdict);
             }
-            match copies.submit(self, unit).await {
+            match copies.submit(self.handle, unit).await {
                 Ok(receipt) => {
-                    copies.committed(self, &receipt);
+                    copies.committed(self.handle, &receipt);
                     let results = all.into_iter().zip(verdicts);
-                    return Ok(results.map(|(it, v)| self.published(it, v)).collect());
+                    return Ok(results
+                        .map(|(it, v)| self.handle.published(it, v))
+                        .collect());
                 }
                 Err(CommitError::UnknownQueue(queue))
                     if all.iter().any(|it| it.queues.contains(&queue)) =>
@@ -252,14 +252,14 @@ impl Handle {
                 }
                 Err(error) => {
                     let indirect = all.iter().find(|it| !it.publish.exchange.is_default());
-                    return Err(self.publish_error(indirect, error));
+                    return Err(self.handle.publish_error(indirect, error));
                 }
             }
         }
     }
 
     /// Routes the publishes of one unit of work, and checks that their copies fit into it.
-    fn route_all(&self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
+    fn route_all(self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
         let (mut all, mut extra_copies, mut extra_bytes) = (Vec::new(), 0, 0);
         for publish in publishes {
             let routed = self.shared.route_publish(publish)?;

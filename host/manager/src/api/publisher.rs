@@ -18,7 +18,7 @@ use oncue_store::{Commit, CommitError};
 use parking_lot::Mutex;
 
 use super::copies::{Copies, Verdict, forget_queue};
-use super::handle::Handle;
+use super::handle::{Exchanges, Handle};
 use crate::contract::clock::Sleep;
 use crate::contract::error::ApiError;
 use crate::contract::routing::{Published, Routed};
@@ -84,12 +84,12 @@ pub struct Publisher {
     pause: Option<Mutex<Sleep<'static>>>,
 }
 
-impl Handle {
+impl Exchanges<'_> {
     /// Creates a publisher whose messages name `putter` as their sender.
     #[must_use]
-    pub fn publisher(&self, putter: Option<String>) -> Publisher {
+    pub fn publisher(self, putter: Option<String>) -> Publisher {
         Publisher {
-            handle: self.clone(),
+            handle: self.handle.clone(),
             putter,
             entries: VecDeque::new(),
             first: 0,

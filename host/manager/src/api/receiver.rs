@@ -313,7 +313,10 @@ impl Receiver {
                     Ok(unit) if unit.settles.is_empty() && publishes.is_empty() => Ok(Vec::new()),
                     Ok(unit) => {
                         let (publishes, putter) = (publishes.clone(), putter.clone());
-                        handle.commit_copies(unit, publishes, putter).await
+                        handle
+                            .exchanges()
+                            .commit_copies(unit, publishes, putter)
+                            .await
                     }
                     Err(error) => Err(error),
                 };

@@ -235,7 +235,11 @@ fn full_queues_that_dead_letter_to_each_other_share_one_fan_out_limit() {
         options: PutOptions::default(),
     };
     let handle = rig.handle.clone();
-    let published = rig.ask(handle.commit_publishing(Unit::default(), vec![publish], None));
+    let published = rig.ask(handle.exchanges().commit_publishing(
+        Unit::default(),
+        vec![publish],
+        None,
+    ));
     assert_eq!(published.unwrap_err().code, Code::QueueFull);
     // The limit allows 512 copies of this size. Without it, the queues would make 2,072.
     let dropped: u64 = queues.iter().map(|it| discarded(&mut rig, it).1).sum();
@@ -344,7 +348,11 @@ fn a_tokens_private_queues_share_a_limit_that_stops_no_exchange() {
         options: PutOptions::default(),
     };
     let handle = rig.handle.clone();
-    let published = rig.ask(handle.commit_publishing(Unit::default(), vec![publish], None));
+    let published = rig.ask(handle.exchanges().commit_publishing(
+        Unit::default(),
+        vec![publish],
+        None,
+    ));
     assert!(published.is_ok());
     assert_eq!(rig.depth("other"), 1);
     assert_eq!(discarded(&mut rig, "amq.gen-b"), (0, 1));

@@ -23,7 +23,9 @@ impl Exchanges<'_> {
     pub async fn publish(self, publish: Publish) -> Result<Published> {
         self.check_publish(&publish)?;
         let (handle, putter) = (self.handle(), self.putter());
-        let results = handle.commit_publishing(Unit::default(), vec![publish], putter);
+        let results = handle
+            .exchanges()
+            .commit_publishing(Unit::default(), vec![publish], putter);
         let results = results.await.map_err(|error| self.redact(error))?;
         results.into_iter().next().ok_or_else(internal)
     }
@@ -36,7 +38,7 @@ impl Exchanges<'_> {
     /// Creates a publisher, which publishes many messages in order without waiting for each.
     pub fn publisher(self) -> Publisher {
         Publisher {
-            inner: self.handle().publisher(self.putter()),
+            inner: self.handle().exchanges().publisher(self.putter()),
             session: Session::clone(&self),
         }
     }

@@ -64,7 +64,11 @@ fn message(to: &str, key: &str, body: &str) -> Publish {
 /// Publishes a message in a unit of work of its own, and returns the number of its copies.
 fn publish(rig: &mut Rig, message: Publish) -> Result<u32, ApiError> {
     let handle = rig.handle.clone();
-    let results = rig.ask(handle.commit_publishing(Unit::default(), vec![message], None))?;
+    let results = rig.ask(handle.exchanges().commit_publishing(
+        Unit::default(),
+        vec![message],
+        None,
+    ))?;
     match &results[..] {
         [Published::Routed { queues }] => Ok(*queues),
         [Published::Unroutable(_)] => Ok(0),

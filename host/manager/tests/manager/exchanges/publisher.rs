@@ -38,7 +38,10 @@ fn poll(rig: &mut Rig, publisher: &mut Publisher) -> Vec<String> {
 fn many_messages_share_one_commit() {
     let rig = &mut Rig::new();
     subscribe(rig, "q", "a.*");
-    let (publisher, before) = (&mut rig.handle.publisher(None), rig.memory_commits());
+    let (publisher, before) = (
+        &mut rig.handle.exchanges().publisher(None),
+        rig.memory_commits(),
+    );
     submit(rig, publisher, &["a.1", "b", "a.2"]);
     assert_eq!(poll(rig, publisher), ["1", "unroutable", "1"]);
     assert_eq!((rig.memory_commits(), publisher.pending()), (before + 1, 0));
@@ -51,7 +54,7 @@ fn a_full_queue_fails_only_its_own_messages() {
     subscribe(&mut rig, "all", "#");
     subscribe(&mut rig, "small", "small.*");
     rig.define("small", &[("max-depth", "1")]);
-    let publisher = &mut rig.handle.publisher(None);
+    let publisher = &mut rig.handle.exchanges().publisher(None);
     store.stall();
     submit(&rig, publisher, &["1", "small.1", "small.2", "2"]);
     submit(&rig, publisher, &["3"]);
@@ -75,7 +78,7 @@ fn a_busy_or_full_store_delays_messages_and_keeps_their_order() {
     for refusal in [busy, CommitError::Full] {
         let (mut rig, store) = Rig::faulty();
         subscribe(&mut rig, "q", "#");
-        let publisher = &mut rig.handle.publisher(None);
+        let publisher = &mut rig.handle.exchanges().publisher(None);
         store.refuse_commit(refusal);
         submit(&rig, publisher, &["1", "2"]);
         submit(&rig, publisher, &["3"]);
@@ -97,7 +100,7 @@ fn a_queue_that_is_deleted_meanwhile_is_left_out() {
     let (mut rig, store) = Rig::faulty();
     subscribe(&mut rig, "stays", "a");
     subscribe(&mut rig, "goes", "#");
-    let publisher = &mut rig.handle.publisher(None);
+    let publisher = &mut rig.handle.exchanges().publisher(None);
     store.refuse_commit(CommitError::UnknownQueue(name("goes")));
     submit(&rig, publisher, &["a", "b"]);
     assert_eq!(poll(&mut rig, publisher), ["1", "unroutable"]);
@@ -108,7 +111,7 @@ fn a_queue_that_is_deleted_meanwhile_is_left_out() {
 fn a_commit_with_an_unknown_result_is_not_repeated() {
     let (mut rig, store) = Rig::faulty();
     subscribe(&mut rig, "q", "#");
-    let publisher = &mut rig.handle.publisher(None);
+    let publisher = &mut rig.handle.exchanges().publisher(None);
     store.lose_answer();
     submit(&rig, publisher, &["1", "2"]);
     assert_eq!(poll(&mut rig, publisher), ["commit-unknown"; 2]);
