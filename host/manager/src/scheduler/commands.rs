@@ -16,6 +16,7 @@ use super::alarms::Subject;
 use super::definitions::databases::database_command;
 use super::definitions::processes::delete_process;
 use super::definitions::{pause, set_trigger};
+use super::exchanges::change_routing;
 use super::machines::draining::drain_machine;
 use super::main_loop::Manager;
 use super::schedules::runs::run_schedule;
@@ -83,7 +84,7 @@ impl Manager {
             }
             Command::DeleteQueue(name, answer) => answering(self.delete_queue(name, now), answer),
             Command::Declared(command) => self.declared_command(command),
-            command @ Command::Routing(..) => self.change_routing(command),
+            command @ Command::Routing(..) => change_routing(&self.cx, &mut self.commands, command),
             Command::DefineProcess(name, patch, answer) => {
                 answering(self.define_process(name, &patch, now), answer)
             }

@@ -23,6 +23,7 @@ use super::definitions::channels::{
     add_transmission_queues, channel_definition, check_channels, with_channels,
 };
 use super::definitions::databases::{PlannedDatabase, check_databases, with_databases};
+use super::exchanges::with_plan;
 use super::homes::holds::home_fault;
 use super::machines::Machines;
 use super::main_loop::Manager;
@@ -85,7 +86,7 @@ impl Manager {
                     true => Staged::nothing(),
                     false => self.stage_plan(plan, &creator, now),
                 };
-                Ok(self.with_plan(staged, routing).then(|_, _| Ok(changes)))
+                Ok(with_plan(&self.cx, staged, routing).then(|_, _| Ok(changes)))
             }
         }
     }

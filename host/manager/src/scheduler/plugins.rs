@@ -13,6 +13,7 @@ use super::catalog::{Catalog, bound};
 use super::channels::ChannelTable;
 use super::context::Context;
 use super::definitions::processes::stage_process_removal;
+use super::exchanges::{check_subscriptions, with_manifest_routing};
 use super::main_loop::Manager;
 use super::staged::Staged;
 use super::task_table::{ActiveTask, is_outdated};
@@ -57,7 +58,7 @@ impl Manager {
         let name = update.name.clone();
         self.cx.catalog.plugins.insert(name.clone(), update);
         check_plugin_alarm(&mut self.cx, &name, now);
-        self.check_subscriptions(&name, now);
+        check_subscriptions(&mut self.cx, &name, now);
         self.refresh_components();
         let Context { tasks, catalog, .. } = &self.cx;
         tasks.stop_where(|task| is_outdated(catalog, task));
@@ -92,7 +93,7 @@ impl Manager {
             manager.cx.catalog.plugins.remove(&update.name);
             emit_plugin_event(&manager.shared, &update, now);
             check_plugin_alarm(&mut manager.cx, &update.name, now);
-            manager.check_subscriptions(&update.name, now);
+            check_subscriptions(&mut manager.cx, &update.name, now);
             manager.refresh_components();
             manager.cx.tasks.stop_where(|task| {
                 task.process == process || is_outdated(&manager.cx.catalog, task)
@@ -137,7 +138,7 @@ impl Manager {
         // A plugin without queues is quarantined. Its bindings stay, so that no message is missed.
         Ok(match definitions.queues.is_empty() {
             true => staged,
-            false => self.with_manifest_routing(staged, &update.name, &definitions.routing),
+            false => with_manifest_routing(&self.cx, staged, &update.name, &definitions.routing),
         })
     }
 }

@@ -23,6 +23,7 @@ use crate::scheduler::channels::ChannelTable;
 use crate::scheduler::context::Context;
 use crate::scheduler::dead_letter_alarms::{former_holder, former_holder_row};
 use crate::scheduler::declared;
+use crate::scheduler::exchanges::with_unbound;
 use crate::scheduler::homes::holds::home_fault;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{delete_row, queue_row, row};
@@ -231,7 +232,7 @@ impl Manager {
             rows.extend(declared::row_deletion(&self.shared, name));
         }
         let staged = queues.iter().fold(Staged::write(rows), Staged::freezing);
-        let staged = self.with_unbound(staged, &queues);
+        let staged = with_unbound(&self.cx, staged, &queues);
         staged.after(move |manager, now| {
             for queue in &queues {
                 manager.forget_queue(queue, now);

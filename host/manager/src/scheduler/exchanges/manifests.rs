@@ -11,81 +11,79 @@ use oncue_core::exchange::{Binding, Creator, ExchangeTable, Plan};
 use oncue_core::names::PluginName;
 use oncue_core::time::Timestamp;
 
+use super::stage_edits;
 use crate::contract::plugin::{PluginRouting, PluginUpdate};
 use crate::contract::routing::RoutingChange;
 use crate::queues::ManagerState;
 use crate::scheduler::alarms::Subject;
-use crate::scheduler::main_loop::Manager;
+use crate::scheduler::context::Context;
 use crate::scheduler::staged::Staged;
 
-impl Manager {
-    /// Adds a manifest's exchanges and bindings to the write that defines its queues.
-    pub(crate) fn with_manifest_routing(
-        &self,
-        staged: Staged<()>,
-        plugin: &PluginName,
-        routing: &PluginRouting,
-    ) -> Staged<()> {
-        let table = self.shared.exchanges.read();
-        let (mut plan, creator) = (Plan::new(&table), Creator::Manifest(plugin.clone()));
-        for (name, attributes) in &routing.exchanges {
-            // An exchange that an operator, a client or another manifest defined stays as it is.
-            if plan.exchange(name).is_none_or(|it| it.creator == creator) {
-                let (definition, subscribers) = (&attributes.definition, &attributes.subscribers);
-                let change =
-                    RoutingChange::Define(name.clone(), definition.clone(), subscribers.clone());
-                if let Err(error) = self.shared.plan_change(&mut plan, &change, &creator) {
-                    tracing::warn!(%plugin,
-                        "could not define an exchange from the plugin's manifest: {error}");
-                }
-            }
-        }
-        for binding in &routing.bindings {
-            subscribe(&self.shared, &mut plan, plugin, binding);
-        }
-        for binding in bindings_of(&table, &creator) {
-            if !routing.bindings.contains(binding) {
-                plan.remove(binding);
-            }
-        }
-        self.subscribe_waiting(&mut plan, Some(plugin));
-        self.stage_edits(staged, plan)
-    }
-
-    /// Adds the bindings that loaded manifests list for the exchanges that `plan` defines. The
-    /// loaded manifest of the plugin `except` is being replaced.
-    pub(super) fn subscribe_waiting(&self, plan: &mut Plan<'_>, except: Option<&PluginName>) {
-        if !plan.defines_exchanges() {
-            return;
-        }
-        let plugins = self.cx.catalog.plugins.values();
-        for update in plugins.filter(|it| Some(&it.name) != except) {
-            for binding in routing_of(update).into_iter().flat_map(|it| &it.bindings) {
-                if plan.defines(&binding.source) {
-                    subscribe(&self.shared, plan, &update.name, binding);
-                }
+/// Adds a manifest's exchanges and bindings to the write that defines its queues.
+pub(crate) fn with_manifest_routing(
+    cx: &Context,
+    staged: Staged<()>,
+    plugin: &PluginName,
+    routing: &PluginRouting,
+) -> Staged<()> {
+    let table = cx.shared.exchanges.read();
+    let (mut plan, creator) = (Plan::new(&table), Creator::Manifest(plugin.clone()));
+    for (name, attributes) in &routing.exchanges {
+        // An exchange that an operator, a client or another manifest defined stays as it is.
+        if plan.exchange(name).is_none_or(|it| it.creator == creator) {
+            let (definition, subscribers) = (&attributes.definition, &attributes.subscribers);
+            let change =
+                RoutingChange::Define(name.clone(), definition.clone(), subscribers.clone());
+            if let Err(error) = cx.shared.plan_change(&mut plan, &change, &creator) {
+                tracing::warn!(%plugin,
+                    "could not define an exchange from the plugin's manifest: {error}");
             }
         }
     }
-
-    /// Raises or clears the alarm of every plugin whose manifest lists exchanges or bindings.
-    pub(super) fn check_all_subscriptions(&mut self, now: Timestamp) {
-        let plugins = self.cx.catalog.plugins.values();
-        let listing = plugins.filter(|it| routing_of(it).is_some_and(|it| !it.is_empty()));
-        for plugin in Vec::from_iter(listing.map(|it| it.name.clone())) {
-            self.check_subscriptions(&plugin, now);
+    for binding in &routing.bindings {
+        subscribe(&cx.shared, &mut plan, plugin, binding);
+    }
+    for binding in bindings_of(&table, &creator) {
+        if !routing.bindings.contains(binding) {
+            plan.remove(binding);
         }
     }
+    subscribe_waiting(cx, &mut plan, Some(plugin));
+    stage_edits(cx, staged, plan)
+}
 
-    /// Raises the alarm if something that a plugin's manifest lists is missing, and else clears it.
-    pub(crate) fn check_subscriptions(&mut self, plugin: &PluginName, now: Timestamp) {
-        let routing = self.cx.catalog.plugins.get(plugin).and_then(routing_of);
-        let problem = routing.and_then(|it| problem(&self.shared, plugin, it));
-        let problem = problem.map(|text| format!("plugin \"{plugin}\" {text}"));
-        let subject = Subject::Plugin(plugin.clone());
-        self.cx
-            .set_alarm(subject, Alarm::BindingMissing, problem, now);
+/// Adds the bindings that loaded manifests list for the exchanges that `plan` defines. The
+/// loaded manifest of the plugin `except` is being replaced.
+pub(super) fn subscribe_waiting(cx: &Context, plan: &mut Plan<'_>, except: Option<&PluginName>) {
+    if !plan.defines_exchanges() {
+        return;
     }
+    let plugins = cx.catalog.plugins.values();
+    for update in plugins.filter(|it| Some(&it.name) != except) {
+        for binding in routing_of(update).into_iter().flat_map(|it| &it.bindings) {
+            if plan.defines(&binding.source) {
+                subscribe(&cx.shared, plan, &update.name, binding);
+            }
+        }
+    }
+}
+
+/// Raises or clears the alarm of every plugin whose manifest lists exchanges or bindings.
+pub(super) fn check_all_subscriptions(cx: &mut Context, now: Timestamp) {
+    let plugins = cx.catalog.plugins.values();
+    let listing = plugins.filter(|it| routing_of(it).is_some_and(|it| !it.is_empty()));
+    for plugin in Vec::from_iter(listing.map(|it| it.name.clone())) {
+        check_subscriptions(cx, &plugin, now);
+    }
+}
+
+/// Raises the alarm if something that a plugin's manifest lists is missing, and else clears it.
+pub(crate) fn check_subscriptions(cx: &mut Context, plugin: &PluginName, now: Timestamp) {
+    let routing = cx.catalog.plugins.get(plugin).and_then(routing_of);
+    let problem = routing.and_then(|it| problem(&cx.shared, plugin, it));
+    let problem = problem.map(|text| format!("plugin \"{plugin}\" {text}"));
+    let subject = Subject::Plugin(plugin.clone());
+    cx.set_alarm(subject, Alarm::BindingMissing, problem, now);
 }
 
 fn routing_of(update: &PluginUpdate) -> Option<&PluginRouting> {
