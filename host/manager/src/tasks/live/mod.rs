@@ -18,4 +18,5 @@ pub(super) mod session;
 mod settle;
 mod shared_limits;
 pub(super) mod sql;
+mod submitted;
 mod trigger_style;

@@ -14,20 +14,16 @@ use std::task::Poll;
 
 use oncue_core::canary::canary;
 use oncue_core::definition::TriggerType;
-use oncue_core::message::{DeadLetterReason, Message, MessageId};
+use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
-use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Chain, Disposition, OwnerId, Receipt, StateWrite, TaskRow, Unit};
 use oncue_store::{Commit, CommitError};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
 use super::dead_letter_exchange;
+use super::submitted::{Submitted, leave_in_doubt};
 use crate::contract::port::PortError;
-use crate::contract::task_record::PutCount;
-use crate::observe::metrics::By;
-use crate::observe::traces::call::CallTrace;
-use crate::queues::Settler;
 use crate::queues::databases::intent::Doubt;
 use crate::queues::event::Event;
 use crate::queues::pending::Pending;
@@ -48,31 +44,6 @@ const PIPELINE_BYTES: u64 = 4 << 20;
 /// The number of consecutive write conflicts after which a unit of work locks its handler's
 /// key-value state exclusively.
 const CONFLICTS_BEFORE_LOCK: u32 = 3;
-
-/// A unit of work that was submitted to the store and whose commit is pending.
-#[derive(Debug)]
-struct Submitted {
-    commit: Commit,
-    owner: OwnerId,
-    /// The messages that the unit of work took. A message for which no outcome was decided returns
-    /// to its queue once the commit is durable.
-    taken: Vec<TakenMessage>,
-    puts: Vec<PutCount>,
-    /// The total number of puts. It can exceed the sum over `puts`, which lists a limited number of
-    /// queues.
-    put: u64,
-    /// The number of puts that became dead letters because of the hop limit.
-    dead: u64,
-    bytes: u64,
-    /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
-    trace: Option<Box<CallTrace>>,
-    /// The messages to pass to the scheduler as in doubt if the store does not commit the unit. The
-    /// field is set if a database has already committed the unit's transaction.
-    doubts: Option<Box<[Doubt]>>,
-    /// A shared lock on the handler's key-value state. It keeps other units of work from locking
-    /// the state exclusively until this commit completes.
-    _namespace_guard: Option<OwnedRwLockReadGuard<()>>,
-}
 
 /// The state of a task's chain of pipelined commits, in which each unit of work depends on the
 /// previous units.
@@ -427,8 +398,10 @@ impl Pipeline {
         task.memory.return_borrowed(&task.shared);
         match answer {
             Ok(receipt) => {
-                remember(task, &submitted, &receipt);
-                self.on_durable(task, submitted);
+                submitted.remember(task, &receipt);
+                submitted.emit_traces(task);
+                *self.exclusive.lock() = None;
+                submitted.settle(task);
             }
             Err(error) => {
                 task.shared.note_refusal(&error);
@@ -449,48 +422,6 @@ impl Pipeline {
                 }
                 state.refusal.get_or_insert(error);
             }
-        }
-    }
-
-    fn on_durable(&self, task: &Task, mut submitted: Submitted) {
-        emit_traces(task, &mut submitted);
-        *self.exclusive.lock() = None;
-        let mut released = Vec::new();
-        let mut progress = task.progress.lock();
-        progress.conflicts = 0;
-        progress.put(&submitted.puts);
-        for put in &submitted.puts {
-            task.shared.look_up(&put.queue, |queue_state| {
-                queue_state.count_puts(put.messages)
-            });
-        }
-        let metrics = &task.shared.metrics;
-        metrics.handlers.put.add(submitted.put);
-        metrics.dead_letters(DeadLetterReason::HopLimit, submitted.dead);
-        for taken in &submitted.taken {
-            let id = taken.delivered.message.header.id;
-            let Some(disposition) = &taken.disposition else {
-                released.push(taken.place());
-                continue;
-            };
-            if !taken.is_reply {
-                metrics.settled(By::Handler, disposition);
-            }
-            progress.has_progressed = true;
-            task.queue_state.settled([id.sequence]);
-            if taken.is_done {
-                progress.note(id, Outcome::Committed, None);
-                if !task.queue_state.has_succeeded() {
-                    note_successes(task, &submitted);
-                }
-            }
-        }
-        drop(progress);
-        if canary("untried-messages-stay-held") {
-            return;
-        }
-        if !released.is_empty() {
-            task.shared.store.release(submitted.owner, &released);
         }
     }
 
@@ -596,27 +527,6 @@ impl Pipeline {
     }
 }
 
-/// Gives up a unit of work whose database transaction may have committed. The messages that the
-/// unit would remove go to the scheduler as `doubts`, to be settled from their inbox rows. The
-/// unit's other messages are released.
-#[cold]
-pub(super) fn leave_in_doubt(
-    task: &Task,
-    owner: OwnerId,
-    taken: &[TakenMessage],
-    doubts: Vec<Doubt>,
-) {
-    let mut others = Vec::new();
-    for taken in taken {
-        task.shared.in_flight.clear(taken.in_flight);
-        if taken.disposition != Some(Disposition::Remove) {
-            others.push(taken.place());
-        }
-    }
-    task.shared.store.release(owner, &others);
-    task.shared.hold_in_doubt(doubts);
-}
-
 /// Returns the task's record if the task has a failure that is not stored yet, and `None`
 /// otherwise. The caller writes the record in the same commit as the failed attempt.
 fn failure_row(task: &Task) -> Option<TaskRow> {
@@ -633,39 +543,4 @@ fn failure_row(task: &Task) -> Option<TaskRow> {
         .notes
         .hints(&task.spec, record.detail.as_deref(), &progress.log_tail);
     progress.recordings.row_with_last(&record)
-}
-
-/// Marks each queue from which this unit of work handled a message as making progress. The
-/// scheduler clears the marks periodically, so a busy task calls this only once per period.
-#[cold]
-fn note_successes(task: &Task, submitted: &Submitted) {
-    for taken in submitted.taken.iter().filter(|taken| taken.is_done) {
-        let queue = &taken.delivered.queue;
-        task.shared.look_up(queue, |state| state.note_success());
-    }
-}
-
-/// Adds a durable unit of work to the history of its messages.
-fn remember(task: &Task, submitted: &Submitted, receipt: &Receipt) {
-    for put in &receipt.puts {
-        task.shared.history.confirm(put.id);
-    }
-    for taken in &submitted.taken {
-        let Some(disposition) = &taken.disposition else {
-            continue;
-        };
-        let delivered = &taken.delivered;
-        let by = Settler::Task(task.spec.id, delivered.skew);
-        task.shared
-            .remember(&delivered.queue, &delivered.message, disposition, by);
-    }
-}
-
-/// Emits the spans of a durable unit of work.
-fn emit_traces(task: &Task, submitted: &mut Submitted) {
-    let calls = submitted.taken.iter_mut();
-    let calls = calls.filter_map(|taken| taken.trace.take());
-    for trace in submitted.trace.take().into_iter().chain(calls) {
-        task.emit_trace(*trace);
-    }
 }

@@ -1,0 +1,145 @@
+//! One submitted unit of work, and the bookkeeping that follows its commit: history, traces,
+//! progress and metrics. [`super::pipeline`] keeps the units in order and handles refusals.
+
+use oncue_core::canary::canary;
+use oncue_core::message::DeadLetterReason;
+use oncue_core::outcome::Outcome;
+use oncue_core::unit_of_work::{Disposition, OwnerId, Receipt};
+use oncue_store::Commit;
+use tokio::sync::OwnedRwLockReadGuard;
+
+use crate::contract::task_record::PutCount;
+use crate::observe::metrics::By;
+use crate::observe::traces::call::CallTrace;
+use crate::queues::Settler;
+use crate::queues::databases::intent::Doubt;
+use crate::tasks::open_unit::TakenMessage;
+use crate::tasks::task::Task;
+
+/// A unit of work that was submitted to the store and whose commit is pending.
+#[derive(Debug)]
+pub(super) struct Submitted {
+    pub(super) commit: Commit,
+    pub(super) owner: OwnerId,
+    /// The messages that the unit of work took. A message for which no outcome was decided returns
+    /// to its queue once the commit is durable.
+    pub(super) taken: Vec<TakenMessage>,
+    pub(super) puts: Vec<PutCount>,
+    /// The total number of puts. It can exceed the sum over `puts`, which lists a limited number of
+    /// queues.
+    pub(super) put: u64,
+    /// The number of puts that became dead letters because of the hop limit.
+    pub(super) dead: u64,
+    pub(super) bytes: u64,
+    /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
+    pub(super) trace: Option<Box<CallTrace>>,
+    /// The messages to pass to the scheduler as in doubt if the store does not commit the unit. The
+    /// field is set if a database has already committed the unit's transaction.
+    pub(super) doubts: Option<Box<[Doubt]>>,
+    /// A shared lock on the handler's key-value state. It keeps other units of work from locking
+    /// the state exclusively until this commit completes.
+    pub(super) _namespace_guard: Option<OwnedRwLockReadGuard<()>>,
+}
+
+impl Submitted {
+    /// Adds a durable unit of work to the history of its messages.
+    #[inline]
+    pub(super) fn remember(&self, task: &Task, receipt: &Receipt) {
+        for put in &receipt.puts {
+            task.shared.history.confirm(put.id);
+        }
+        for taken in &self.taken {
+            let Some(disposition) = &taken.disposition else {
+                continue;
+            };
+            let delivered = &taken.delivered;
+            let by = Settler::Task(task.spec.id, delivered.skew);
+            task.shared
+                .remember(&delivered.queue, &delivered.message, disposition, by);
+        }
+    }
+
+    /// Emits the spans of a durable unit of work.
+    #[inline]
+    pub(super) fn emit_traces(&mut self, task: &Task) {
+        let calls = self.taken.iter_mut();
+        let calls = calls.filter_map(|taken| taken.trace.take());
+        for trace in self.trace.take().into_iter().chain(calls) {
+            task.emit_trace(*trace);
+        }
+    }
+
+    /// Records a durable unit of work in the task's progress and the metrics, and releases the
+    /// messages for which no outcome was decided.
+    #[inline]
+    pub(super) fn settle(&self, task: &Task) {
+        let mut released = Vec::new();
+        let mut progress = task.progress.lock();
+        progress.conflicts = 0;
+        progress.put(&self.puts);
+        for put in &self.puts {
+            task.shared.look_up(&put.queue, |queue_state| {
+                queue_state.count_puts(put.messages)
+            });
+        }
+        let metrics = &task.shared.metrics;
+        metrics.handlers.put.add(self.put);
+        metrics.dead_letters(DeadLetterReason::HopLimit, self.dead);
+        for taken in &self.taken {
+            let id = taken.delivered.message.header.id;
+            let Some(disposition) = &taken.disposition else {
+                released.push(taken.place());
+                continue;
+            };
+            if !taken.is_reply {
+                metrics.settled(By::Handler, disposition);
+            }
+            progress.has_progressed = true;
+            task.queue_state.settled([id.sequence]);
+            if taken.is_done {
+                progress.note(id, Outcome::Committed, None);
+                if !task.queue_state.has_succeeded() {
+                    self.note_successes(task);
+                }
+            }
+        }
+        drop(progress);
+        if canary("untried-messages-stay-held") {
+            return;
+        }
+        if !released.is_empty() {
+            task.shared.store.release(self.owner, &released);
+        }
+    }
+
+    /// Marks each queue from which this unit of work handled a message as making progress. The
+    /// scheduler clears the marks periodically, so a busy task calls this only once per period.
+    #[cold]
+    fn note_successes(&self, task: &Task) {
+        for taken in self.taken.iter().filter(|taken| taken.is_done) {
+            let queue = &taken.delivered.queue;
+            task.shared.look_up(queue, |state| state.note_success());
+        }
+    }
+}
+
+/// Gives up a unit of work whose database transaction may have committed. The messages that the
+/// unit would remove go to the scheduler as `doubts`, to be settled from their inbox rows. The
+/// unit's other messages are released.
+#[cold]
+pub(super) fn leave_in_doubt(
+    task: &Task,
+    owner: OwnerId,
+    taken: &[TakenMessage],
+    doubts: Vec<Doubt>,
+) {
+    let mut others = Vec::new();
+    for taken in taken {
+        task.shared.in_flight.clear(taken.in_flight);
+        if taken.disposition != Some(Disposition::Remove) {
+            others.push(taken.place());
+        }
+    }
+    task.shared.store.release(owner, &others);
+    task.shared.hold_in_doubt(doubts);
+}
