@@ -6,6 +6,7 @@
 //! scheduler.
 
 pub(crate) mod backups;
+mod changes;
 pub(crate) mod channel;
 pub mod consumer_trace;
 pub(crate) mod consumers;
@@ -37,17 +38,15 @@ use std::sync::Arc;
 use std::sync::atomic::{self, AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::definition::nearest;
 use oncue_core::exchange::ExchangeTable;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
-use oncue_core::queue::Counts;
 use oncue_core::quick_hash::QuickMap;
 use oncue_core::time::{Skew, Timestamp};
 use oncue_core::unit_of_work::OwnerId;
-use oncue_store::{ChangeSink, CommitError, StopReason, Store};
+use oncue_store::Store;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, broadcast};
 
@@ -65,9 +64,8 @@ use crate::observe::history::History;
 use crate::observe::metrics::Metrics;
 use crate::observe::records::Records;
 use crate::observe::traces::Tracer;
-use crate::queues::event::{Event, Inbox};
+use crate::queues::event::Inbox;
 use crate::queues::in_flight::InFlight;
-use wake::{CountChange, WakeTarget};
 
 pub(crate) use history::Settler;
 pub(crate) use state::Moment;
@@ -152,26 +150,6 @@ pub struct ManagerState {
     pub(crate) tracer: Option<Tracer>,
     /// A test hook that observes handlers' operations.
     pub(crate) probe: Option<Arc<dyn Probe>>,
-}
-
-/// Returns whether `delta` changes the number of messages that are leased, delayed, parked or
-/// otherwise waiting. Such a change can affect the queue's trigger or timers. The caller handles
-/// changes in ready messages separately.
-fn moves_time(delta: &Counts) -> bool {
-    // Destructured so that a new field cannot be forgotten here.
-    let Counts {
-        ready: _,
-        in_unit: _,
-        bytes: _,
-        leased,
-        leased_open,
-        delayed,
-        retrying,
-        deferred,
-        group_held,
-        parked,
-    } = *delta;
-    leased | leased_open | delayed | retrying | deferred | group_held | parked != 0
 }
 
 /// The host's shutdown phase.
@@ -338,72 +316,6 @@ impl ManagerState {
         ApiError::misspelled_queue(queue, meant)
     }
 
-    /// Adds a queue to the scheduler's list of changed queues, unless it is already listed, and
-    /// wakes the scheduler.
-    pub fn mark(&self, queue_state: &Arc<QueueState>) {
-        queue_state.wakeups().mark(true, &ToLoop(self, queue_state));
-    }
-
-    /// Applies a change in message counts. Returns the queue state if messages became ready, so
-    /// that the caller can wake waiting gets.
-    fn queue_state_changed(
-        &self,
-        queue_state: &Arc<QueueState>,
-        delta: &Counts,
-    ) -> Option<Arc<QueueState>> {
-        let depth = delta.depth();
-        if depth != 0 {
-            queue_state.moving.depth.fetch_add(depth, Ordering::Relaxed);
-        }
-        if depth < 0 {
-            queue_state.moving.removals.fetch_add(1, Ordering::Relaxed);
-        }
-        *queue_state.moving.delta.lock() += delta;
-        let change = CountChange {
-            ready: delta.ready.iter().sum(),
-            arrived: delta.ready.iter().any(|n| *n > 0),
-            moves_time: moves_time(delta),
-        };
-        queue_state
-            .wakeups()
-            .changed(change, &ToLoop(self, queue_state));
-        if (queue_state.declared.as_ref()).is_some_and(|it| it.changed(delta)) {
-            self.mark(queue_state);
-        }
-        change.arrived.then(|| Arc::clone(queue_state))
-    }
-
-    /// Sets whether newly ready messages on this queue wake the scheduler. The scheduler turns this
-    /// off while new messages cannot start a task.
-    pub(crate) fn set_wakes_on_messages(&self, queue_state: &QueueState, wakes: bool) {
-        if queue_state.wakeups().set_wakes_loop(wakes) {
-            self.inbox.wake_loop();
-        }
-    }
-
-    /// Calls [`Self::refused_for_room`] if a commit failed because a queue is full.
-    pub(crate) fn note_refusal(&self, error: &CommitError) {
-        match error {
-            CommitError::QueueFull { queue, .. } => self.refused_for_room(queue),
-            CommitError::ShareFull { queue, resource } => {
-                self.share_refusals.note(queue, resource, self.now());
-            }
-            _ => {}
-        }
-    }
-
-    /// Records that a put was rejected because the queue is full. The scheduler checks the queue's
-    /// alarm in its next iteration.
-    pub fn refused_for_room(&self, queue: &QueueName) {
-        if let Some(queue_state) = self.queue_state(queue)
-            && !queue_state.refused.swap(true, Ordering::Relaxed)
-        {
-            queue_state
-                .wakeups()
-                .mark(false, &ToLoop(self, &queue_state));
-        }
-    }
-
     /// Publishes an event. The closure is not called if there are no subscribers.
     pub fn emit(&self, event: impl FnOnce() -> HostEvent) {
         if self.events.receiver_count() > 0 {
@@ -522,62 +434,5 @@ impl ManagerState {
             value.shift(skew);
         }
         skew
-    }
-}
-
-/// Delivers one queue's change notifications to the scheduler.
-struct ToLoop<'a>(&'a ManagerState, &'a Arc<QueueState>);
-
-impl WakeTarget for ToLoop<'_> {
-    fn note_time(&self) {
-        let (shared, moving) = (self.0, &self.1.moving);
-        if moving.marked.load(Ordering::Relaxed) == 0 {
-            // Store in the order of reading, so that a reader who sees `marked` has both values.
-            let micros = shared.micros();
-            moving.marked_micros.store(micros, Ordering::Relaxed);
-            moving.marked.store(shared.now().0, Ordering::Relaxed);
-        }
-    }
-
-    fn list(&self, mut wake: bool) {
-        if canary("arrival-wakes-no-loop") {
-            wake = false;
-        }
-        self.0.inbox.ready(Arc::clone(self.1), wake);
-    }
-
-    fn wake(&self) {
-        self.0.inbox.wake_loop();
-    }
-
-    fn are_all_polling(&self) -> bool {
-        let polling = self.0.about_to_poll.load(Ordering::SeqCst);
-        polling >= self.0.running.load(Ordering::SeqCst)
-    }
-}
-
-impl ChangeSink for ManagerState {
-    fn changed(&self, queue: &QueueName, delta: &Counts) {
-        let changed = self.look_up(queue, |queue_state| {
-            self.queue_state_changed(queue_state, delta)
-        });
-        match changed {
-            Some(None) => {}
-            Some(_) if canary("arrival-wakes-no-get") => {}
-            // Notify outside `look_up`, because the woken code may look up queues too.
-            Some(Some(queue_state)) => queue_state.arrivals.notify_waiters(),
-            None => {
-                tracing::error!(queue = %queue, "the store reported a change to an undefined queue")
-            }
-        }
-    }
-
-    fn stopped(&self, why: Option<StopReason>) {
-        self.note_store_stop(why);
-        if why.is_none() {
-            // Deliveries wait while the lease on a shared store is unconfirmed.
-            self.consumers.wake_all();
-        }
-        self.inbox.push(Event::StoreStopped(why));
     }
 }
