@@ -21,8 +21,9 @@ use crate::contract::routing::{Publish, Published};
 use crate::queues::Phase;
 use crate::queues::consumers::held::Held;
 use crate::queues::consumers::mailbox::{Mail, Mailbox};
-use crate::queues::consumers::settlement::{Settlement, Verdict};
+use crate::queues::consumers::settlement::Settlement;
 use crate::queues::consumers::subscribers::{Consumer, Subscribers};
+use crate::queues::consumers::verdict::Verdict;
 
 /// The number of subscriptions that a receiver may have even if its token's share is used up.
 const GUARANTEED_CONSUMERS: usize = 4;

@@ -14,6 +14,7 @@ mod redeliveries;
 mod repeated_returns;
 pub(crate) mod settlement;
 pub(crate) mod subscribers;
+pub(crate) mod verdict;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,0 +1,130 @@
+//! The reasons why a client stops holding a message, and what each means for that message. This
+//! module only decides. [`super::settlement`] commits the decisions.
+
+use std::sync::Arc;
+
+use oncue_core::backout::Trouble;
+use oncue_core::declared::{DeathReason, QueueKind};
+use oncue_core::message::{Attempts, Message};
+use oncue_core::unit_of_work::{Disposition, Unit};
+use oncue_store::StoreError;
+
+use super::held::{Held, without_body};
+use super::redeliveries::Past;
+use crate::contract::error::ApiError;
+use crate::queues::ManagerState;
+use crate::queues::declared::Reservations;
+use crate::queues::lease_end::consumer_failed;
+
+/// Why a client no longer holds a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Ack,
+    Reject,
+    /// The client returned the message, or closed without settling it.
+    Return,
+    /// The client disappeared. `is_charged` says that this was its only message that had been lost
+    /// before.
+    Lost {
+        is_charged: bool,
+    },
+    /// The host is the cause, so nothing is counted against the message.
+    Interrupted,
+    /// The client never received the message.
+    Unsent,
+}
+
+impl Verdict {
+    /// Returns whether the store must record this verdict on a message.
+    pub(super) fn is_written(self, held: &Held) -> bool {
+        match self {
+            Self::Ack | Self::Reject => true,
+            Self::Return => held.is_on_quorum_queue(),
+            Self::Lost { is_charged } => is_charged || held.is_on_quorum_queue(),
+            Self::Interrupted | Self::Unsent => false,
+        }
+    }
+
+    /// Returns whether the message leaves its queue, so that no later message can overtake it.
+    pub(super) fn is_final(self) -> bool {
+        matches!(self, Self::Ack | Self::Reject)
+    }
+
+    /// Returns what to remember about a message that goes back to its queue.
+    pub(super) fn past(self, held: &Held) -> Option<Past> {
+        let before = held.past.unwrap_or_default();
+        let returns = before.returns.saturating_add(1);
+        match self {
+            Self::Unsent => held.past,
+            Self::Lost { .. } if held.subscribers.queue.declaration().is_none() => {
+                let losses = before.losses.saturating_add(1);
+                Some(Past { returns, losses })
+            }
+            Self::Return | Self::Lost { .. } => Some(Past { returns, losses: 0 }),
+            Self::Ack | Self::Reject | Self::Interrupted => Some(before),
+        }
+    }
+}
+
+impl Held {
+    fn is_on_quorum_queue(&self) -> bool {
+        let declaration = self.subscribers.queue.declaration();
+        declaration.is_some_and(|it| it.arguments.kind == QueueKind::Quorum)
+    }
+
+    /// Returns whether the message is on the queue that it was put to, and so is no dead letter.
+    pub(super) fn is_on_origin(&self) -> bool {
+        self.history.queue == *self.queue()
+    }
+
+    /// Returns the number of earlier deliveries. Only a quorum queue counts them.
+    pub(crate) fn delivery_count(&self) -> u32 {
+        match self.is_on_quorum_queue() {
+            true => self.attempts.backout_count,
+            false => 0,
+        }
+    }
+}
+
+/// Returns how the store settles a message, and adds its dead letters to `unit`.
+pub(super) fn decide(
+    shared: &ManagerState,
+    held: &mut Held,
+    verdict: Verdict,
+    unit: &mut Unit,
+    reservations: &mut Reservations,
+) -> Result<Disposition, ApiError> {
+    if verdict == Verdict::Ack {
+        return Ok(Disposition::Remove);
+    }
+    let subscribers = Arc::clone(&held.subscribers);
+    let queue = &subscribers.queue;
+    let Some(declaration) = queue.declaration() else {
+        let trouble = match verdict {
+            Verdict::Reject => Trouble::Rejected("rejected by the consumer".to_owned()),
+            _ => Trouble::Nack("the consumer's connection was lost again".to_owned()),
+        };
+        let message = without_body(read(shared, held)?);
+        let disposition = consumer_failed(shared, &queue.name, &message, &trouble, None);
+        held.summary = Some(message);
+        return Ok(disposition.unwrap_or(Disposition::Requeue(held.attempts)));
+    };
+    let backout_count = held.attempts.backout_count.saturating_add(1);
+    let reason = match declaration.delivery_limit() {
+        _ if verdict == Verdict::Reject => DeathReason::Rejected,
+        Some(limit) if backout_count > limit => DeathReason::DeliveryLimit,
+        _ => {
+            return Ok(Disposition::Requeue(Attempts {
+                backout_count,
+                ..held.attempts
+            }));
+        }
+    };
+    shared.discard(queue, &read(shared, held)?, reason, unit, reservations)?;
+    Ok(Disposition::Remove)
+}
+
+fn read(shared: &ManagerState, held: &Held) -> Result<Message, StoreError> {
+    let found = shared.store.find(held.queue(), held.id)?;
+    Ok(found.ok_or(StoreError::Gone)?.message)
+}
