@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use super::super::loader::tests::{good, sandbox};
 use super::*;
 use crate::host::WasmTaskHost;
+use crate::plugin::{Capacity, Compiler};
 
 /// Long enough for any machine; nothing waits for it when all is well.
 const WAIT_MAX: Duration = Duration::from_secs(120);

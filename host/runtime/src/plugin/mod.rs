@@ -2,7 +2,8 @@
 //!
 //! The modules, from the outside in:
 //!
-//! - `directory` runs the threads, and `watch` notifies it of changes.
+//! - `directory` starts the threads with the settings in `config`. `main_thread` drives the modules
+//!   below, and `watch` notifies it of changes.
 //! - `reconciler` scans the directory (`scan`, `settle`, `writers`), reads complete files, and
 //!   performs the actions of `catalog`.
 //! - `catalog` is the state machine that decides which version of each plugin serves.
@@ -29,6 +30,7 @@ mod catalog;
 pub mod check;
 mod compile;
 mod componentize;
+mod config;
 mod detect;
 mod digest;
 mod directory;
@@ -37,6 +39,7 @@ pub mod fuzzing;
 mod inspect;
 mod introspect;
 mod loader;
+mod main_thread;
 mod manifest;
 mod manifest_routing;
 mod module;
@@ -62,8 +65,9 @@ pub use catalog::Capacity;
 pub use check::{CheckReport, check};
 pub use compile::{CompileBounds, CompileCommand, Compiler, SUBCOMMAND, compile_child};
 pub use componentize::{Componentized, World, componentize};
+pub use config::PluginDirectoryConfig;
 pub use digest::Digest;
-pub use directory::{PluginDirectory, PluginDirectoryConfig};
+pub use directory::PluginDirectory;
 pub use inspect::{EmptyCall, InspectFault, Inspected, Inspection, inspect};
 pub use packed::{Packed, pack};
 pub use received::{NotLoaded, ReceivedPlugins};

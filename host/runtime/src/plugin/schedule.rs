@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 use super::bounds::{DEBOUNCE, RESCAN_WITHOUT_HINTS};
-use super::directory::{Event, PluginDirectoryConfig};
+use super::config::PluginDirectoryConfig;
+use super::main_thread::Event;
 use super::settle::Moment;
 use super::watch::{Hint, Watch};
 

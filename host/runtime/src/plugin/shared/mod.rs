@@ -28,8 +28,8 @@ use oncue_manager::contract::plugin::IgnoredFile;
 use parking_lot::{Condvar, Mutex};
 
 use super::compile::Cancelled;
+use super::config::{self, PluginDirectoryConfig};
 use super::digest::Digest;
-use super::directory::{self, PluginDirectoryConfig};
 use super::watch::Hint;
 use crate::engine::Sandbox;
 use crate::error::PluginError;
@@ -236,7 +236,7 @@ impl PluginSharing {
         sandbox: &Sandbox,
         store: Box<dyn FileStore>,
     ) -> Result<Self, PluginError> {
-        directory::check(config)?;
+        config::check(config)?;
         let failed = |error: io::Error| {
             PluginError::Io(format!(
                 "cannot start a thread for sharing plugins: {error}"
@@ -244,7 +244,7 @@ impl PluginSharing {
         };
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
         let shared = SharedPlugins::new(&config.data);
-        let loader = directory::loader(config, sandbox, &shared.cancelled)?;
+        let loader = config::loader(config, sandbox, &shared.cancelled)?;
         let local = local::Local::new(config.directory.clone(), config.settle);
         let sync = Synchronizer::new(shared.clone(), local, &config.data, store);
         let mut sharing = Self {

@@ -1,0 +1,311 @@
+//! The main thread of a plugins directory. It scans, hands checks to the compile threads, runs the
+//! manager's commands and publishes the results.
+//!
+//! File system events only trigger scans, and only scans determine the state. The thread receives
+//! its events through one bounded channel, and never waits for a compilation.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::SyncSender;
+
+use oncue_core::code::Code;
+use oncue_core::definition::Origin;
+use oncue_core::names::PluginName;
+use oncue_manager::contract::command::Answer;
+use oncue_manager::contract::plugin::{Loading, PluginCommand};
+use oncue_manager::{ApiError, Handle};
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::{mpsc, watch};
+use tracing::{info, warn};
+
+use super::archive::{Pin, Source};
+use super::bounds::SLOW_FILE;
+use super::bridge;
+use super::catalog::{CheckError, CheckJob, Passed, Update};
+use super::compile::Cancelled;
+use super::config::PluginDirectoryConfig;
+use super::reconciler::Reconciler;
+use super::schedule::Schedule;
+use super::shared::{SYNC_TIMEOUT, SharedPlugins};
+use crate::host::Components;
+
+/// An event for the plugins directory's main thread.
+pub(crate) enum Event {
+    /// A file may have changed, so the directory should be scanned.
+    Hint,
+    /// A compile thread has finished checking a version.
+    Done(Box<CheckJob>, Result<Passed, CheckError>),
+    Stop,
+}
+
+/// Signals that the initial loading of the plugins directory has finished.
+#[derive(Default)]
+pub(super) struct IdleSignal {
+    pub(super) reached: Mutex<bool>,
+    pub(super) changed: Condvar,
+}
+
+/// The state of the main thread, which scans the plugins directory and dispatches checks.
+pub(super) struct Thread {
+    pub(super) events: mpsc::Receiver<Event>,
+    pub(super) commands: mpsc::Receiver<PluginCommand>,
+    pub(super) jobs: SyncSender<(CheckJob, Source)>,
+    /// The number of compile threads that have no job.
+    pub(super) idle: usize,
+    pub(super) idle_signal: Arc<IdleSignal>,
+    /// The shutdown flag. A flag is used because the event channel may be too full for a stop
+    /// event.
+    pub(super) stopping: Cancelled,
+    /// Whether the manager has been notified that the initial scan is complete.
+    pub(super) is_read: bool,
+    /// Publishes the plugins that are loading. It is updated only while it has subscribers.
+    pub(super) loading: watch::Sender<Loading>,
+    pub(super) shared: Option<Arc<SharedPlugins>>,
+}
+
+/// The reason why the main thread woke up.
+enum Wake {
+    Event(Option<Event>),
+    Command(Option<PluginCommand>),
+    Time,
+}
+
+impl Thread {
+    pub(super) async fn run_term(
+        self,
+        config: PluginDirectoryConfig,
+        components: Components,
+        handle: &Handle,
+        inbox: mpsc::Sender<Event>,
+    ) {
+        let Some(shared) = self.shared.clone() else {
+            return self.run(config, components, handle, inbox).await;
+        };
+        let hints = inbox.clone();
+        // If the channel is full, a scan will happen anyway.
+        shared.begin_term(
+            Arc::new(move || drop(hints.try_send(Event::Hint))),
+            &self.stopping,
+        );
+        self.run(config, components, handle, inbox).await;
+        shared.end_term();
+    }
+
+    async fn run(
+        mut self,
+        config: PluginDirectoryConfig,
+        components: Components,
+        handle: &Handle,
+        inbox: mpsc::Sender<Event>,
+    ) {
+        let publish = async |update: Update| publish(handle, &config.directory, update).await;
+        let unload = Box::new(move |digest: &super::Digest| {
+            components.remove(digest.as_str());
+        });
+        let mut reconciler = Reconciler::new(
+            config.directory.clone(),
+            config.data.join(super::archive::FOLDER),
+            config.settle,
+            config.capacity,
+            publish,
+            unload,
+        )
+        .with_keys(config.keys.clone())
+        .with_stored_pins(stored_pins(handle))
+        .with_shared(config.shared.clone());
+        let workers = self.idle;
+        let mut schedule = Schedule::new(&config, inbox);
+        let mut commands_open = true;
+        while !self.stopping.load(Ordering::Relaxed) {
+            self.dispatch(&mut reconciler);
+            if !self.loading.is_closed() {
+                self.loading.send_replace(reconciler.loading());
+            }
+            if schedule.has_scanned && self.idle == workers && reconciler.is_idle() {
+                self.signal_idle();
+            }
+            let wake = tokio::select! {
+                biased;
+                event = self.events.recv() => Wake::Event(event),
+                command = self.commands.recv(), if commands_open => Wake::Command(command),
+                () = tokio::time::sleep_until(schedule.due(reconciler.next_scan()).into()) => {
+                    Wake::Time
+                }
+            };
+            match wake {
+                Wake::Event(None | Some(Event::Stop)) => return,
+                Wake::Event(Some(Event::Hint)) => schedule.hint(),
+                Wake::Event(Some(Event::Done(job, result))) => {
+                    self.idle += 1;
+                    let share = overriding_share(&config, handle, &job.plugin).await;
+                    let result = result.and_then(|passed| {
+                        reconciler.override_share(&job.plugin, share?);
+                        Ok(passed)
+                    });
+                    reconciler.checked(*job, result, schedule.now()).await;
+                }
+                Wake::Command(None) => commands_open = false,
+                Wake::Command(Some(command)) => {
+                    self.handle_command(command, &mut reconciler, &mut schedule, handle)
+                        .await;
+                }
+                Wake::Time => self.scan(&mut reconciler, &mut schedule, handle).await,
+            }
+        }
+    }
+
+    async fn handle_command<T: AsyncFnMut(Update) -> Result<(), String>>(
+        &mut self,
+        command: PluginCommand,
+        reconciler: &mut Reconciler<T>,
+        schedule: &mut Schedule,
+        handle: &Handle,
+    ) {
+        match command {
+            PluginCommand::Rollback(plugin, answer) => {
+                let shared = self.shared.clone();
+                let done = move |result| reply(answer, stored(shared.as_deref(), result));
+                reconciler.roll_back(&plugin, Box::new(done)).await;
+            }
+            PluginCommand::Promote(plugin, version, answer) => {
+                let result = reconciler.promote(&plugin, &version).await;
+                reply(answer, stored(self.shared.as_deref(), result));
+            }
+            PluginCommand::Rollout(report) => reconciler.reported(*report).await,
+            PluginCommand::Look(answer) => {
+                if let Some(shared) = &self.shared {
+                    // If the database stays unreachable, the caller times out and ends this wait.
+                    shared.catch_up_unless(|| {
+                        answer.is_closed() || self.stopping.load(Ordering::Relaxed)
+                    });
+                }
+                self.scan(reconciler, schedule, handle).await;
+                self.loading.send_replace(reconciler.loading());
+                // The caller may have stopped waiting.
+                let _ = answer.send(self.loading.subscribe());
+            }
+        }
+    }
+
+    /// Scans the directory, and notifies the manager once the initial scan is complete.
+    async fn scan<T: AsyncFnMut(Update) -> Result<(), String>>(
+        &mut self,
+        reconciler: &mut Reconciler<T>,
+        schedule: &mut Schedule,
+        handle: &Handle,
+    ) {
+        if schedule.begin_scan() {
+            // The first failure was logged.
+            let _ = handle.plugins().save_pins().await;
+            reconciler.retry(schedule.now()).await;
+        }
+        reconciler.scan(schedule.now()).await;
+        handle.plugins().set_ignored_files(reconciler.ignored());
+        // Do not wait for a slow writer. Its plugin is published when the file is complete.
+        if !self.is_read && (reconciler.has_settled() || schedule.now() >= SLOW_FILE) {
+            self.is_read = true;
+            // This fails only if the manager has stopped.
+            let _ = handle.plugins().mark_read().await;
+        }
+    }
+
+    /// Sends pending checks to idle compile threads.
+    fn dispatch<T: AsyncFnMut(Update) -> Result<(), String>>(
+        &mut self,
+        reconciler: &mut Reconciler<T>,
+    ) {
+        while self.idle > 0 {
+            let Some(work) = reconciler.next_job() else {
+                return;
+            };
+            // The channel has room for one job per thread.
+            if self.jobs.try_send(work).is_err() {
+                return;
+            }
+            self.idle -= 1;
+        }
+    }
+
+    fn signal_idle(&self) {
+        let mut reached = self.idle_signal.reached.lock();
+        if !*reached {
+            *reached = true;
+            info!("the plugins directory is loaded");
+            self.idle_signal.changed.notify_all();
+        }
+    }
+}
+
+/// Saves the plugin's current rollback or rollout in the store, so that backups include it. Then
+/// passes the update to the manager.
+async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<(), String> {
+    let pin = update.pin.as_ref();
+    let pin = pin.map(|pin| serde_json::to_vec(pin).expect("a pin is plain data"));
+    handle
+        .plugins()
+        .set_pin(&update.plugin, pin.map(Into::into));
+    if let Err(error) = handle.plugins().save_pins().await {
+        warn!(%error, "a rollback or rollout could not be saved in the store, so backups do not \
+            include it yet; retrying");
+    }
+    let changed = handle.plugins().update(bridge::update(directory, &update));
+    changed.await.map_err(|refusal| refusal.to_string())
+}
+
+fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
+    let mut pins = BTreeMap::new();
+    for (plugin, bytes) in handle.plugins().pins() {
+        match serde_json::from_slice(&bytes) {
+            Ok(pin) => drop(pins.insert(plugin, pin)),
+            Err(error) => warn!(%plugin, %error, "the stored rollback or rollout cannot be read"),
+        }
+    }
+    pins
+}
+
+/// Returns the operator's override of the plugin's `rollout.share`, if any. Fails if the manager is
+/// unreachable, because a new version must not be accepted without this value.
+async fn overriding_share(
+    config: &PluginDirectoryConfig,
+    handle: &Handle,
+    plugin: &PluginName,
+) -> Result<Option<u8>, CheckError> {
+    if !config.rollouts {
+        return Ok(Some(0));
+    }
+    let process = match handle.processes().get(plugin.into()).await {
+        Ok(process) => process,
+        Err(error) if error.code == Code::UnknownProcess => return Ok(None),
+        Err(error) => return Err(CheckError::Host(error.message)),
+    };
+    let is_operators = process.origins.get("rollout.share") == Some(&Origin::Operator);
+    Ok(is_operators.then_some(process.attributes.rollout.share))
+}
+
+/// Waits until a successful rollback or promotion is saved in the shared database, so that it
+/// survives a failover. Returns an error if the database does not confirm it in time.
+fn stored<T>(
+    shared: Option<&SharedPlugins>,
+    result: Result<T, (Code, String)>,
+) -> Result<T, (Code, String)> {
+    if result.is_err() || shared.is_none_or(|shared| shared.catch_up(SYNC_TIMEOUT)) {
+        return result;
+    }
+    let text = "the requested version is active, but the database has not confirmed the change, so \
+        a failover may undo it; check the plugin's version once the database is reachable";
+    Err((Code::CommitUnknown, text.to_owned()))
+}
+
+/// Sends the result of a rollback or promotion, unless the caller has stopped waiting.
+fn reply(answer: Answer<Result<String, ApiError>>, result: Result<super::Digest, (Code, String)>) {
+    let result = result.map(|digest| digest.to_string());
+    let _ = answer.send(result.map_err(|(code, text)| {
+        // Some messages already end with their code.
+        match Code::split(&text) {
+            (_, Some(_)) => ApiError::verbatim(code, text),
+            (_, None) => ApiError::new(code, text),
+        }
+    }));
+}
