@@ -449,3 +449,12 @@ fn a_revocation_addressed_to_a_url_leaves_the_local_token_alone() {
     let (code, _, err) = run(&home, &["token", "revoke", "ci"], &[]);
     assert!(code == 0 && err.contains("data/tokens.toml"), "{err}");
 }
+
+#[test]
+fn a_repair_addressed_to_a_url_is_refused() {
+    let (home, url) = (Dirs::new(), crate::closed_port::url());
+    let (code, _, err) = run(&home, &["repair", "--accept-loss", "--url", &url], &[]);
+    assert!(code == 2 && err.contains("--data-dir"), "{err}");
+    let (code, _, err) = run(&home, &["repair", "--accept-loss"], &[("ONCUE_URL", &url)]);
+    assert!(code == 2 && err.contains("ONCUE_URL"), "{err}");
+}

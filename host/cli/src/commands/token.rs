@@ -6,15 +6,16 @@ use oncue_access::identity::{Grants, Identity, Role};
 use oncue_access::tokens::{NewToken, Token, Tokens, TokensError};
 use oncue_access::{Owner, tokens};
 use oncue_core::code::Code;
-use oncue_daemon::config::{Config, Origin, TOKEN_VARIABLE};
+use oncue_daemon::config::{Config, TOKEN_VARIABLE};
 use oncue_daemon::home::make_data;
 use oncue_manager::{Clock as _, SystemClock};
-use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table};
 use oncue_terminal::render::time::format_timestamp;
 use serde_json::{Value, json};
 
 use super::Context;
+use super::data_dir::{Effect, refuse_other_host};
 use crate::args::Cli;
 use crate::args::token::{CreateArgs, DataArgs, TokenCommand};
 
@@ -24,8 +25,13 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Resul
         let mut flags = cli.globals.flags();
         flags.extend(data.flags());
         let config = Config::load(flags, cli.globals.config.as_deref())?;
-        let is_revoke = matches!(command, TokenCommand::Revoke(_));
-        refuse_other_host(&config, context.client.is_local(), is_revoke)?;
+        let effect = match command {
+            TokenCommand::Create(_) | TokenCommand::List(_) => Effect::Keeps,
+            TokenCommand::Revoke(_) => Effect::Removes,
+        };
+        refuse_other_host(context, &config, "token", effect).map_err(|failure| {
+            failure.with_faults(vec!["the host's console also manages tokens".to_owned()])
+        })?;
         Ok(Tokens::path(Path::new(config.text("data-dir"))))
     };
     match command {
@@ -33,34 +39,6 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Resul
         TokenCommand::List(data) => list(context, &path(data)?),
         TokenCommand::Revoke(args) => revoke(context, &args.name, &path(&args.data)?),
     }
-}
-
-/// Fails if the `url` setting suggests that the user means another host than the one whose data
-/// directory the command would use. `is_local` is whether that URL is a loopback address.
-fn refuse_other_host(config: &Config, is_local: bool, is_revoke: bool) -> Result<(), Failure> {
-    let origin = |name: &str| {
-        let found = config.all().iter().find(|it| it.setting.name == name);
-        found.map_or(Origin::Default, |it| it.origin.clone())
-    };
-    let url = origin("url");
-    let is_ambiguous = match (&url, origin("data-dir")) {
-        (Origin::Default, _) | (_, Origin::Flag(_)) => false,
-        // A loopback address can be a tunnel. Revoking a token of the same name in ./data would
-        // report success while the token of that host keeps working.
-        (_, Origin::Default) => !is_local || is_revoke,
-        // A settings file describes this machine's host, possibly by its public name.
-        (Origin::File(_), _) => false,
-        _ => !is_local,
-    };
-    if !is_ambiguous {
-        return Ok(());
-    }
-    let message = format!(
-        "nothing was done, because token commands work on a data directory and do not use the \
-         url that is set ({url}); run the command on the host's machine with --data-dir, or use \
-         the host's console"
-    );
-    Err(Failure::new(Exit::Usage, message))
 }
 
 fn failed(error: &TokensError) -> Failure {
@@ -254,22 +232,4 @@ fn revoke(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     let message = format!("token \"{name}\" is revoked in {}{then}", file.display());
     context.screen.say(&message);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_url_of_another_machine_needs_an_explicit_data_directory() {
-        let is_refused = |flags: &[(&'static str, &str)], is_local| {
-            let flags = flags.iter().map(|(name, text)| (*name, (*text).to_owned()));
-            let config = Config::load(flags.collect(), None).expect("valid settings");
-            refuse_other_host(&config, is_local, false).is_err()
-        };
-        let url = ("url", "http://127.0.0.1:1");
-        assert!(is_refused(&[url], false));
-        assert!(!is_refused(&[url], true));
-        assert!(!is_refused(&[url, ("data-dir", "data")], false));
-    }
 }

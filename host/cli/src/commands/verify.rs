@@ -12,6 +12,7 @@ use oncue_terminal::render::time::number_of;
 use serde_json::json;
 
 use super::Context;
+use super::data_dir::{Effect, refuse_other_host};
 use crate::args::Cli;
 use crate::args::token::DataArgs;
 use crate::args::verify::{RepairArgs, VerifyArgs};
@@ -20,12 +21,20 @@ const REPAIR: &str =
     "restore a backup, or salvage the readable data with: oncue repair --accept-loss";
 
 pub(super) fn verify(context: &Context, cli: &Cli, args: &VerifyArgs) -> Result<(), Failure> {
-    let store = find_store(cli, &args.data)?;
+    let config = settings(cli, &args.data)?;
+    refuse_other_host(context, &config, "verify", Effect::Keeps)?;
+    let store = find_store(&config)?;
     report(context, &store, check(context, &store)?, &[], REPAIR)
 }
 
 pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<(), Failure> {
-    let store = find_store(cli, &args.data)?;
+    let config = settings(cli, &args.data)?;
+    let effect = match args.accept_loss {
+        true => Effect::Removes,
+        false => Effect::Keeps,
+    };
+    refuse_other_host(context, &config, "repair", effect)?;
+    let store = find_store(&config)?;
     if !args.accept_loss {
         return report(context, &store, check(context, &store)?, &[], REPAIR);
     }
@@ -61,8 +70,13 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
     )
 }
 
-fn find_store(cli: &Cli, data: &DataArgs) -> Result<PathBuf, Failure> {
-    let config = Config::load(data.flags(), cli.globals.config.as_deref())?;
+fn settings(cli: &Cli, data: &DataArgs) -> Result<Config, Failure> {
+    let mut flags = cli.globals.flags();
+    flags.extend(data.flags());
+    Config::load(flags, cli.globals.config.as_deref())
+}
+
+fn find_store(config: &Config) -> Result<PathBuf, Failure> {
     let data = Path::new(config.text("data-dir"));
     check_user(data)?;
     let cure = "if the local copy may be damaged, stop the host and remove the copy; the host \

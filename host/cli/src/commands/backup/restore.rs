@@ -22,6 +22,7 @@ use super::{
 };
 use crate::args::Cli;
 use crate::args::backup::RestoreArgs;
+use crate::commands::data_dir::{Effect, refuse_other_host};
 
 /// The name of the directory in which a restore builds the new store. Hosts never open this
 /// directory, so they cannot start on an incomplete store.
@@ -41,13 +42,15 @@ pub(in crate::commands) fn run(
         return BackupInfo::of(&reader)
             .report(context, &format!("\"{}\" is intact", file.display()));
     }
-    let mut flags = args.data.flags();
+    let mut flags = cli.globals.flags();
+    flags.extend(args.data.flags());
     flags.extend(args.store.clone().map(|url| ("store", url)));
     let config = Config::load(flags, cli.globals.config.as_deref())?;
     let data = Path::new(config.text("data-dir"));
     if let Some(url) = config.optional("store") {
         return super::upload::run(context, url, data, file, &mut reader);
     }
+    refuse_other_host(context, &config, "restore", Effect::Keeps)?;
     refuse_copy(
         data,
         "to restore as a local store, stop the host and remove its copy of the shared store; to \
