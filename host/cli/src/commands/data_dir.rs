@@ -35,7 +35,7 @@ pub(super) fn refuse_other_host(
 
 /// Returns where the `url` setting comes from, if it may name a host with another data directory.
 /// `is_local` is whether that URL is a loopback address.
-fn conflicting_url(config: &Config, is_local: bool, effect: Effect) -> Option<Origin> {
+pub(super) fn conflicting_url(config: &Config, is_local: bool, effect: Effect) -> Option<Origin> {
     let origin = |name: &str| {
         let found = config.all().iter().find(|it| it.setting.name == name);
         found.map_or(Origin::Default, |it| it.origin.clone())

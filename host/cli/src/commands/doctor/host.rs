@@ -13,6 +13,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::{format_duration, format_number};
 
 use crate::client::{Request, decode};
+use crate::commands::data_dir::{Effect, conflicting_url};
 use crate::commands::{Context, workers};
 
 /// The timeout for contacting the host. It is short because `doctor` has other checks to run.
@@ -65,15 +66,25 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
             (vec![of_host(Line::fail("host", fact, cure))], true)
         }
         Err(failure) if failure.exit == Exit::Unreachable => {
-            let base = context.client.base();
-            let fact = format!(
-                "no host is running at {base}; the checks below are for starting a host here"
-            );
-            let lines = vec![Line::ok("host", fact), address(config.text("listen"))];
-            (lines, false)
+            let client = &context.client;
+            let line = unreachable_host(config, client.base(), client.is_local(), &failure);
+            (vec![line, address(config.text("listen"))], false)
         }
         Err(failure) => (vec![of_host(refused(&failure))], true),
     }
+}
+
+/// Reports a host that does not respond. That is expected before a host is started on this machine,
+/// but it is a failure if the user has named a host on another machine.
+fn unreachable_host(config: &Config, base: &str, is_local: bool, failure: &Failure) -> Line {
+    if conflicting_url(config, is_local, Effect::Keeps).is_some() {
+        let cure = "Check the URL and that host. The other checks describe this machine; use \
+                    --here to run only those.";
+        return of_host(Line::fail("host", failure.message.clone(), cure));
+    }
+    let fact =
+        format!("no host is running at {base}; the checks below are for starting a host here");
+    Line::ok("host", fact)
 }
 
 fn of_host(line: Line) -> Line {
@@ -254,6 +265,16 @@ mod tests {
                 .contains("1 of 1 quarantined: a")
         );
         assert_eq!(judge_plugins(&[]).state, FindingState::Ok);
+    }
+
+    #[test]
+    fn an_unreachable_host_on_another_machine_fails_the_check() {
+        let base = "http://127.0.0.1:1";
+        let config = Config::load(vec![("url", base.to_owned())], None).expect("valid settings");
+        let failure = Failure::new(Exit::Unreachable, "no response");
+        let state = |is_local| unreachable_host(&config, base, is_local, &failure).state;
+        assert_eq!(state(true), FindingState::Ok);
+        assert_eq!(state(false), FindingState::Fail);
     }
 
     #[test]
