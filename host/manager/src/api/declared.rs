@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, Declaration, SERVER_PREFIX};
+use oncue_core::definition::{QueueAttributes, Usage};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Unit;
 use tokio::sync::oneshot;
@@ -48,6 +49,26 @@ impl Declared<'_> {
     #[must_use]
     pub fn declaration(self, name: &QueueName) -> Option<Declaration> {
         self.find(name)?.declaration().cloned()
+    }
+
+    /// Returns whether a queue's own limits can make a publish fail, or `None` if the queue is
+    /// missing. Only a declared queue can be without such limits.
+    #[must_use]
+    pub fn can_refuse_copies(self, name: &QueueName) -> Option<bool> {
+        if name.is_remote() {
+            return Some(true);
+        }
+        let queue = self.find(name)?;
+        let Some(declaration) = queue.declaration() else {
+            return Some(true);
+        };
+        let attributes = queue.attributes.load();
+        let is_restricted = attributes.max_depth < declaration.max_depth()
+            || attributes.max_message_length < QueueAttributes::default().max_message_length
+            || !attributes.put
+            || attributes.usage != Usage::Normal
+            || attributes.home.is_some();
+        Some(is_restricted || declaration.arguments.rejects_publishes())
     }
 
     /// Returns whether a queue exists and does not delete itself.

@@ -10,7 +10,7 @@ use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::exchange::Destination;
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
-use oncue_manager::contract::definition_set::{Defined, DefinitionChange, DefinitionSet, Topology};
+use oncue_manager::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use oncue_manager::contract::status::QueueView;
 use tokio::sync::MutexGuard;
 
@@ -23,6 +23,17 @@ use crate::redaction;
 use crate::session::Subject::*;
 
 facet!(Definitions, definitions, "definitions");
+
+/// The attributes that can make a queue refuse messages.
+const REFUSING_ATTRIBUTES: [&str; 4] = ["max-depth", "max-message-length", "put", "usage"];
+
+/// Returns whether a patch sets or resets one of the [`REFUSING_ATTRIBUTES`].
+fn can_restrict(patch: &QueuePatch) -> bool {
+    patch.max_depth.is_some()
+        || patch.max_message_length.is_some()
+        || patch.put.is_some()
+        || patch.usage.is_some()
+}
 
 fn queue_name(text: &str) -> Result<QueueName> {
     QueueName::new(text).map_err(|error| ApiError::verbatim(error.code(), error.to_string()))
@@ -112,7 +123,7 @@ impl Definitions<'_> {
     pub async fn preview(self, mut set: DefinitionSet) -> Result<Vec<DefinitionChange>> {
         set.creator = self.exchanges().creator();
         let work = async {
-            self.check_topology(&set.topology)?;
+            self.check_topology(&set)?;
             for (queue, _) in &set.queues {
                 self.require(Right::Define, queue)?;
             }
@@ -192,8 +203,9 @@ impl Definitions<'_> {
         Err(ApiError::new(Code::TooManyDefinitions, detail))
     }
 
-    /// Checks the same rights that creating each part of a topology on its own would need.
-    fn check_topology(self, topology: &Topology) -> Result<()> {
+    /// Checks the same rights that creating each part of a set's topology on its own would need.
+    fn check_topology(self, set: &DefinitionSet) -> Result<()> {
+        let topology = &set.topology;
         for (name, it) in &topology.exchanges {
             self.check_exchange(name, &it.definition, &it.subscribers)?;
         }
@@ -202,10 +214,19 @@ impl Definitions<'_> {
             self.declared()
                 .check_dead_lettering(&declaration.arguments)?;
         }
+        let patches = set.queues.iter().filter(|(_, patch)| can_restrict(patch));
+        let restricted = BTreeSet::from_iter(patches.map(|(queue, _)| queue));
         for binding in &topology.bindings {
-            self.check_new_binding(binding)?;
-            if let Destination::Queue(queue) = &binding.destination {
-                self.check_back_pressure(&binding.source, topology.declared.get(queue))?;
+            if let Destination::Queue(queue) = &binding.destination
+                && let Some(declaration) = topology.declared.get(queue)
+            {
+                self.check_binding(binding)?;
+                let can_refuse = declaration.arguments.rejects_publishes()
+                    || restricted.contains(queue)
+                    || self.handle().declared().can_refuse_copies(queue) == Some(true);
+                self.check_back_pressure(&binding.source, can_refuse)?;
+            } else {
+                self.check_new_binding(binding)?;
             }
         }
         Ok(())
@@ -239,6 +260,12 @@ impl Definitions<'_> {
             ("home", _) => self.require_everywhere(Right::Define),
             // A target's limits and failures reach every queue that names it.
             _ if attribute.split('.').next() == Some("target") => {
+                self.require_everywhere(Right::Define)
+            }
+            // A subscriber may bind a declared queue only because that queue refuses nothing.
+            _ if REFUSING_ATTRIBUTES.contains(&attribute)
+                && self.handle().declared().declaration(queue).is_some() =>
+            {
                 self.require_everywhere(Right::Define)
             }
             (_, Raw::Null) => Ok(()),

@@ -3,7 +3,6 @@
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_api_types::{BindingView, ExchangeView, RouteTrace};
 use oncue_core::code::Code;
-use oncue_core::declared::Declaration;
 use oncue_core::definition::Pattern;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeDefinition, ExchangeName};
 use oncue_manager::ApiError;
@@ -118,10 +117,19 @@ impl Exchanges<'_> {
         self.change(DeleteExchange, change, rights).await
     }
 
-    /// Adds a binding. Returns whether it is new.
+    /// Adds a binding. Returns whether it is new. A subscriber may repeat a binding that it could
+    /// not have added, because clients repeat their bindings at every start.
     pub async fn bind(self, binding: Binding) -> Result<bool> {
         let rights = self.check_new_binding(&binding);
+        let may_only_repeat = rights.is_err() && self.check_binding(&binding).is_ok();
         let change = RoutingChange::Bind(binding);
+        if may_only_repeat {
+            let impact = self.handle().exchanges().preview(&change, &self.creator());
+            // The preview also reports a missing queue or exchange, which is the better error.
+            if impact.map_err(|error| self.redact(error))? == Impact::Nothing {
+                return Ok(false);
+            }
+        }
         self.change(AddBinding, change, rights).await
     }
 
@@ -241,22 +249,25 @@ impl Session {
     /// Checks the rights to add a binding to an existing queue or exchange.
     pub(crate) fn check_new_binding(&self, binding: &Binding) -> Result<()> {
         self.check_binding(binding)?;
-        let declaration = match &binding.destination {
-            Destination::Queue(queue) => self.handle().declared().declaration(queue),
+        let can_refuse = match &binding.destination {
+            // A missing queue could be defined before the binding is added.
+            Destination::Queue(queue) => {
+                self.handle().declared().can_refuse_copies(queue) != Some(false)
+            }
             // A rejecting queue can be bound to the destination at any time, even concurrently.
-            Destination::Exchange(_) => return self.check_may_stall(&binding.source),
+            Destination::Exchange(_) => true,
         };
-        self.check_back_pressure(&binding.source, declaration.as_ref())
+        self.check_back_pressure(&binding.source, can_refuse)
     }
 
-    /// Checks that the caller may bind a queue with this declaration. A queue that rejects
-    /// publishes can stop the exchange for all other queues, which `subscribe` does not allow.
+    /// Checks that the caller may bind a destination. One that can refuse messages can stop the
+    /// exchange for all other queues, which `subscribe` does not allow.
     pub(crate) fn check_back_pressure(
         &self,
         source: &ExchangeName,
-        declaration: Option<&Declaration>,
+        can_refuse: bool,
     ) -> Result<()> {
-        match declaration.is_some_and(|it| it.arguments.rejects_publishes()) {
+        match can_refuse {
             true => self.check_may_stall(source),
             false => Ok(()),
         }
@@ -271,7 +282,13 @@ impl Session {
                 || identity.may_on_exchange(ExchangeRight::Publish, name)
         };
         if !may_stall(source) {
-            return self.require_on_exchange(ExchangeRight::Publish, source);
+            let text = format!(
+                "token \"{}\" lacks the right \"publish\" on exchange \"{source}\", whose \
+                 publishes would fail whenever this destination refuses a message; ask an \
+                 administrator to make this change, or for a token that has the right",
+                identity.name
+            );
+            return Err(ApiError::new(Code::NotPermitted, text));
         }
         let upstream = self.handle().exchanges().upstream(source);
         let Some(other) = upstream.into_iter().find(|it| !may_stall(it)) else {
