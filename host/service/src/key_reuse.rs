@@ -101,8 +101,13 @@ impl Session {
         if own.admit(hash, is_same, now, until) {
             return Ok(());
         }
+        // A publisher names only an exchange, and must not learn which queues are bound to it.
+        let place = match self.identity().sees(queue) {
+            true => format!("queue \"{queue}\""),
+            false => "one of the message's queues".to_owned(),
+        };
         let text = format!(
-            "an earlier put to queue \"{queue}\" has this idempotency key. This token has reused \
+            "an earlier put to {place} has this idempotency key. This token has reused \
              keys for different messages too often, so the host no longer reveals whether the two \
              messages match unless the token has the right \"browse\"; give each message its own \
              key"

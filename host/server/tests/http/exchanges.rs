@@ -240,6 +240,72 @@ async fn a_subscriber_cannot_bind_a_queue_that_rejects_publishes() {
 }
 
 #[tokio::test]
+async fn a_subscriber_cannot_bind_a_queue_with_limits_or_add_them_later() {
+    let grants = Grants {
+        define: patterns(&["own*"]),
+        put: patterns(&["own*", "a"]),
+        subscribe: patterns(&["amq.*"]),
+        ..Grants::default()
+    };
+    let (guarded, admin, tokens) = Guarded::with(&[("app", Role::Application, grants)]).await;
+    let binding = |queue: &str| json!({"exchange": "amq.fanout", "queue": queue});
+    let limited = |queue: &str| json!({queue: {"max-depth": 1}});
+    let (app, sets, bindings) = (&tokens[0], "/v1/definitions", "/v1/bindings");
+    let plain = json!({"declared": {"own": {}}, "binding": [binding("own")]});
+    let defined = json!({"queue": {"own2": {}}, "binding": [binding("own2")]});
+    let mut altered = json!({"declared": {"own3": {}}, "queue": limited("own3")});
+    let unbound = altered.clone();
+    altered["binding"] = json!([binding("own3")]);
+    let requests = [
+        (app, bindings, binding("a"), 403),
+        (app, bindings, binding("own"), 404),
+        (app, sets, defined, 403),
+        (app, sets, altered, 403),
+        (&admin, sets, unbound, 200),
+        (app, bindings, binding("own3"), 403),
+        (app, sets, plain, 200),
+        (app, sets, json!({"queue": limited("own")}), 403),
+        (&admin, sets, json!({"binding": [binding("a")]}), 200),
+        (app, bindings, binding("a"), 200),
+    ];
+    for (token, path, body, status) in requests {
+        guarded.json(token, "POST", path, body).await.is(status);
+    }
+    for (patch, status) in [
+        (json!({"put": "disabled"}), 403),
+        (json!({"max-message-length": 1}), 403),
+        (json!({"description": "mine"}), 200),
+    ] {
+        let answer = guarded.json(app, "PATCH", "/v1/queues/own", patch).await;
+        answer.is(status);
+    }
+}
+
+#[tokio::test]
+async fn a_publisher_that_reuses_a_key_does_not_learn_the_bound_queue() {
+    let grants = Grants {
+        publish: patterns(&["amq.fanout"]),
+        ..Grants::default()
+    };
+    let (guarded, admin, tokens) = Guarded::with(&[("app", Role::Application, grants)]).await;
+    let set = json!({
+        "queue": {"payroll": {}},
+        "binding": [{"exchange": "amq.fanout", "queue": "payroll"}],
+    });
+    let applied = guarded.json(&admin, "POST", "/v1/definitions", set).await;
+    applied.is(200);
+    let bearer = format!("Bearer {}", tokens[0]);
+    let headers = [("authorization", bearer.as_str()), ("idempotency-key", "k")];
+    let path = "/v1/exchanges/amq.fanout/messages";
+    for (number, status) in [201, 409, 409, 409, 403].into_iter().enumerate() {
+        let body = number.to_string();
+        let answer = guarded.server.call("POST", path, &headers, body).await;
+        let text = answer.is(status).json().to_string();
+        assert!(!text.contains("payroll"), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn the_console_draws_bindings_and_shows_a_route() {
     let server = server().await;
     let list = get(&server, "/exchanges").await.is(200);
