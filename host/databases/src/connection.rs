@@ -90,6 +90,14 @@ impl Connection {
         Ok(self.wire.queue(statement, parameters, Some(max_rows))?)
     }
 
+    /// Queues the settings with which the open transaction's commit is durable, or else warns that
+    /// it is not.
+    pub(crate) fn require_durability(&mut self) -> Result<(), Fault> {
+        let durability = &self.facts.synchronous_commit;
+        self.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
+        self.command("SET LOCAL client_min_messages = warning")
+    }
+
     pub(crate) fn queued(&self) -> usize {
         self.queued
     }
@@ -124,6 +132,7 @@ impl Connection {
         match (reply.error, reply.violation) {
             (Some(error), _) => Err(error.into()),
             (None, Some(_)) => Err(Fault::Unexpected),
+            (None, None) if reply.is_unreplicated => Err(Fault::Unreplicated),
             (None, None) => Ok(reply.results),
         }
     }

@@ -34,6 +34,11 @@ pub(crate) enum Fault {
     )]
     Timeout(Duration),
     #[error(
+        "the commit's wait for the synchronous standby was cancelled, so a failover could undo \
+         it; check the standby"
+    )]
+    Unreplicated,
+    #[error(
         "timed out waiting for a connection, because all {0} connections stayed in use; raise \
          pool-size"
     )]
@@ -90,6 +95,7 @@ impl Fault {
             | Self::TooOld(_)
             | Self::ReadOnly
             | Self::Timeout(_)
+            | Self::Unreplicated
             | Self::PoolEmpty(_)
             | Self::InboxReplaced
             | Self::Unexpected

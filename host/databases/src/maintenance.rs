@@ -42,8 +42,7 @@ pub(crate) async fn look_up(pool: Arc<Pool>, keys: Vec<InboxKey>) -> Result<Look
 async fn read(connection: &mut Connection, keys: &[InboxKey]) -> Result<Lookup, Fault> {
     let table = inbox::prepare(connection).await?.table;
     begin(connection)?;
-    let durability = &connection.facts.synchronous_commit;
-    connection.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
+    connection.require_durability()?;
     inbox::claim(connection, &table, keys, 0)?;
     inbox::read(connection, &table, keys)?;
     connection.query(&format!("SELECT {}", inbox::identity(&table)), &[], 0)?;

@@ -24,6 +24,9 @@ pub(crate) struct Reply {
     /// Whether a `COMMIT` statement really committed. In a failed transaction, PostgreSQL treats
     /// `COMMIT` as `ROLLBACK`.
     pub(crate) has_committed: bool,
+    /// Whether a commit's wait for the synchronous standby was cancelled. PostgreSQL then reports
+    /// success with a warning, although a failover may undo the commit.
+    pub(crate) is_unreplicated: bool,
     /// The error of the statement that failed.
     pub(crate) error: Option<ServerError>,
     pub(crate) violation: Option<Violation>,
@@ -40,6 +43,7 @@ impl Reply {
         Self {
             results: Vec::new(),
             has_committed: false,
+            is_unreplicated: false,
             error: None,
             violation: None,
             is_handlers: true,
@@ -79,8 +83,9 @@ impl Reply {
             b'S' if self.is_handlers && changes_format(&body) => {
                 self.violation = Some(Violation::Format);
             }
-            // Acknowledgements, notices, notifications and changes of other settings.
-            b'1' | b'2' | b'n' | b's' | b'N' | b'A' | b'S' => {}
+            b'N' => self.is_unreplicated |= is_about_replication(&body),
+            // Acknowledgements, notifications and changes of other settings.
+            b'1' | b'2' | b'n' | b's' | b'A' | b'S' => {}
             _ => return Err(malformed()),
         }
         Ok(())
@@ -102,6 +107,13 @@ fn string(body: &mut Bytes) -> String {
     let text = String::from_utf8_lossy(&body[..end.unwrap_or(body.len())]).into_owned();
     body.advance(end.map_or(body.len(), |end| end + 1));
     text
+}
+
+/// Returns whether a notice reports a cancelled wait for the synchronous standby. It is recognised
+/// by the source file that raised it, because it has no SQLSTATE of its own and is translated.
+fn is_about_replication(notice: &[u8]) -> bool {
+    let mut fields = notice.split(|byte| *byte == 0);
+    fields.any(|field| field.starts_with(b"F") && field.ends_with(b"syncrep.c"))
 }
 
 fn changes_format(status: &[u8]) -> bool {
@@ -154,4 +166,26 @@ fn server_error(mut body: Bytes) -> ServerError {
         }
     }
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_warning_about_a_cancelled_wait_puts_a_commit_in_doubt() {
+        for (notice, is_unreplicated) in [
+            ("SWARNING\0C01000\0Mcanceling wait\0Fsyncrep.c\0\0", true),
+            ("SWARNING\0C01000\0Msyncrep.c\0Fpl_exec.c\0\0", false),
+        ] {
+            let mut reply = Reply::new(1, 1);
+            for (kind, text) in [(b'N', notice), (b'C', "COMMIT\0")] {
+                let (body, length) = (Bytes::from(text), text.len());
+                let accepted = reply.accept(Message { kind, body, length });
+                accepted.expect("a valid message");
+            }
+            assert!(reply.has_committed);
+            assert_eq!(reply.is_unreplicated, is_unreplicated, "{notice:?}");
+        }
+    }
 }

@@ -24,8 +24,7 @@ impl OpenTransaction {
             let table = self.inbox.as_deref().ok_or(Fault::Unexpected)?;
             inbox::complete(connection, table, &completion.rows, completion.keep_for)?;
         }
-        let durability = &connection.facts.synchronous_commit;
-        connection.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
+        connection.require_durability()?;
         connection.command("COMMIT")?;
         if connection.facts.is_serializable {
             // The commit itself may fail, which must not skip the reset.
@@ -37,6 +36,9 @@ impl OpenTransaction {
         if reply.has_committed {
             if sent.is_ok() && reply.error.is_none() {
                 self.lease.backend = None;
+            }
+            if reply.is_unreplicated {
+                return Err(Fault::Unreplicated.into());
             }
             return Ok(());
         }
