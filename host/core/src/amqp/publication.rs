@@ -17,6 +17,13 @@ use super::value::FieldValue;
 /// default frame size, and properties must fit into one frame.
 pub const MAX_ENCODED_PROPERTIES: usize = 128 << 10;
 
+/// The header whose values are further routing keys.
+pub const CC: &str = "CC";
+
+/// The header that works like [`CC`], but is hidden from consumers. It stays in the stored message,
+/// because its keys also route the message's dead letters.
+pub const BCC: &str = "BCC";
+
 /// The ASCII characters that are escaped in the text form.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'"').add(b'\\');
 
@@ -159,6 +166,15 @@ impl Publication {
             headers: has_table.then_some(TableRef(&entries)),
             ..properties
         })
+    }
+
+    /// Returns the publication as a consumer may see it, without the header [`BCC`].
+    #[must_use]
+    pub fn without_bcc(self) -> Self {
+        match self.header(BCC) {
+            None => self,
+            Some(_) => self.with_headers(&[(BCC, None)]),
+        }
     }
 
     /// Parses the text form, which is the percent-encoded stored form.

@@ -1,13 +1,10 @@
 //! Rewrites a message for a dead-letter exchange, with RabbitMQ's `x-death` history.
 
 use super::{Arguments, DeathReason};
-use crate::amqp::{FieldTable, FieldValue, Malformed, Properties, Publication};
+use crate::amqp::{BCC, CC, FieldTable, FieldValue, Malformed, Properties, Publication};
 use crate::time::Timestamp;
 
 const HISTORY: &str = "x-death";
-
-/// The header that lists further routing keys.
-const COPIES: &str = "CC";
 
 const FIRST: [&str; 3] = [
     "x-first-death-reason",
@@ -65,11 +62,14 @@ impl Death<'_> {
         message: &Publication,
         arguments: &Arguments,
     ) -> Result<Republished, Malformed> {
-        let copies = items(message.header(COPIES));
+        let copies = items(message.header(CC));
         let copies = copies.iter().filter_map(FieldValue::as_str);
         let own_keys = std::iter::once(message.routing_key()).chain(copies);
         let mut keys = Vec::from_iter(own_keys.map(str::to_owned));
         let history = self.history(message, &keys);
+        // The hidden keys route the dead letter too, but must not appear in its history.
+        let hidden = items(message.header(BCC));
+        keys.extend(hidden.iter().filter_map(FieldValue::as_str).map(str::to_owned));
         let entries = history.iter().cloned().map(FieldValue::Table).collect();
         let mut changes = vec![(HISTORY, Some(FieldValue::Array(entries)))];
         let summary = [self.reason.as_str(), self.queue, message.exchange()];
@@ -81,7 +81,7 @@ impl Death<'_> {
         let key = arguments.dead_letter_routing_key.as_deref();
         if let Some(key) = key {
             keys = vec![key.to_owned()];
-            changes.push((COPIES, None));
+            changes.extend([(CC, None), (BCC, None)]);
         }
         let exchange = arguments.dead_letter_exchange.as_deref().unwrap_or("");
         let edited = message.with_headers(&changes);

@@ -160,6 +160,16 @@ fn a_death_is_recorded_once_per_queue_and_reason() {
 }
 
 #[test]
+fn hidden_keys_route_a_dead_letter_but_stay_out_of_its_history() {
+    let list = |key: &str| FieldValue::Array(vec![key.into()]);
+    let message = published().with_headers(&[("BCC", Some(list("hidden")))]);
+    let letter = die(&message, "work", DeathReason::Rejected, false);
+    assert_eq!(letter.keys, ["order.new", "hidden"]);
+    let delivered = letter.publication.without_bcc().to_text();
+    assert!(!delivered.contains("hidden"), "{delivered}");
+}
+
+#[test]
 fn only_a_loop_without_a_client_in_it_is_a_cycle() {
     let expired = die(&published(), "a", DeathReason::Expired, false).publication;
     let from_b = |reason, has_history| die(&expired, "b", reason, has_history);

@@ -98,16 +98,17 @@ fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Re
 }
 
 /// Returns the publication for a copy that a handler or an operator sends. The copy has no
-/// `user-id`, because the original publisher does not vouch for it.
+/// `user-id`, because the original publisher does not vouch for it, and no hidden routing keys.
 pub(crate) fn forwarded(original: &Publication) -> Publication {
     let properties = original.properties();
-    match properties.user_id {
+    let copy = match properties.user_id {
         None => original.clone(),
         Some(_) => original.with_properties(&Properties {
             user_id: None,
             ..properties
         }),
-    }
+    };
+    copy.without_bcc()
 }
 
 /// Gives an imported message its exported publication, and removes the properties that the export

@@ -3,7 +3,7 @@
 //! Only the scheduler changes the table of exchanges, after it has made the change durable. This
 //! module builds no puts and checks no rights.
 
-use oncue_core::amqp::{FieldValue, Publication};
+use oncue_core::amqp::{BCC, CC, FieldValue, Publication};
 use oncue_core::code::Code;
 use oncue_core::exchange::{
     Binding, Creator, Destination, ExchangeName, ExchangeTable, Headers, Hop, MAX_KEY_LENGTH,
@@ -15,12 +15,6 @@ use super::ManagerState;
 use crate::contract::error::ApiError;
 use crate::contract::put;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES, Publish, Routed, RoutingChange};
-
-/// The header whose values are further routing keys.
-const CC: &str = "CC";
-
-/// The header that works like [`CC`], but is removed before the message is stored.
-const BCC: &str = "BCC";
 
 /// The maximum number of routing keys in [`CC`] and [`BCC`] together.
 const MAX_COPY_KEYS: usize = 256;
@@ -195,7 +189,7 @@ pub(crate) fn prepare(publish: &mut Publish) -> Result<Vec<String>, ApiError> {
         let what = "the message is not valid";
         return Err(ApiError::with_faults(Code::InvalidMessage, what, faults));
     }
-    let Some(publication) = options.amqp.as_mut().filter(|it| it.has_properties()) else {
+    let Some(publication) = options.amqp.as_ref().filter(|it| it.has_properties()) else {
         let routed = Publication::routed(publish.exchange.as_str(), &publish.key);
         let routed = routed.map_err(|_| {
             let length = publish.key.len();
@@ -211,9 +205,7 @@ pub(crate) fn prepare(publish: &mut Publish) -> Result<Vec<String>, ApiError> {
     if !headers.entries().any(|(name, _)| has_keys(name)) {
         return Ok(Vec::new());
     }
-    let keys = copy_keys(publication)?;
-    *publication = publication.with_headers(&[(BCC, None)]);
-    Ok(keys)
+    copy_keys(publication)
 }
 
 #[cold]

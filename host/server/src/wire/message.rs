@@ -2,7 +2,6 @@
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use oncue_api_types::{DeadLetterJson, LeaseJson, MessageJson};
-use oncue_core::amqp::Publication;
 use oncue_core::message::{Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_millis;
@@ -99,7 +98,7 @@ pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> Message
         persistence: persistence(header),
         content_type: header.content_type.clone(),
         properties: properties(header),
-        amqp: header.amqp.as_ref().map(Publication::to_text),
+        amqp: header.amqp.clone().map(|it| it.without_bcc().to_text()),
         put_time: header.put_time.0,
         expires: header.expires.filter(|end| *end != NO_END).map(|end| end.0),
         backout_count: attempts.backout_count,

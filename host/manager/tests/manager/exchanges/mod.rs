@@ -131,7 +131,7 @@ fn one_refusing_queue_keeps_the_message_from_all_and_is_not_named() {
 }
 
 #[test]
-fn cc_and_bcc_add_routing_keys_and_bcc_is_removed() {
+fn cc_and_bcc_add_routing_keys_and_bcc_is_hidden() {
     let rig = &mut Rig::new();
     for queue in ["to", "cc", "bcc"] {
         subscribe(rig, queue, queue);
@@ -147,8 +147,10 @@ fn cc_and_bcc_add_routing_keys_and_bcc_is_removed() {
     sent.options = options_of(publication).unwrap();
     assert_eq!(publish(rig, sent).unwrap(), 3);
     let stored = rig.browse("bcc").remove(0).message.header.amqp.unwrap();
+    assert_eq!(stored.header("BCC"), Some(list("bcc")));
+    let delivered = stored.without_bcc();
     assert_eq!(
-        (stored.header("CC"), stored.header("BCC")),
+        (delivered.header("CC"), delivered.header("BCC")),
         (Some(list("cc")), None)
     );
 }
