@@ -45,6 +45,7 @@ fn failures_of_the_database_cost_no_attempt() {
     a_second_database_commits_only_on_success(&scene);
     a_commit_with_an_unknown_outcome_is_looked_up(&scene);
     a_lookup_waits_for_the_synchronous_standby(&scene);
+    a_cancelled_wait_for_the_standby_is_not_a_success(&scene);
 
     scene.server.crash();
     scene
@@ -90,6 +91,28 @@ fn a_lookup_waits_for_the_synchronous_standby(scene: &Scene) {
     server.set("synchronous_standby_names", "");
     host.wait_for_depth(REPORTS, 1);
     assert_eq!(server.psql("SELECT sum(id) FROM late"), "3");
+    succeed(host, &["queue", "clear", REPORTS, "--yes"]);
+}
+
+/// PostgreSQL reports success for a commit whose wait for the standby is cancelled.
+fn a_cancelled_wait_for_the_standby_is_not_a_success(scene: &Scene) {
+    let (host, server) = (&scene.host, &scene.server);
+    server.set("synchronous_standby_names", "absent");
+    server.psql("CHECKPOINT");
+    let waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    let starts = || server.psql(&format!("SELECT xact_start {waiting}"));
+    let statements = br#"["SET client_min_messages = error", "INSERT INTO late VALUES (0)"]"#;
+    host.put(QUEUE, statements);
+    until("the commit to wait", || !starts().is_empty());
+    let first = starts();
+    server.psql(&format!("SELECT pg_cancel_backend(pid) {waiting}"));
+    until("the lookup to wait", || {
+        starts().lines().any(|start| start != first)
+    });
+    assert_eq!(host.depth(REPORTS), 0);
+    server.set("synchronous_standby_names", "");
+    host.wait_for_depth(REPORTS, 1);
+    assert_eq!(server.psql("SELECT count(*) FROM late WHERE id = 0"), "1");
     succeed(host, &["queue", "clear", REPORTS, "--yes"]);
 }
 
