@@ -234,7 +234,8 @@ impl Consuming {
             let detail = "the message's body was not read from the store";
             return Err(Exception::new(ReplyCode::InternalError, detail));
         };
-        let mut publication = Publication::of(&delivery.message.header, &delivery.queue).without_bcc();
+        let mut publication =
+            Publication::of(&delivery.message.header, &delivery.queue).without_bcc();
         if delivery.delivery_count > 0 {
             let count = FieldValue::Int(delivery.delivery_count.into());
             publication = publication.with_headers(&[("x-delivery-count", Some(count))]);

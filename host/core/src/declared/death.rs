@@ -69,7 +69,12 @@ impl Death<'_> {
         let history = self.history(message, &keys);
         // The hidden keys route the dead letter too, but must not appear in its history.
         let hidden = items(message.header(BCC));
-        keys.extend(hidden.iter().filter_map(FieldValue::as_str).map(str::to_owned));
+        keys.extend(
+            hidden
+                .iter()
+                .filter_map(FieldValue::as_str)
+                .map(str::to_owned),
+        );
         let entries = history.iter().cloned().map(FieldValue::Table).collect();
         let mut changes = vec![(HISTORY, Some(FieldValue::Array(entries)))];
         let summary = [self.reason.as_str(), self.queue, message.exchange()];

@@ -51,6 +51,13 @@ func scalarParameter(value any) (any, error) {
 		}
 		return jsonText(raw), nil
 	}
+	// database/sql would send the nanoseconds, which PostgreSQL reads as an interval in seconds.
+	if duration, isDuration := value.(time.Duration); isDuration {
+		return fmt.Sprintf("%.6f seconds", duration.Seconds()), nil
+	}
+	if pointer, isPointer := value.(*time.Duration); isPointer && pointer != nil {
+		return scalarParameter(*pointer)
+	}
 	converted, err := driver.DefaultParameterConverter.ConvertValue(value)
 	if err != nil {
 		return nil, err
