@@ -12,9 +12,8 @@ mod retention;
 
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 pub use oncue_api_types::AuditEntry as Entry;
@@ -52,6 +51,10 @@ pub fn new_entry(action: &str, object: &str, result: &str) -> Entry {
     }
 }
 
+fn host_entry(action: &str, object: &str) -> Entry {
+    new_entry(action, object, DONE).by(Some(crate::identity::HOST), None)
+}
+
 /// The audit log of a host. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Audit(Arc<AuditInner>);
@@ -61,8 +64,6 @@ struct AuditInner {
     directory: PathBuf,
     file_bytes: u64,
     open: Mutex<Open>,
-    /// Whether the last write failed, so that the error is logged once instead of for every entry.
-    is_broken: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -71,9 +72,20 @@ struct Open {
     length: u64,
     /// Whether the file may end with a partial line, left by a failed write or a power failure.
     may_be_torn: bool,
+    /// The number of entries that could not be written and have not been reported in the log yet.
+    missed: u64,
 }
 
 impl Open {
+    /// Returns whether the file was certainly deleted, moved or replaced since it was opened.
+    fn is_displaced(&self, path: &Path) -> bool {
+        match (self.file.metadata(), std::fs::metadata(path)) {
+            (Ok(own), Ok(named)) => (own.dev(), own.ino()) != (named.dev(), named.ino()),
+            (_, Err(error)) => error.kind() == io::ErrorKind::NotFound,
+            (Err(_), Ok(_)) => false,
+        }
+    }
+
     /// Terminates a partial last line, which would otherwise make the next entry unreadable too.
     fn end_partial_line(&mut self) -> io::Result<()> {
         self.length = self.file.metadata()?.len();
@@ -105,31 +117,41 @@ impl Audit {
             directory,
             file_bytes,
             open: Mutex::new(open),
-            is_broken: AtomicBool::new(false),
         })))
     }
 
     /// Records an action that the host took by itself.
     pub fn note_host(&self, action: &str, object: &str) {
-        self.note(&new_entry(action, object, DONE).by(Some(crate::identity::HOST), None));
+        self.note(&host_entry(action, object));
     }
 
-    /// Writes an audit entry. A failed write is logged and does not fail the audited operation.
+    /// Writes an audit entry. A failed write does not fail the audited operation. The first failure
+    /// is logged, and the audit log records the number of missed entries when it works again.
     pub fn note(&self, entry: &Entry) {
-        let mut line = serde_json::to_vec(entry).expect("texts and numbers can be written");
-        line.push(b'\n');
-        let written = {
-            let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-            self.write(&mut open, &line)
-        };
-        let was_broken = self.0.is_broken.swap(written.is_err(), Ordering::Relaxed);
-        if let (Err(error), false) = (written, was_broken) {
+        let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut missed = open.missed;
+        if missed > 0 {
+            let gap = host_entry("entries-missed", &missed.to_string());
+            if self.write(&mut open, &gap).is_ok() {
+                missed = 0;
+            }
+        }
+        let written = self.write(&mut open, entry);
+        open.missed = missed + u64::from(written.is_err());
+        drop(open);
+        if let (Err(error), 0) = (written, missed) {
             let directory = self.0.directory.display();
             tracing::error!("the audit log in \"{directory}\" cannot be written: {error}");
         }
     }
 
-    fn write(&self, open: &mut Open, line: &[u8]) -> io::Result<()> {
+    fn write(&self, open: &mut Open, entry: &Entry) -> io::Result<()> {
+        let mut line = serde_json::to_vec(entry).expect("texts and numbers can be written");
+        line.push(b'\n');
+        let path = path_of(&self.0.directory, 0);
+        if open.is_displaced(&path) {
+            *open = reopen(&self.0.directory, &path)?;
+        }
         let length = line.len() as u64;
         if open.length > 0 && open.length + length > self.0.file_bytes {
             *open = rotate(&self.0.directory, self.0.file_bytes)?;
@@ -137,7 +159,7 @@ impl Audit {
         if std::mem::replace(&mut open.may_be_torn, true) {
             open.end_partial_line()?;
         }
-        open.file.write_all(line)?;
+        open.file.write_all(&line)?;
         open.may_be_torn = false;
         open.length += length;
         Ok(())
@@ -158,7 +180,21 @@ fn open(path: &Path) -> io::Result<Open> {
         file,
         length,
         may_be_torn: true,
+        missed: 0,
     })
+}
+
+/// Opens the current audit file again, because no reader would find entries in the displaced one.
+fn reopen(directory: &Path, path: &Path) -> io::Result<Open> {
+    // A missing data directory is not created, because the next start would take it for a new one.
+    match std::fs::create_dir(directory) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
+    let opened = open(path)?;
+    let path = path.display();
+    tracing::warn!("audit file \"{path}\" was deleted, moved or replaced, and was opened again");
+    Ok(opened)
 }
 
 /// Returns the path of an audit file. Number 0 is the current file.

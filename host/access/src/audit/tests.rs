@@ -303,3 +303,35 @@ fn an_interrupted_rotation_does_not_shift_the_files_again() {
     assert!(rotated.exists());
     assert!(folder.path().join(FILE).exists());
 }
+
+#[test]
+fn entries_are_readable_after_the_file_was_replaced_or_deleted() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let audit = Audit::with(folder.path().join("a"), 1 << 20).expect("opened");
+    let all = || objects(&read(audit.directory(), &query(9)).expect("readable"));
+    let (path, copy) = (audit.directory().join(FILE), folder.path().join("copy"));
+    audit.note(&entry(1));
+    std::fs::copy(&path, &copy).expect("copied");
+    std::fs::rename(&copy, &path).expect("renamed");
+    audit.note(&entry(2));
+    assert_eq!(all(), ["q-1", "q-2"]);
+    std::fs::remove_dir_all(audit.directory()).expect("removed");
+    audit.note(&entry(3));
+    assert_eq!(all(), ["q-3"]);
+}
+
+#[test]
+fn the_number_of_entries_that_could_not_be_written_is_recorded() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let data = folder.path().join("data");
+    let audit = Audit::open(&data).expect("opened");
+    std::fs::remove_dir_all(&data).expect("removed");
+    audit.note(&entry(1));
+    audit.note(&entry(2));
+    std::fs::create_dir(&data).expect("created");
+    audit.note(&entry(3));
+    audit.note(&entry(4));
+    let page = read(audit.directory(), &query(9)).expect("readable");
+    assert_eq!(page.entries[0]["action"], "entries-missed");
+    assert_eq!(objects(&page), ["2", "q-3", "q-4"]);
+}
