@@ -3,7 +3,8 @@
 //! A missing row shows that a restored message was not handled only if the table is the one that
 //! the original store used. There is one record per database and store origin, so a restored store
 //! never overwrites the records of its original. A backup from before the first transaction has no
-//! record, so a missing row then shows nothing.
+//! record, so a missing row then shows nothing. Neither does a missing row of a message that is
+//! older than `inbox-retention`, because the row may have been pruned.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -25,7 +26,7 @@ fn record_name(database: &DatabaseName, origin: u32) -> String {
     format!("table/{database}/{origin:08x}")
 }
 
-/// A task's finding that restored messages have met a different or an unknown inbox table.
+/// A task's finding that restored messages have met an inbox table that may lack their rows.
 #[derive(Clone)]
 pub(crate) struct Mismatch {
     pub(crate) database: DatabaseName,
@@ -88,8 +89,22 @@ fn check_restored(
     completed: &[InboxKey],
 ) -> Option<String> {
     let name = record_name(database, key.message.origin);
+    let attributes = shared.database_definitions.get(database);
     let (problem, fix) = match shared.store.state(NAMESPACE, &name) {
-        Ok(Some((known, _))) if known == inbox.as_bytes() => return None,
+        Ok(Some((known, _))) if known == inbox.as_bytes() => {
+            // A row is written after its message's put, so a younger message still has its row.
+            let age = shared.now().since(key.put_time);
+            let is_retained = (attributes.as_ref()).is_some_and(|it| age < it.inbox_retention);
+            if is_retained || completed.contains(key) {
+                return None;
+            }
+            (
+                "may have deleted their inbox rows, because the messages are older than its \
+                 inbox-retention",
+                "Do not raise inbox-retention now, because that brings no row back. Remove the \
+                 messages that were already handled, and run",
+            )
+        }
         Ok(Some(_)) => (
             "now has a different inbox table",
             "Correct the database's URL, or restore the original oncue_inbox table and restart \
@@ -105,7 +120,6 @@ fn check_restored(
         Err(error) => return Some(error.to_string()),
     };
     let store = format!("{:08x}", own_origin(shared));
-    let attributes = shared.database_definitions.get(database);
     if (attributes.as_ref()).is_some_and(|it| it.accept_restore == store) {
         return None;
     }

@@ -4,7 +4,8 @@
 //! directly or through other relays. A relay has no inbox, so it handles a restored message again,
 //! and its new puts have ids that no inbox knows. Its queue therefore starts no task until an
 //! operator has accepted that risk. The same applies to a queue whose restored messages have met a
-//! different inbox table, or one that the store has no record of.
+//! different inbox table, or one that the store has no record of, or are older than the
+//! retention of its rows.
 
 use std::collections::BTreeSet;
 

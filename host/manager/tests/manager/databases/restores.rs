@@ -87,10 +87,23 @@ fn restored_messages_wait_for_an_operator_if_the_backup_predates_the_first_trans
     assert_held_without_its_inbox(restored_with(None, |record| record == "secret"));
 }
 
+#[test]
+fn restored_messages_wait_for_an_operator_if_their_rows_may_have_been_pruned() {
+    let mut bank = restored(None);
+    bank.define(&[("inbox-retention", "5s")]);
+    bank.pass(6);
+    assert_held_without_its_row(bank);
+}
+
 /// Replaces the inbox table, and asserts that the payment waits until the restore is accepted.
-fn assert_held_without_its_inbox(mut bank: Bank) {
-    bank.database.edit_inbox(|rows| rows.clear());
+fn assert_held_without_its_inbox(bank: Bank) {
     bank.database.set_inbox_identity(1);
+    assert_held_without_its_row(bank);
+}
+
+/// Deletes the inbox rows, and asserts that the payment waits until the restore is accepted.
+fn assert_held_without_its_row(mut bank: Bank) {
+    bank.database.edit_inbox(|rows| rows.clear());
     bank.serve(&[], &[]);
     bank.rig.define("in", &[("trigger", "first")]);
     bank.pass(20);
