@@ -294,6 +294,13 @@ fn other_machines_are_listened_to_with_tokens_and_tls_only() {
 }
 
 #[test]
+fn a_host_behind_a_proxy_does_not_start_without_its_tokens_file() {
+    let started = Dirs::new().try_start(&["--insecure-http"], &[]);
+    let complaint = started.err().expect("refused");
+    assert!(complaint.contains("no tokens file"), "{complaint}");
+}
+
+#[test]
 fn tls_is_spoken_and_a_new_certificate_is_taken_while_old_connections_go_on() {
     let home = Dirs::new();
     let (certificate_file, key_file, _) = certificate(home.path(), "host");

@@ -27,6 +27,15 @@ pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
     let rate = NonZeroU32::new(u32::try_from(rate).unwrap_or(u32::MAX));
     let access = Access::load(data, mode, rate);
     let access = access.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+    let is_proxied = config.is_on("insecure-http");
+    // A proxy makes even a loopback address public, so a lost tokens file must not open the host.
+    if mode == Mode::Auto && is_proxied && !access.is_enforced() {
+        let message = "setting \"insecure-http\" means that other machines reach this host \
+                       through a proxy, but there is no tokens file, so they would have full \
+                       access; put tokens.toml back, create a token with \"oncue token create\", \
+                       or set auth to off";
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
     if mode == Mode::Off {
         tracing::warn!("setting \"auth\" is off: anyone who can reach this host has full access");
     }
@@ -34,7 +43,7 @@ pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
     Ok(Security {
         access,
         tls,
-        is_proxied: config.is_on("insecure-http"),
+        is_proxied,
         ..Security::default()
     })
 }
