@@ -94,6 +94,8 @@ fn import_lists_what_it_leaves_out(host: &Host) {
 fn an_export_recreates_the_lasting_definitions(host: &Host) {
     let exported = run(host, &["export"]);
     assert!(!exported.contains("amq.gen-"), "{exported}");
+    // This attribute would override an edited `x-message-ttl`.
+    assert!(!exported.contains("default-expiry"), "{exported}");
     let dirs = Dirs::new();
     let (other, file) = (dirs.start(), dirs.path().join("definitions.toml"));
     std::fs::write(&file, &exported).unwrap();
@@ -101,6 +103,8 @@ fn an_export_recreates_the_lasting_definitions(host: &Host) {
     assert_eq!(run(&other, &["export"]), exported);
     let declaration = |host: &Host| host.queue("billing~40eu")["declaration"].clone();
     assert_eq!(declaration(&other), declaration(host));
+    let attributes = |host: &Host| host.queue("billing~40eu")["attributes"].clone();
+    assert_eq!(attributes(&other), attributes(host));
     assert_eq!(
         json_of(&other, &["exchange", "bindings"])["bindings"]
             .as_array()

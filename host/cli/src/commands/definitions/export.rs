@@ -1,7 +1,9 @@
 //! The `export` command.
 
+use oncue_api_types::Topology;
 use oncue_terminal::exit::Failure;
-use serde_json::{Map, Value};
+use oncue_terminal::render::values::at;
+use serde_json::{Map, Value, json};
 
 use super::writing::{self, HEAD, HEAD_ALL, table};
 use super::{
@@ -12,12 +14,12 @@ use crate::args::files::ExportArgs;
 /// Writes the host's definitions to stdout as TOML or JSON.
 pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let all = defined(context)?;
+    let topology = topology::fetch(context, &all)?;
     let chosen: Vec<(&HostDefinition, Vec<AttributeEntry>)> = all
         .iter()
         .filter(|defined| args.all || defined.is_operator_managed())
-        .map(|defined| (defined, entries(defined, args.all)))
+        .map(|defined| (defined, entries(defined, &topology, args.all)))
         .collect();
-    let topology = topology::fetch(context, &all)?;
     let screen = &context.screen;
     if screen.is_json() {
         let mut json = as_json(&chosen);
@@ -38,13 +40,24 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
     Ok(())
 }
 
-fn entries(defined: &HostDefinition, all: bool) -> Vec<AttributeEntry> {
+/// Returns the attributes to export for one definition.
+///
+/// Without `all`, the attributes that follow from a queue's declaration are left out, because
+/// `apply` derives them again. In the file they would override the declaration, so that a queue
+/// with an edited `x-message-ttl` would still delete its messages after the old time.
+fn entries(defined: &HostDefinition, topology: &Topology, all: bool) -> Vec<AttributeEntry> {
     if all {
         let entries = defined.effective.iter().map(|(entry, _)| entry.clone());
-        entries.collect()
-    } else {
-        defined.operator_values()
+        return entries.collect();
     }
+    let mut entries = defined.operator_values();
+    if defined.what == ObjectKind::Queue
+        && let Some(declaration) = topology.declared.get(defined.name.as_str())
+    {
+        let implied = json!(declaration.attributes().to_raw());
+        entries.retain(|(name, value)| at(&implied, name) != value);
+    }
+    entries
 }
 
 fn as_json(chosen: &[(&HostDefinition, Vec<AttributeEntry>)]) -> Map<String, Value> {
