@@ -56,6 +56,10 @@ const NOT_EXPORTED: &str = "it is used as a dead-letter or alternate exchange, b
                             not define it (RabbitMQ does not export internal exchanges); define \
                             and bind the exchange, or its messages are dropped";
 
+const NO_DEFAULT_TYPE: &str = "oncue treats a declaration without x-queue-type as classic, and \
+                               refuses it for an imported quorum queue; have clients pass \
+                               x-queue-type";
+
 /// A definition that was left out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Skipped {
@@ -165,6 +169,10 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
             import.note(what, name, Err(reason.to_owned()));
         }
     }
+    if defaults_to_quorum(file, vhost) {
+        let reason = Err(NO_DEFAULT_TYPE.to_owned());
+        import.note("default queue type", "quorum".to_owned(), reason);
+    }
     for name in list(file, "vhosts").iter().map(name_of) {
         if vhost.is_some_and(|chosen| chosen != name) {
             let reason = "an oncue host has one; import this one into another host";
@@ -172,6 +180,18 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         }
     }
     Ok(import)
+}
+
+/// Returns whether the virtual host creates quorum queues for clients that name no queue type. The
+/// export of a single virtual host has that setting at its top level.
+fn defaults_to_quorum(file: &Raw, vhost: Option<&str>) -> bool {
+    let listed = list(file, "vhosts").iter();
+    let chosen = listed.filter(|entry| vhost.is_none() || text(entry, "name") == vhost);
+    chosen
+        .chain([file])
+        .flat_map(|entry| [Some(entry), entry.get("metadata")])
+        .flatten()
+        .any(|entry| text(entry, "default_queue_type") == Some("quorum"))
 }
 
 fn policy_reason(policy: &Raw) -> String {
@@ -319,5 +339,25 @@ impl Import {
             ..Binding::new(source, destination, key)
         });
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_queue_type_of_quorum_is_reported() {
+        let file = r#"{
+            "vhosts": [{"name": "a", "metadata": {"default_queue_type": "quorum"}},
+                       {"name": "b", "metadata": {"default_queue_type": "classic"}}],
+            "queues": [{"vhost": "a", "name": "q"}, {"vhost": "b", "name": "q"}]}"#;
+        let file: Raw = serde_json::from_str(file).expect("JSON");
+        let is_reported = |vhost: &str| {
+            let import = convert(&file, Some(vhost)).expect("an import");
+            import.skipped.iter().any(|it| it.name == "quorum")
+        };
+        assert!(is_reported("a"));
+        assert!(!is_reported("b"));
     }
 }
