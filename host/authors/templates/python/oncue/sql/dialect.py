@@ -1,11 +1,12 @@
 """The SQLAlchemy dialect. Its URL is `postgresql+oncue://`, or `postgresql+oncue:///NAME` for a
 database other than the default."""
 
+import re
 from types import SimpleNamespace
 from typing import Any
 
-from sqlalchemy import exc, pool
-from sqlalchemy.dialects.postgresql import base, pg8000, ranges
+from sqlalchemy import exc, pool, types
+from sqlalchemy.dialects.postgresql import ARRAY, base, pg8000, pg_catalog, ranges
 
 from oncue import sql
 
@@ -13,21 +14,63 @@ SETTINGS = (
     "SELECT current_setting('server_version_num')::int, current_schema()::text, "
     "current_setting('transaction_isolation'), current_setting('standard_conforming_strings')"
 )
+# A type with a length, a scale or fields, to which a cast silently rounds or cuts a value.
+LIMITED_TYPE = re.compile(
+    r"^::(?:(CHAR|DECIMAL|NUMERIC|TIME|TIMESTAMP|VARCHAR)\(.*?\)|(INTERVAL) [^[]*)"
+)
+
+
+def _without_limit(found: re.Match[str]) -> str:
+    # CHAR without a length would mean CHAR(1).
+    return "::BPCHAR" if found[1] == "CHAR" else f"::{found[1] or found[2]}"
+
+
+class _Compiler(base.PGCompiler):
+    def render_bind_cast(self, type_: Any, dbapi_type: Any, sqltext: str) -> str:
+        """Casts a parameter without changing its value. SQLAlchemy gives a parameter the type of
+        the column next to it, which would round the rate in `price * rate` to the price's scale."""
+        cast = super().render_bind_cast(type_, dbapi_type, "")
+        return sqltext + LIMITED_TYPE.sub(_without_limit, cast)
+
+
+class _Array(ARRAY[Any]):
+    render_bind_cast = True
+
+    def result_processor(self, dialect: Any, coltype: object) -> Any:
+        """Refuses an array that arrives as text, which SQLAlchemy would split into characters."""
+        convert = super().result_processor(dialect, coltype)
+        if isinstance(self.item_type, types.Enum):
+            return convert
+
+        def checked(value: Any) -> Any:
+            if isinstance(value, str):
+                raise sql.DataError(
+                    "an array with several dimensions, other bounds or a custom element type "
+                    "cannot be read as a list; select to_jsonb(column), or cast it to text[]"
+                )
+            return convert(value)
+
+        return checked
+
+
+class _Int2Vector(pg_catalog._SpaceVector, pg_catalog.INT2VECTOR):
+    """Parses the catalog's lists of index columns, which arrive as text."""
 
 
 class Dialect(base.PGDialect):
     driver = "oncue"
+    statement_compiler = _Compiler
     default_paramstyle = sql.paramstyle
     supports_statement_cache = True
     supports_sane_multi_rowcount = True
     supports_native_json_deserialization = True
     dialect_injects_custom_json_deserializer = True
     # pg8000 also lets the server infer the parameters' types, so it needs the same casts.
-    colspecs = {  # noqa: RUF012 (declared by the base class)
+    colspecs = {
         kind: implementation
         for kind, implementation in pg8000.PGDialect_pg8000.colspecs.items()
         if not issubclass(kind, ranges.AbstractRange)
-    }
+    } | {types.ARRAY: _Array, pg_catalog.INT2VECTOR: _Int2Vector}
 
     @classmethod
     def import_dbapi(cls) -> Any:
