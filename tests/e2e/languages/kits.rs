@@ -144,6 +144,7 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.passes_faults_in_several_units();
     kit.fails("date", "soon", "an invalid date");
     kit.fails("unawaited", "", "a promise; await it (handler.ts:");
+    kit.fails("unread", "a b", "read its contents first");
     kit.fails(
         "given-options",
         r#"{"delay":"1s"}"#,
@@ -186,6 +187,7 @@ fn the_go_kit_does_a_handlers_usual_work() {
         kit.puts("overlap", &format!("{origin}/hold"), "48");
     });
     kit.puts("zone", "Asia/Kolkata", "05:30");
+    kit.fails("unread", "abc", "a *strings.Reader is not a body");
     kit.fails("add", "[]", "rejected: the body is not the expected JSON");
     assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
     for case in [

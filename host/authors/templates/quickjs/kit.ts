@@ -160,6 +160,19 @@ const NOT_JSON = [
   [Message, "a message; use its forward, text or json"],
 ] as const;
 
+/** The methods of objects that hide their contents, such as iterators, streams and responses. */
+const READERS = [Symbol.iterator, Symbol.asyncIterator, "arrayBuffer"];
+
+function checkContents(part: object, refuse: (what: string) => never): void {
+  for (const [kind, what] of NOT_JSON) if (part instanceof kind) refuse(what);
+  if (Array.isArray(part) || ArrayBuffer.isView(part)) return;
+  if (!READERS.some((it) => typeof Reflect.get(part, it) === "function")) return;
+  // An iterable of the handler's own class may keep its contents in ordinary fields.
+  if (Symbol.toStringTag in part || Object.keys(part).length === 0) {
+    refuse(`${Object.prototype.toString.call(part)}; read its contents first`);
+  }
+}
+
 const { rawJSON } = JSON as JSON & { rawJSON(text: string): unknown };
 
 function stringify(value: unknown): string {
@@ -170,8 +183,9 @@ function stringify(value: unknown): string {
     if (typeof part === "bigint") return rawJSON(String(part));
     if (part === null && this[key] instanceof Date) refuse(`an invalid date (at "${key}")`);
     if (typeof part === "number" && !Number.isFinite(part)) refuse(`${part} (at "${key}")`);
-    if (typeof part === "object") {
-      for (const [kind, what] of NOT_JSON) if (part instanceof kind) refuse(what);
+    if (typeof part === "object" && part !== null) {
+      const kind: unknown = Object.getPrototypeOf(part);
+      if (kind !== Object.prototype && kind !== Array.prototype) checkContents(part, refuse);
     }
     return part;
   };

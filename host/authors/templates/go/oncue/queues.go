@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"time"
@@ -99,6 +100,9 @@ func encode(queue string, value any, options *Options) (body []byte, err error) 
 		body = value
 	case *Message:
 		return nil, errors.New("a message is not a body; use its Forward, or put its Bytes")
+	case io.Reader:
+		// Its JSON form would be {}, without the contents.
+		return nil, fmt.Errorf("a %T is not a body; read it first, with io.ReadAll", value)
 	default:
 		if body, err = json.Marshal(value); err != nil {
 			return nil, fmt.Errorf("put to %q: %w", queue, err)
