@@ -156,14 +156,18 @@ fn upsert(
             FROM unnest($1::text[], $2::text[], $3::bigint[], $4::bytea[])";
         (rows, columns.into_iter().map(Value::Array).collect())
     };
-    // PostgreSQL 14 reads each part of an interval as a 32-bit number.
-    let seconds = retention.div_ceil(1000).min(i32::MAX as u64);
-    values.push(Value::Single(Scalar::Text(format!("{seconds} s"))));
+    values.push(Value::Single(interval(retention)));
     let statement = format!(
         "INSERT INTO {table} AS inbox {rows}
          ON CONFLICT (queue, message, put_time) DO UPDATE SET {on_conflict}"
     );
     connection.query(&statement, &Vec::from_iter(values.iter().map(encode)), 0)
+}
+
+fn interval(time: Millis) -> Scalar {
+    // PostgreSQL 14 reads each part of an interval as a 32-bit number.
+    let seconds = time.div_ceil(1000).min(i32::MAX as u64);
+    Scalar::Text(format!("{seconds} s"))
 }
 
 fn key_fields(key: &InboxKey) -> [Scalar; 3] {
@@ -204,6 +208,25 @@ pub(crate) fn claim(
         retention + RETENTION_SLACK,
         lock,
     )
+}
+
+/// Queues the statement that creates the inbox row of `key` unless the row exists. It waits for
+/// other transactions as [`claim`] does, and costs the server less. If it affects no row, the
+/// existing row is not locked, so [`claim`] must follow.
+pub(crate) fn claim_new(
+    connection: &mut Connection,
+    table: &str,
+    key: &InboxKey,
+    retention: Millis,
+) -> Result<(), Fault> {
+    let [queue, message, put_time] = key_fields(key);
+    let keep_for = interval(retention + RETENTION_SLACK);
+    let values = [queue, message, put_time, keep_for].map(Value::Single);
+    let statement = format!(
+        "INSERT INTO {table} VALUES ($1, $2, $3, NULL, clock_timestamp() + $4::interval)
+         ON CONFLICT DO NOTHING"
+    );
+    connection.query(&statement, &values.each_ref().map(encode), 0)
 }
 
 /// Returns the keys whose inbox rows already have a value, which means that their messages were

@@ -1,4 +1,4 @@
-//! Begins a transaction, applies its settings and claims its inbox rows, in one round trip.
+//! Begins a transaction, applies its settings and claims its inbox rows, normally in one round trip.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use oncue_core::sql::Scalar;
 use oncue_manager::contract::database::{Begin, Begun, InboxKey};
 
 use super::{OpenTransaction, host_timeout};
-use crate::connection::{field, text};
+use crate::connection::{Connection, field, text};
 use crate::connector::Backend;
 use crate::fault::Fault;
 use crate::inbox;
@@ -14,15 +14,19 @@ use crate::pool::{Pool, Purpose};
 use crate::values::parameter;
 use crate::wire::Parameter;
 
-/// The query that runs at the start of a transaction. It reads the identity of the server session
-/// and the inbox table's file node number. It also applies settings for this transaction only, as a
-/// connection pooler requires. The last three settings make the text format of values independent
-/// of the server's defaults.
-const SETTINGS: &str = "SELECT pg_backend_pid(), now(), pg_relation_filenode($3),
-    current_setting('transaction_read_only'), set_config('statement_timeout', $1, true),
-    set_config('idle_in_transaction_session_timeout', $2, true),
-    set_config('client_encoding', 'UTF8', true), set_config('DateStyle', 'ISO', true),
-    set_config('extra_float_digits', '1', true)";
+/// The settings that make the text format of values independent of the server's defaults. Like all
+/// settings, they apply to one transaction, as a connection pooler requires. Each costs the server
+/// less than half as much as a call of `set_config`.
+const FORMATS: [&str; 3] = [
+    "SET LOCAL client_encoding = 'UTF8'",
+    "SET LOCAL DateStyle = 'ISO'",
+    "SET LOCAL extra_float_digits = 1",
+];
+
+/// The query that reads the identity of the server session and the inbox table's file node number.
+/// It runs after the claim, whose lock keeps the table from being replaced.
+const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filenode($1),
+    current_setting('transaction_read_only')";
 
 /// The SQLSTATE for a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -52,6 +56,19 @@ pub(crate) async fn begin(pool: &Arc<Pool>, begin: &Begin) -> Result<Begun, Faul
     Ok(transaction.into_begun(inbox, completed))
 }
 
+/// Queues the time limits, in milliseconds, and the other settings of a transaction.
+fn queue_settings(connection: &mut Connection, statement: u64, idle: u64) -> Result<(), Fault> {
+    for (name, limit) in [
+        ("statement_timeout", statement),
+        ("idle_in_transaction_session_timeout", idle),
+    ] {
+        // The server's settings are 32-bit numbers, and 0 would turn a limit off.
+        let limit = limit.clamp(1, i32::MAX as u64);
+        connection.command(&format!("SET LOCAL {name} = {limit}"))?;
+    }
+    FORMATS.iter().try_for_each(|it| connection.command(it))
+}
+
 type Claimed = (String, Vec<InboxKey>);
 
 impl OpenTransaction {
@@ -65,21 +82,19 @@ impl OpenTransaction {
             (Some(_), Some(inbox)) => Some(inbox),
             (Some(_), None) => Some(inbox::prepare(connection).await?),
         };
-        // The server's settings are 32-bit numbers, and 0 would turn a limit off.
-        let limit = |limit: u64| parameter(limit.clamp(1, i32::MAX as u64));
-        let parameters = [
-            limit(attributes.statement_timeout),
-            limit(begin.idle_limit),
-            (inbox.as_ref()).map_or(Parameter::Null, |it| parameter(&it.table)),
-        ];
         connection.command("BEGIN")?;
-        connection.query(SETTINGS, &parameters, 0)?;
+        queue_settings(connection, attributes.statement_timeout, begin.idle_limit)?;
         let keys = begin.claims.as_deref().unwrap_or_default();
-        if let (Some(inbox), [_, ..]) = (&inbox, keys) {
-            inbox::claim(connection, &inbox.table, keys, attributes.inbox_retention)?;
+        let (claim_step, retention) = (connection.queued(), attributes.inbox_retention);
+        match (&inbox, keys) {
+            (None, _) | (_, []) => {}
+            (Some(inbox), [key]) => inbox::claim_new(connection, &inbox.table, key, retention)?,
+            (Some(inbox), keys) => inbox::claim(connection, &inbox.table, keys, retention)?,
         }
+        let table = (inbox.as_ref()).map_or(Parameter::Null, |it| parameter(&it.table));
+        connection.query(SESSION, &[table], 0)?;
         let results = connection.run(host_timeout(&attributes)).await?;
-        let session = results.get(1);
+        let session = results.last();
         let (Scalar::Integer(process), Scalar::Timestamptz(started)) =
             (field(session, 0)?, field(session, 1)?)
         else {
@@ -97,12 +112,19 @@ impl OpenTransaction {
         if *field(session, 2)? != inbox.file {
             return Err(Fault::InboxReplaced);
         }
+        let claimed = results.get(claim_step);
+        let completed = match keys {
+            [] => Vec::new(),
+            [_] if claimed.is_some_and(|it| it.affected == 1) => Vec::new(),
+            [_] => {
+                inbox::claim(connection, &inbox.table, keys, retention)?;
+                let results = connection.run(host_timeout(&attributes)).await?;
+                inbox::completed(keys, results.last())?
+            }
+            keys => inbox::completed(keys, claimed)?,
+        };
         self.inbox = Some(inbox.table);
-        let identity = inbox.identity;
-        match keys {
-            [] => Ok((identity, Vec::new())),
-            keys => Ok((identity, inbox::completed(keys, results.last())?)),
-        }
+        Ok((inbox.identity, completed))
     }
 
     fn into_begun(self, inbox: String, completed: Vec<InboxKey>) -> Begun {
