@@ -5,7 +5,7 @@
 
 mod frames;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -39,8 +39,8 @@ impl Light {
         let route = (String::new(), setup.kind.queue(KEPT));
         let note = format!(
             "durable classic queues, persistent messages, confirms; a minimal client, \
-             {CONNECTIONS} pipelined connections at most; consumer: {CONSUMERS} of them, each read \
-             one transaction of copies and an ack"
+             {CONNECTIONS} pipelined connections at most; consumer: {CONSUMERS} of them, each with \
+             one transaction of copies and an ack at a time"
         );
         Ok((note, Self { setup, route }))
     }
@@ -156,15 +156,16 @@ async fn publish(
     }
 }
 
-/// Copies and acknowledges the deliveries of each read in one transaction.
+/// Copies and acknowledges the deliveries that have arrived in one transaction. RabbitMQ accepts
+/// nothing during a commit, so the next transaction is sent only after the response.
 async fn handle(
     mut connection: Connection,
     copy: Vec<u8>,
     progress: Arc<Progress>,
 ) -> anyhow::Result<()> {
-    let (mut announced, mut committing) = (0_u64, VecDeque::new());
+    let (mut announced, mut last) = (0_u64, 0_u64);
+    let (mut waiting, mut committing) = (0, 0);
     loop {
-        let (mut count, mut last) = (0, 0_u64);
         while let Some(frame) = connection.next()? {
             match frame {
                 Frame::Method(DELIVER, mut fields) => {
@@ -175,18 +176,16 @@ async fn handle(
                 Frame::Body(content) => {
                     connection.output.extend_from_slice(&copy);
                     frames::body(&mut connection.output, &content);
-                    (count, last) = (count + 1, announced);
+                    (waiting, last) = (waiting + 1, announced);
                 }
-                Frame::Method(COMMIT_OK, _) => {
-                    progress.add(committing.pop_front().context("an unexpected commit-ok")?);
-                }
+                Frame::Method(COMMIT_OK, _) => progress.add(std::mem::take(&mut committing)),
                 Frame::Method(id, _) => anyhow::bail!("unexpected method {id:?}"),
             }
         }
-        if count > 0 {
+        if waiting > 0 && committing == 0 {
             frames::method(&mut connection.output, ACK, &[&last.to_be_bytes(), &[1]]);
             frames::method(&mut connection.output, COMMIT, &[]);
-            committing.push_back(count);
+            committing = std::mem::take(&mut waiting);
             connection.flush().await?;
         }
         connection.read().await?;
