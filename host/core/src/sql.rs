@@ -177,7 +177,9 @@ impl SqlError {
 /// The result that a handler receives for an [`SqlAction`]. Only a query returns rows.
 pub type SqlResult = Result<Rows, SqlError>;
 
-/// An operation of a handler within the transaction of its unit of work.
+/// A SQL operation that a handler requests: running a statement, or beginning or ending a nested
+/// transaction. It runs inside the database transaction that the host opened for the handler's unit
+/// of work.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SqlAction {

@@ -26,7 +26,8 @@ const APP_ID: &str = "amqp-app-id";
 /// The prefix of a correlation id that is not UTF-8. Its bytes follow in hexadecimal.
 const BINARY: &str = "amqp-hex:";
 
-/// The maximum number of headers that are shown as text. It is the limit on a put's properties.
+/// The maximum number of a message's AMQP headers that handlers and HTTP clients see as text
+/// properties. It equals the maximum number of properties that a put may set.
 const MAX_SHOWN: usize = 256;
 
 /// Returns whether a text property stands for an exchange, a routing key or a basic property,

@@ -55,7 +55,8 @@ pub struct Facts<'a> {
 /// The reason why a trigger fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Cause {
-    /// A message is eligible, and no task is starting.
+    /// The queue's trigger is `first` and a message is ready for delivery. No consumer has the
+    /// queue open, and every running task has already made its first get.
     First,
     /// There are more eligible messages than starting tasks.
     Every,

@@ -271,7 +271,9 @@ impl Receiver {
         self.mailbox.poll_settled(cx)
     }
 
-    /// Returns whether a flush or commit is waiting for a temporary refusal to end.
+    /// Returns whether one of this receiver's flushes or commits was refused for a temporary reason
+    /// and is being retried. That happens when the store is busy or full, or when a queue is moving
+    /// to another queue manager.
     #[must_use]
     pub fn is_stalled(&self) -> bool {
         self.mailbox.is_stalled()

@@ -260,8 +260,11 @@ impl Session {
         self.check_back_pressure(&binding.source, can_refuse)
     }
 
-    /// Checks that the caller may bind a destination. One that can refuse messages can stop the
-    /// exchange for all other queues, which `subscribe` does not allow.
+    /// Checks the extra rights needed to bind a destination that can refuse messages (`can_refuse`)
+    /// to the exchange `source`.
+    ///
+    /// A refusal fails the whole publish, so such a destination can keep messages from all other
+    /// queues that are bound to `source`. The right `subscribe` alone is therefore not enough.
     pub(crate) fn check_back_pressure(
         &self,
         source: &ExchangeName,

@@ -214,9 +214,11 @@ impl Player {
         altered
     }
 
-    /// Records the outcome of the replayed handler call. If the handler succeeded but never got a
-    /// message on which the original run failed, the success proves nothing. The replay is then
-    /// reported as diverged from the recording.
+    /// Records the outcome of the replayed handler call.
+    ///
+    /// A trigger-style handler gets its own messages, so it can return success without having
+    /// fetched a message that failed in the original run. Such a success does not show that the
+    /// failure is fixed, so the replay is reported as having diverged from the recording.
     pub(super) fn ended(&mut self, end: &CallEnd) {
         self.differs(None);
         let entries = || self.recording.calls.iter().zip(&self.used);

@@ -27,8 +27,11 @@ pub(crate) enum Next {
 /// without applying it. The caller writes that history to disk and then passes it to
 /// [`Self::set_record`].
 impl Catalog {
-    /// Sets the operator's override of the manifest's `rollout.share`. Called when a new version
-    /// has passed its smoke test.
+    /// Records the `rollout.share` that an operator has set for this plugin, which takes precedence
+    /// over the value in the manifest. `None` means that the manifest's value applies.
+    ///
+    /// The share is the percentage of messages that a new version gets during a rollout. The caller
+    /// updates it whenever a new version has passed its smoke test.
     pub(crate) fn override_share(&mut self, plugin: &PluginName, share: Option<u8>) {
         if let Some(entry) = self.entries.get_mut(plugin) {
             entry.share = share;

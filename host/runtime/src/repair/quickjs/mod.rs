@@ -35,9 +35,9 @@ const UNKNOWN_RUNTIME: &str = "was built with a version of componentize-qjs whos
 /// A built-in string that appears in the data of every QuickJS engine.
 const ENGINE_MARKER: &[u8] = b"<arg_var>";
 
-/// Strings in a module's imports and exports that show that it was built with componentize-qjs. A
-/// program that embeds QuickJS directly contains neither string. It runs its own promise jobs, so
-/// it needs no patch.
+/// Strings that identify a module built with componentize-qjs, where they appear in the names of
+/// imports and exports. Only such modules need the patch. A program that embeds QuickJS without
+/// componentize-qjs contains neither string, and runs the engine's pending promise jobs itself.
 const BINDING_MARKERS: [&[u8]; 2] = [b"componentize_qjs", b"wit_dylib"];
 
 /// The name of the custom section that marks a QuickJS runtime as fully patched, so that it is not

@@ -112,11 +112,13 @@ impl Uncommitted {
         self.queues.contains_key(queue)
     }
 
-    /// Starts tracking a queue's uncommitted puts, so that tasks can take their messages early.
+    /// Starts tracking a queue's uncommitted puts, so that tasks can take those messages before
+    /// they are on disk.
     ///
-    /// Set `others` if puts that were submitted before tracking began are still pending. The
-    /// function then returns a placeholder for those puts. No message can be taken early until the
-    /// caller reports the placeholder as applied or refused.
+    /// Pass `true` for `others` if earlier, untracked puts to the queue may still be waiting to
+    /// commit. The function then returns one placeholder that stands for all of them. To keep later
+    /// messages from overtaking them, no task can take an uncommitted message from the queue until
+    /// the caller passes the placeholder to [`Uncommitted::applied`] or [`Uncommitted::refused`].
     fn start_tracking(&mut self, queue: &QueueName, others: bool) -> Option<TrackedPut> {
         let tracked_queue = self.queues.entry(queue.clone()).or_default();
         others.then(|| {
