@@ -78,9 +78,7 @@ fn salvage(options: &mut PutOptions) -> Option<Salvaged> {
     ] {
         text.take_if(|text| text.is_empty() || text.len() > put::MAX_TEXT);
     }
-    options
-        .idempotency_key
-        .take_if(|key| !put::is_valid_key(key));
+    options.idempotency_key = put::valid_key(options).map(str::to_owned);
     options.amqp.take_if(|it| put::is_oversized(it));
     options.priority = options.priority.map(|it| it.min(MAX_PRIORITY));
     let mut properties = std::mem::take(&mut options.properties);

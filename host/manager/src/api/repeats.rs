@@ -24,7 +24,7 @@ impl Handle {
         route: &mut Route,
     ) -> Result<Option<Box<QueueAttributes>>, ApiError> {
         let is_repeat_only = request.options.is_repeat_only;
-        if let Some(key) = &request.options.idempotency_key
+        if let Some(key) = put::valid_key(&request.options)
             && (is_repeat_only || put::is_refused_by(request, &route.attributes))
             && self.earlier_put(key, route)?.is_some()
         {
@@ -43,9 +43,6 @@ impl Handle {
     /// Looks up the earlier put with this idempotency key. If that put went to a transmission
     /// queue, `route` is changed to point to that queue.
     fn earlier_put(&self, key: &str, route: &mut Route) -> Result<Option<KnownKey>, ApiError> {
-        if !put::is_valid_key(key) {
-            return Ok(None);
-        }
         let (store, now) = (&self.shared.store, self.shared.now());
         let look_up = |route: &Route| store.key(&route.queue.name, &route.key(key), now);
         // A disabled put is not routed to the queue's home, but the first attempt may have been.
@@ -69,7 +66,7 @@ impl Messages<'_> {
     /// A failed read.
     pub fn matches_earlier_put(self, request: &PutRequest) -> Result<Option<bool>, ApiError> {
         let (key, route) = (
-            &request.options.idempotency_key,
+            put::valid_key(&request.options),
             self.shared.route(&request.queue),
         );
         let (Some(key), Ok(mut route)) = (key, route) else {

@@ -1,10 +1,12 @@
 //! Decides whether two puts with the same idempotency key are the same put.
 
+use oncue_core::exchange::ExchangeName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::IdempotencyKey;
 use sha2::{Digest, Sha256};
 
-use super::port::PutRequest;
+use super::port::{PutOptions, PutRequest};
+use super::put::COPY_KEY_PREFIX;
 
 /// Returns a digest of the queue, body and content type, which a retried put must match. Properties
 /// are excluded because clients add new timestamps and trace ids on each attempt.
@@ -39,4 +41,21 @@ pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Opti
             body_digest: Some(body_digest(request)),
             until: now.after(window),
         })
+}
+
+/// Replaces a publisher's idempotency key with the key of its copies, which no direct put and no
+/// publish to another exchange can have. A digest keeps that key within the length limit.
+#[cold]
+pub(crate) fn scope_to_exchange(options: &mut PutOptions, exchange: &ExchangeName) {
+    let Some(key) = &mut options.idempotency_key else {
+        return;
+    };
+    let mut digest = Sha256::new();
+    digest.update((exchange.as_str().len() as u64).to_le_bytes());
+    digest.update(exchange.as_str().as_bytes());
+    digest.update(key.as_bytes());
+    let digest: [u8; 32] = digest.finalize().into();
+    let digits = digest.map(|byte| format!("{byte:02x}")).concat();
+    *key = format!("{COPY_KEY_PREFIX}{digits}");
+    options.allows_copy_key = true;
 }

@@ -32,10 +32,14 @@ pub(crate) const SCHEDULE_KEY_PREFIX: &str = "oncue.schedule/";
 /// The prefix of the idempotency key that a handler's request uses if its usual key is taken.
 pub(crate) const REQUEST_KEY_PREFIX: &str = "oncue.request/";
 
+/// The prefix of the idempotency keys of an exchange's copies. A subscriber that could use one on
+/// its own queue would make the publish fail for all queues.
+pub(crate) const COPY_KEY_PREFIX: &str = "oncue.exchange/";
+
 /// Returns the prefix of an idempotency key if only the manager may use that prefix.
 #[must_use]
 pub fn reserved_key_prefix(key: &str) -> Option<&'static str> {
-    [IMPORT_KEY_PREFIX, SCHEDULE_KEY_PREFIX, REQUEST_KEY_PREFIX]
+    [IMPORT_KEY_PREFIX, SCHEDULE_KEY_PREFIX, REQUEST_KEY_PREFIX, COPY_KEY_PREFIX]
         .into_iter()
         .find(|prefix| key.starts_with(*prefix))
 }
@@ -43,6 +47,17 @@ pub fn reserved_key_prefix(key: &str) -> Option<&'static str> {
 /// Returns whether a producer may use an idempotency key. An invalid key must not be looked up.
 pub(crate) fn is_valid_key(key: &str) -> bool {
     (1..=MAX_TEXT).contains(&key.len()) && reserved_key_prefix(key).is_none()
+}
+
+/// Returns the idempotency key of a put, unless it has none or may not use the one that it has.
+#[inline]
+pub(crate) fn valid_key(options: &PutOptions) -> Option<&str> {
+    let key = options.idempotency_key.as_deref()?;
+    (is_valid_key(key) || is_copy_key(options, key)).then_some(key)
+}
+
+fn is_copy_key(options: &PutOptions, key: &str) -> bool {
+    options.allows_copy_key && key.starts_with(COPY_KEY_PREFIX) && key.len() <= MAX_TEXT
 }
 
 /// The maximum number of properties of one message.
@@ -188,6 +203,7 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
     }
     if let Some(key) = &options.idempotency_key
         && let Some(prefix) = reserved_key_prefix(key)
+        && !is_copy_key(options, key)
     {
         fault(
             "idempotency-key",
@@ -259,6 +275,7 @@ mod tests {
             ("oncue-import:1", false),
             ("oncue.schedule/1800000000000", false),
             ("oncue.request/7/1/charge", false),
+            ("oncue.exchange/00", false),
             ("my-oncue-import:1", true),
         ] {
             let options = PutOptions {

@@ -244,6 +244,7 @@ impl Carried {
             content_type: self.content_type.clone(),
             properties: self.properties.clone(),
             idempotency_key: self.key.clone(),
+            allows_copy_key: true,
             amqp: self.amqp.clone(),
             ..PutOptions::default()
         }

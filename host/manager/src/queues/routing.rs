@@ -13,6 +13,7 @@ use oncue_core::names::QueueName;
 
 use super::ManagerState;
 use crate::contract::error::ApiError;
+use crate::contract::idempotency::scope_to_exchange;
 use crate::contract::put;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES, Publish, Routed, RoutingChange};
 
@@ -54,6 +55,9 @@ impl ManagerState {
     pub(crate) fn route_publish(&self, mut publish: Publish) -> Result<Routed, ApiError> {
         self.allows_amqp()?;
         let copy_keys = prepare(&mut publish)?;
+        if publish.options.idempotency_key.is_some() && !publish.exchange.is_default() {
+            scope_to_exchange(&mut publish.options, &publish.exchange);
+        }
         let Publish {
             exchange,
             key,

@@ -19,7 +19,7 @@ use super::task::Task;
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
 use crate::contract::port::{PortError, PutOptions, PutRequest};
-use crate::contract::put::{is_refused_by, is_valid_key, property_bytes};
+use crate::contract::put::{is_refused_by, property_bytes, valid_key};
 use crate::contract::reply::{self, NO_REQUEST, REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
@@ -106,7 +106,7 @@ impl Task {
             .count() as u64;
         let depth = queue_state.depth() + own;
         // A repeated put needs no room, and must succeed even if the queue was altered since.
-        if (request.options.idempotency_key.as_deref()).is_some_and(is_valid_key)
+        if valid_key(&request.options).is_some()
             && (depth >= attributes.max_depth || is_refused_by(&request, attributes))
             && let Some(key) = key_for(&request, attributes.idempotency_window, self.shared.now())
             && let Some(known) = self.known_key(&unit, &queue_state.name, &route.scoped(key))?
@@ -355,6 +355,7 @@ impl Task {
             idempotency_key: None,
             restarts_hops: false,
             is_repeat_only: false,
+allows_copy_key: false,
             amqp: header.amqp.as_ref().map(crate::contract::amqp::forwarded),
         };
         PutRequest {

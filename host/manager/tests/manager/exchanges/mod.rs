@@ -213,3 +213,27 @@ fn a_change_whose_write_fails_has_no_effect() {
     let missing = RoutingChange::Bind(binding("amq.topic", "missing", ""));
     assert_eq!(change(&mut rig, missing), Err(Code::UnknownQueue));
 }
+
+#[test]
+fn the_idempotency_key_of_a_publish_is_scoped_to_its_exchange() {
+    let rig = &mut Rig::new();
+    subscribe(rig, "q", "#");
+    bind(rig, "amq.fanout", "q", "");
+    let sent = [
+        ("", "direct"),
+        ("amq.topic", "a"),
+        ("amq.topic", "a"),
+        ("amq.fanout", "a"),
+    ];
+    let keyed = |to: &str, body: &str| {
+        let mut keyed = message(to, "q", body);
+        keyed.options.idempotency_key = Some("k".repeat(256));
+        keyed
+    };
+    for (to, body) in sent {
+        assert_eq!(publish(rig, keyed(to, body)).expect("a publish"), 1);
+    }
+    assert_eq!(rig.bodies("q"), ["direct", "a", "a"]);
+    let error = publish(rig, keyed("amq.topic", "b")).expect_err("a reused key");
+    assert_eq!(error.code, Code::DuplicateKey);
+}
