@@ -5,11 +5,13 @@ use std::sync::{Arc, Once};
 
 use oncue_access::Access;
 use oncue_access::audit::{Audit, DONE, new_entry};
-use oncue_access::identity::PLUGINS_DIRECTORY;
+use oncue_access::identity::{ExchangeRight, PLUGINS_DIRECTORY};
 use oncue_access::throttle::IdentityThrottle;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::time::Timestamp;
 use oncue_manager::Handle;
 use oncue_manager::api::QueueFlow;
+use oncue_manager::contract::routing::SubscriberCheck;
 use oncue_manager::contract::status::HostEvent;
 use oncue_manager::contract::time::ClockStep;
 use oncue_manager::contract::worker::MAX_WORKERS;
@@ -85,9 +87,24 @@ pub(crate) struct Shared {
     stopping: watch::Sender<bool>,
 }
 
+/// Returns the check for tokens whose queues may not delay a publish. A revoked token is not among
+/// them, because replacing an administrator's token must not make its queues drop messages.
+fn subscriber_check(access: Access) -> SubscriberCheck {
+    Box::new(move |name: &str, exchange: &ExchangeName| {
+        let tokens = access.tokens().map(|(_, all)| all).unwrap_or_default();
+        let mut named = tokens.iter().filter(|it| it.identity.name == name);
+        named.any(|it| {
+            !it.identity.may_on_exchange(ExchangeRight::Publish, exchange)
+                && !it.identity.may_on_exchange(ExchangeRight::Define, exchange)
+        })
+    })
+}
+
 impl Service {
     /// Creates the service of a queue manager.
     pub fn new(backend: Backend, config: Config) -> Self {
+        let check = subscriber_check(config.access.clone());
+        backend.0.exchanges().set_subscriber_check(check);
         Self(Arc::new(Shared {
             connections: Registry::new(backend.0.now()),
             handle: backend.0,

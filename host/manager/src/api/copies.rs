@@ -110,6 +110,7 @@ impl Copies {
             body: routed.publish.body.clone(),
             options: routed.publish.options.clone(),
         };
+        route.extend_expiry_of_copy(&mut request.options);
         let of_repeat = handle.attributes_of_repeat(&request, &mut route)?;
         let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);
         let (size, max) = (request.body.len() as u64, attributes.max_depth);

@@ -65,6 +65,7 @@ impl Declared<'_> {
         let attributes = queue.attributes.load();
         let is_restricted = attributes.max_depth < declaration.max_depth()
             || attributes.max_message_length < QueueAttributes::default().max_message_length
+            || attributes.idempotency_window > QueueAttributes::default().idempotency_window
             || !attributes.put
             || attributes.usage != Usage::Normal
             || attributes.home.is_some();

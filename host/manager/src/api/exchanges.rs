@@ -17,7 +17,7 @@ use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::routing::{
     BindingFilter, BindingView, ExchangeView, MAX_FAN_OUT_BYTES, Publish, Published, RouteStep,
-    RouteTrace, Routed, RoutingChange,
+    RouteTrace, Routed, RoutingChange, SubscriberCheck,
 };
 use crate::queues::routing::resolve;
 
@@ -175,6 +175,13 @@ impl Exchanges<'_> {
         })
     }
 
+    /// Sets the check that tells subscribers from the tokens whose queues may delay a publish. Only
+    /// the first call has an effect.
+    pub fn set_subscriber_check(self, check: SubscriberCheck) {
+        let rights = &self.shared.declared.subscriber_rights;
+        rights.0.get_or_init(|| check);
+    }
+
     /// Validates a publish and finds its queues, without putting anything.
     ///
     /// # Errors
@@ -251,6 +258,11 @@ impl Exchanges<'_> {
                     }
                 }
                 Err(error) => {
+                    if let CommitError::ShareFull { queue, .. } = &error
+                        && self.shared.drop_subscribed_copies(queue, all.iter_mut())
+                    {
+                        continue;
+                    }
                     let indirect = all.iter().find(|it| !it.publish.exchange.is_default());
                     return Err(self.handle.publish_error(indirect, error));
                 }

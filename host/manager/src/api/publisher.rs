@@ -281,6 +281,14 @@ impl Publisher {
     fn prepares_retry(&mut self, entries: Range<usize>, error: &CommitError) -> bool {
         let (mut count, mut had_queue) = (0, false);
         let range = self.positions(entries);
+        if let CommitError::ShareFull { queue, .. } = error {
+            let entries = self.entries.range_mut(range.clone());
+            let sent = entries.filter(|it| matches!(it.state, State::Sent(_)));
+            let messages = sent.map(|it| &mut it.routed);
+            if self.handle.shared.drop_subscribed_copies(queue, messages) {
+                return true;
+            }
+        }
         for entry in self.entries.range_mut(range) {
             count += usize::from(matches!(entry.state, State::Sent(_)));
             if let CommitError::UnknownQueue(queue) = error {

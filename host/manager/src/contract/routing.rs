@@ -21,6 +21,10 @@ pub const MAX_FAN_OUT: usize = 10_000;
 /// The maximum total size of the copies of a message that reaches several queues, in bytes.
 pub const MAX_FAN_OUT_BYTES: u64 = 256 << 20;
 
+/// Returns whether the token of this name exists, and may neither publish to nor define the
+/// exchange.
+pub type SubscriberCheck = Box<dyn Fn(&str, &ExchangeName) -> bool + Send + Sync>;
+
 /// A message to publish to an exchange.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Publish {

@@ -13,6 +13,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put};
 
 use super::{ManagerState, QueueState};
 use crate::contract::error::{Advice, ApiError, Suggestion};
+use crate::contract::port::PutOptions;
 
 /// The resolved destination of a put.
 pub(crate) struct Route {
@@ -65,6 +66,19 @@ impl Route {
         IdempotencyKey {
             key: self.key(&key.key).into_owned(),
             ..key
+        }
+    }
+
+    /// Makes a declared queue's default expiry count from the end of a copy's delay. A subscriber's
+    /// short time to live would otherwise fail every delayed publish.
+    #[inline]
+    pub(crate) fn extend_expiry_of_copy(&self, options: &mut PutOptions) {
+        if let Some(delay) = options.delay
+            && options.expiry.is_none()
+            && self.queue.declared.is_some()
+        {
+            let lifetime = self.attributes.default_expiry;
+            options.expiry = lifetime.map(|it| it.max(1).saturating_add(delay));
         }
     }
 

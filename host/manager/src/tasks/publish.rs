@@ -53,7 +53,11 @@ impl Task {
                     shared.drop_for_share(&route.queue);
                     continue;
                 }
-                Ok(route) => self.add_put(&route, copy_for(queue, &routed.publish), next_id),
+                Ok(route) => {
+                    let mut copy = copy_for(queue, &routed.publish);
+                    route.extend_expiry_of_copy(&mut copy.options);
+                    self.add_put(&route, copy, next_id)
+                }
                 Err(_) if !shared.may_exist(queue) => continue,
                 Err(error) => Err(PortError::UnknownQueue(error.message)),
             };

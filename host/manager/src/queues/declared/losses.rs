@@ -19,6 +19,8 @@ const MAX_QUEUES: usize = 1_000;
 pub(super) enum Loss {
     /// The private queues of the queue's token are full.
     OverShare,
+    /// A subscriber's queue has used up its share of the store.
+    StoreShare,
     /// The dead-letter exchange does not exist.
     NoExchange,
     /// No queue took the dead letter.
@@ -31,6 +33,7 @@ impl Loss {
     fn cause(self) -> &'static str {
         match self {
             Self::OverShare => "the private queues of its token are full",
+            Self::StoreShare => "it has used up its share of the store",
             Self::NoExchange => "its dead-letter exchange does not exist",
             Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",
             Self::TooManyCopies => "dead-lettering would have made too many copies",

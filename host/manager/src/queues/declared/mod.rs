@@ -11,6 +11,7 @@ mod length;
 mod losses;
 mod restored;
 mod share;
+mod subscribed;
 mod undeliverable;
 
 use std::collections::VecDeque;
@@ -32,6 +33,7 @@ use length::Limit;
 pub(crate) use length::Reservations;
 use losses::Losses;
 use share::{Account, Shares};
+use subscribed::SubscriberRights;
 
 use super::event::Event;
 use super::{ManagerState, QueueState};
@@ -207,6 +209,7 @@ pub(crate) struct DeclaredQueues {
     pub(crate) spills: AtomicBool,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
+    pub(crate) subscriber_rights: SubscriberRights,
     dead_lettered: [Count; DeathReason::ALL.len()],
     dropped: [Count; DeathReason::ALL.len()],
 }

@@ -5,6 +5,7 @@ mod publisher;
 
 use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
 use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue;
 use oncue_core::exchange::{
     Binding, Creator, Destination, ExchangeDefinition, ExchangeKind, ExchangeName,
 };
@@ -236,4 +237,15 @@ fn the_idempotency_key_of_a_publish_is_scoped_to_its_exchange() {
     assert_eq!(rig.bodies("q"), ["direct", "a", "a"]);
     let error = publish(rig, keyed("amq.topic", "b")).expect_err("a reused key");
     assert_eq!(error.code, Code::DuplicateKey);
+}
+
+#[test]
+fn a_subscribers_time_to_live_does_not_fail_a_delayed_publish() {
+    let rig = &mut Rig::new();
+    let arguments = [("x-message-ttl", ArgumentValue::Integer(1_000))];
+    crate::declared::declare(rig, "brief", &arguments);
+    bind(rig, "amq.topic", "brief", "#");
+    let mut delayed = message("amq.topic", "k", "x");
+    delayed.options.delay = Some(60_000);
+    assert_eq!(publish(rig, delayed).expect("a publish"), 1);
 }

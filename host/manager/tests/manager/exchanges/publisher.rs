@@ -2,11 +2,14 @@
 
 use std::future::poll_fn;
 
+use oncue_core::code::Code;
+use oncue_core::exchange::{Creator, ExchangeName};
 use oncue_manager::api::Publisher;
-use oncue_manager::contract::routing::Published;
+use oncue_manager::contract::routing::{Published, RoutingChange};
 use oncue_store::CommitError;
 
-use super::{message, subscribe};
+use super::{binding, message, publish, subscribe};
+use crate::declared::declare;
 use crate::rig::Rig;
 use crate::values::name;
 
@@ -118,4 +121,36 @@ fn a_commit_with_an_unknown_result_is_not_repeated() {
     submit(&rig, publisher, &["3"]);
     assert_eq!(poll(&mut rig, publisher), ["1"]);
     assert_eq!(rig.bodies("q"), ["1", "2", "3"]);
+}
+
+#[test]
+fn only_a_subscribers_queue_loses_its_copies_at_its_share_of_the_store() {
+    let (mut rig, store) = Rig::faulty();
+    let check = |token: &str, _: &ExchangeName| token == "reader";
+    rig.handle.exchanges().set_subscriber_check(Box::new(check));
+    for token in ["reader", "owner"] {
+        declare(&mut rig, token, &[]);
+        let bind = RoutingChange::Bind(binding("amq.topic", token, "#"));
+        let (handle, creator) = (rig.handle.clone(), Creator::Token(token.to_owned()));
+        let bound = rig.ask(async move { handle.exchanges().change(bind, creator).await });
+        bound.expect("a binding");
+    }
+    let refuse = |queue: &str| {
+        let (queue, resource) = (name(queue), "disk space");
+        store.refuse_commit(CommitError::ShareFull { queue, resource });
+    };
+    refuse("owner");
+    let error = publish(&mut rig, message("amq.topic", "k", "0")).expect_err("back pressure");
+    assert_eq!(error.code, Code::StoreFull);
+
+    refuse("reader");
+    let copies = publish(&mut rig, message("amq.topic", "k", "1"));
+    assert_eq!(copies.expect("a publish"), 1);
+    let publisher = &mut rig.handle.exchanges().publisher(None);
+    refuse("reader");
+    submit(&rig, publisher, &["2", "3"]);
+    assert_eq!(poll(&mut rig, publisher), ["1", "1"]);
+    assert_eq!(rig.bodies("owner"), ["1", "2", "3"]);
+    let declaration = rig.queue("reader").declaration.expect("a declaration");
+    assert_eq!((rig.depth("reader"), declaration.dropped), (0, 3));
 }
