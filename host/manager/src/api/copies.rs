@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use oncue_core::amqp::names::DIRECT_REPLY;
-use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Receipt, Unit};
 use oncue_store::{Commit, CommitError};
@@ -13,7 +12,7 @@ use super::messages::check_takes;
 use crate::contract::error::{Advice, ApiError, Suggestion};
 use crate::contract::port::PutRequest;
 use crate::contract::put;
-use crate::contract::routing::{Published, Routed};
+use crate::contract::routing::{Published, Routed, refusal_of_copy};
 use crate::observe::traces::Sending;
 use crate::queues::declared::{Admission, Reservations};
 use crate::queues::{Phase, QueueState};
@@ -222,30 +221,11 @@ pub(super) fn refused_by(routed: &Routed, queue: &QueueName, error: ApiError) ->
     if exchange.is_default() {
         return error;
     }
-    let (problem, fix) = match error.code {
-        Code::QueueFull => ("is full", "raise its limit or drain it"),
-        Code::StoreFull => ("has used up its share of the store", "drain it"),
-        Code::PutDisabled => ("has puts disabled", "enable puts on that queue"),
-        Code::TooLarge => (
-            "does not accept a body of this size",
-            "raise its max-message-length",
-        ),
-        Code::QueueMoving => ("is moving to another queue manager", "try again"),
-        Code::UnknownQueue => (
-            "cannot be reached",
-            "define a channel to its queue manager, or unbind the queue",
-        ),
-        Code::DuplicateKey => (
-            "has another message with this idempotency key",
-            "use a new key",
-        ),
-        _ => return error,
+    let Some((problem, fix)) = refusal_of_copy(exchange, error.code) else {
+        return error;
     };
     let advice = Advice {
-        problem: format!(
-            "the message was not stored on any queue, because a queue bound to exchange \
-             \"{exchange}\" {problem}"
-        ),
+        problem,
         suggestion: Some(Suggestion::Cause(queue.clone())),
         fix: fix.to_owned(),
     };

@@ -71,6 +71,38 @@ impl Routed {
     }
 }
 
+/// Describes a bound queue's refusal and its fix, without revealing anything about the queue.
+/// Returns `None` if the code does not belong to such a refusal.
+pub(crate) fn refusal_of_copy(
+    exchange: &ExchangeName,
+    code: Code,
+) -> Option<(String, &'static str)> {
+    let (problem, fix) = match code {
+        Code::QueueFull => ("is full", "raise its limit or drain it"),
+        Code::StoreFull => ("has used up its share of the store", "drain it"),
+        Code::PutDisabled => ("has puts disabled", "enable puts on that queue"),
+        Code::TooLarge => (
+            "does not accept a body of this size",
+            "raise its max-message-length",
+        ),
+        Code::QueueMoving => ("is moving to another queue manager", "try again"),
+        Code::UnknownQueue => (
+            "cannot be reached",
+            "define a channel to its queue manager, or unbind the queue",
+        ),
+        Code::DuplicateKey => (
+            "has another message with this idempotency key",
+            "use a new key",
+        ),
+        _ => return None,
+    };
+    let problem = format!(
+        "the message was not stored on any queue, because a queue bound to exchange \
+         \"{exchange}\" {problem}"
+    );
+    Some((problem, fix))
+}
+
 /// The result of a publish.
 #[derive(Debug)]
 pub enum Published {

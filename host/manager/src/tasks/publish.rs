@@ -9,7 +9,7 @@ use oncue_core::names::QueueName;
 use super::task::Task;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PortError, PutRequest};
-use crate::contract::routing::Publish;
+use crate::contract::routing::{Publish, refusal_of_copy};
 use crate::queues::route::Route;
 use crate::queues::routing::prepare;
 
@@ -65,7 +65,7 @@ impl Task {
                 let mut unit = self.unit.lock();
                 unit.puts.truncate(puts);
                 unit.output_bytes = bytes;
-                return Err(error);
+                return Err(without_queue(error, &routed.publish.exchange));
             }
             copies += 1;
         }
@@ -98,6 +98,25 @@ fn copy_for(queue: &QueueName, publish: &Publish) -> PutRequest {
         body: publish.body.clone(),
         options: publish.options.clone(),
     }
+}
+
+/// Rewords a bound queue's refusal, because a grant to publish does not allow a handler to learn
+/// the names, depths or limits of the exchange's queues.
+#[cold]
+fn without_queue(mut error: PortError, exchange: &ExchangeName) -> PortError {
+    let (code, text) = match &mut error {
+        PortError::Full(text) => (Code::QueueFull, text),
+        PortError::TooLarge(text) => (Code::TooLarge, text),
+        PortError::UnknownQueue(text) => (Code::UnknownQueue, text),
+        PortError::Other(text) if text.ends_with("[put-disabled]") => (Code::PutDisabled, text),
+        PortError::Other(text) if text.ends_with("[duplicate-key]") => (Code::DuplicateKey, text),
+        _ => return error,
+    };
+    if let Some((problem, fix)) = refusal_of_copy(exchange, code) {
+        tracing::debug!(%exchange, cause = text.as_str(), "a handler's publish was refused");
+        *text = format!("{problem}; {fix} [{code}]");
+    }
+    error
 }
 
 fn port_error(error: ApiError) -> PortError {
