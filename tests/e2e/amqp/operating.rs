@@ -96,6 +96,9 @@ fn an_export_recreates_the_lasting_definitions(host: &Host) {
     assert!(!exported.contains("amq.gen-"), "{exported}");
     // This attribute would override an edited `x-message-ttl`.
     assert!(!exported.contains("default-expiry"), "{exported}");
+    let all = json_of(host, &["export", "--all"]);
+    let queue = all["queue"]["billing~40eu"].as_object().expect("a queue");
+    assert!(!queue.contains_key("default-expiry"), "{queue:?}");
     let dirs = Dirs::new();
     let (other, file) = (dirs.start(), dirs.path().join("definitions.toml"));
     std::fs::write(&file, &exported).unwrap();

@@ -42,15 +42,14 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
 
 /// Returns the attributes to export for one definition.
 ///
-/// Without `all`, the attributes that follow from a queue's declaration are left out, because
+/// Even with `all`, the attributes that follow from a queue's declaration are left out, because
 /// `apply` derives them again. In the file they would override the declaration, so that a queue
 /// with an edited `x-message-ttl` would still delete its messages after the old time.
 fn entries(defined: &HostDefinition, topology: &Topology, all: bool) -> Vec<AttributeEntry> {
-    if all {
-        let entries = defined.effective.iter().map(|(entry, _)| entry.clone());
-        return entries.collect();
-    }
-    let mut entries = defined.operator_values();
+    let mut entries = match all {
+        true => Vec::from_iter(defined.effective.iter().map(|(entry, _)| entry.clone())),
+        false => defined.operator_values(),
+    };
     if defined.what == ObjectKind::Queue
         && let Some(declaration) = topology.declared.get(defined.name.as_str())
     {
