@@ -89,6 +89,14 @@ fn import_lists_what_it_leaves_out(host: &Host) {
         ],
     );
     assert_eq!(json_of(host, &import)["changes"], json!([]));
+    let file = tempfile::Builder::new().suffix(".json").tempfile();
+    let file = file.expect("a file");
+    let export = json!({"exchanges": [{"name": "plain", "type": "topic"}]});
+    std::fs::write(file.path(), export.to_string()).expect("a write");
+    let import = ["apply", "-f", file.path().to_str().expect("a path")];
+    run(host, &import);
+    run(host, &["exchange", "define", "plain", "--alternate", "amq.fanout"]);
+    assert_eq!(json_of(host, &import)["changes"], json!([]));
 }
 
 fn an_export_recreates_the_lasting_definitions(host: &Host) {

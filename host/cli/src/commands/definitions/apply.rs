@@ -20,7 +20,7 @@ use crate::client::{Request, decode};
 pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<(), Failure> {
     let mut file = reading::file(&args.file, args.vhost.as_deref())?;
     if file.skipped.is_some() {
-        topology::keep_subscribers(context, &mut file.topology)?;
+        topology::keep_additions(context, &mut file.topology)?;
     }
     let wanted = &file.objects;
     let tables = ObjectKind::ALL.map(|what| {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use oncue_api_types::{Topology, declaration_to_raw};
 use oncue_core::definition::{Pattern, Raw, list_faults};
+use oncue_core::exchange::ExchangeName;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{items, plain};
 use serde_json::{Map, Value, json};
@@ -87,9 +88,10 @@ pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Top
     Err(Failure::new(Exit::Failed, message))
 }
 
-/// Gives each exchange the subscribers that it has on the host. An export of RabbitMQ has none, so
-/// importing it a second time would otherwise remove the bindings of plugins.
-pub(super) fn keep_subscribers(context: &Context, topology: &mut Topology) -> Result<(), Failure> {
+/// Gives each exchange the subscribers that it has on the host, and its alternate exchange if the
+/// file names none. Importing an export of RabbitMQ a second time would otherwise remove the
+/// bindings of plugins, and drop the unroutable messages that an operator chose to keep.
+pub(super) fn keep_additions(context: &Context, topology: &mut Topology) -> Result<(), Failure> {
     for view in list(context, "exchanges")? {
         if let Some(exchange) = topology
             .exchanges
@@ -97,6 +99,10 @@ pub(super) fn keep_subscribers(context: &Context, topology: &mut Topology) -> Re
         {
             let patterns = items(&view["subscribers"]).iter().filter_map(Value::as_str);
             exchange.subscribers = patterns.filter_map(|it| Pattern::new(it).ok()).collect();
+            if exchange.definition.alternate.is_none() {
+                let alternate = view["alternate"].as_str();
+                exchange.definition.alternate = alternate.and_then(|it| ExchangeName::new(it).ok());
+            }
         }
     }
     Ok(())
