@@ -1,7 +1,7 @@
 //! The `get` command, which leases messages, prints them and then acknowledges them.
 //!
-//! A message is acknowledged only after its output has been flushed, so a closed pipe or a killed
-//! process loses nothing.
+//! A message is acknowledged only after its output has been flushed, and synced if it goes to a
+//! file. A closed pipe, a killed process or a power cut therefore loses nothing.
 
 use std::io::{self, IsTerminal};
 use std::time::Instant;
@@ -13,8 +13,8 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::format_timestamp;
 use serde_json::Value;
 
-use super::Context;
 use super::message::{body_of, fetch_omitted_body, print_body};
+use super::{Context, durable_output};
 use crate::args::messages::GetArgs;
 use crate::client::{HttpResponse, Request, decode};
 
@@ -47,13 +47,13 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
     };
     if context.screen.is_json() {
         context.screen.json(&json)?;
-        context.screen.flush()?;
+        durable_output::sync(context)?;
     }
     let mut first_failure = Ok(());
     for message in &got {
         if !context.screen.is_json() {
             print(context, args, message)?;
-            context.screen.flush()?;
+            durable_output::sync(context)?;
         }
         if !args.keep {
             // Keep going after a failed ack, because the other messages were printed too.

@@ -21,6 +21,7 @@ pub(crate) mod definitions;
 pub(crate) mod dispatch;
 mod doctor;
 mod drain;
+mod durable_output;
 mod exchange;
 mod explain;
 mod export;

@@ -14,11 +14,15 @@ use serde_json::{Value, json};
 use super::{each, holders};
 use crate::args::dead_letters::{ExportArgs, SelectionArgs};
 use crate::client::Request;
-use crate::commands::{Context, done, message, messages};
+use crate::commands::{Context, done, durable_output, message, messages};
 
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let exported = match &args.out {
-        None => write_all(context, args, |line| context.screen.line(line))?,
+        None => {
+            let exported = write_all(context, args, |line| context.screen.line(line))?;
+            durable_output::sync(context)?;
+            exported
+        }
         Some(path) => {
             // Never overwrite, because an earlier export may be the only copy of discarded
             // messages.
