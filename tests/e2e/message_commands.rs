@@ -301,7 +301,11 @@ fn an_export_and_an_import_keep_a_group_in_order() {
     let oldest = json_of(&host, &["dlq", "export", "--max", "1"]);
     assert_eq!(oldest["body"], "1");
     let export = done(&host, &["dlq", "export"]);
+    let by_id = ["dlq", "export", oldest["id"].as_str().expect("an id")];
+    assert_eq!(done(&host, &by_id).lines().count(), 1);
     done(&host, &["dlq", "discard", "--all", "--yes"]);
+    let (code, _, talk) = oncue(&host, &by_id);
+    assert!(code != 0 && talk.contains(by_id[2]), "{code} {talk}");
     assert_eq!(with_input(&host, &["dlq", "import", "-"], &export).0, 0);
     done(&host, &["dlq", "redrive", "--all"]);
     for step in ["1", "2", "3"] {

@@ -85,6 +85,8 @@ fn write_all(
         if let Some(whole) = whole(context, &queue, &id)? {
             line(&escape_json(&whole.to_string()))?;
             exported += 1;
+        } else if !args.selection.id.is_empty() {
+            return Err(not_found(&id));
         }
         context
             .screen
@@ -122,8 +124,21 @@ fn select(context: &Context, selection: &SelectionArgs) -> Result<Vec<Selected>,
         selected.extend(oldest);
         Ok(())
     })?;
+    let is_missing = |id: &&String| !selected.iter().any(|(_, it, _)| it == *id);
+    if selected.len() < most
+        && let Some(id) = wanted.iter().find(is_missing)
+    {
+        return Err(not_found(id));
+    }
     selected.sort_unstable();
     Ok(selected)
+}
+
+fn not_found(id: &str) -> Failure {
+    let message = format!(
+        "message \"{id}\" is not among the selected dead letters; \"oncue dlq list\" shows them"
+    );
+    Failure::new(Exit::NotFound, message)
 }
 
 /// Fetches a message with its full body. Returns `None` if it has been removed in the meantime.
