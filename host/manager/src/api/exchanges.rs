@@ -179,7 +179,7 @@ impl Exchanges<'_> {
     /// the first call has an effect.
     pub fn set_subscriber_check(self, check: SubscriberCheck) {
         let rights = &self.shared.declared.subscriber_rights;
-        rights.0.get_or_init(|| check);
+        let _ = rights.0.set(check);
     }
 
     /// Validates a publish and finds its queues, without putting anything.
