@@ -94,7 +94,8 @@ fn subscriber_check(access: Access) -> SubscriberCheck {
         let tokens = access.tokens().map(|(_, all)| all).unwrap_or_default();
         let mut named = tokens.iter().filter(|it| it.identity.name == name);
         named.any(|it| {
-            !it.identity.may_on_exchange(ExchangeRight::Publish, exchange)
+            !it.identity
+                .may_on_exchange(ExchangeRight::Publish, exchange)
                 && !it.identity.may_on_exchange(ExchangeRight::Define, exchange)
         })
     })

@@ -95,7 +95,10 @@ fn import_lists_what_it_leaves_out(host: &Host) {
     std::fs::write(file.path(), export.to_string()).expect("a write");
     let import = ["apply", "-f", file.path().to_str().expect("a path")];
     run(host, &import);
-    run(host, &["exchange", "define", "plain", "--alternate", "amq.fanout"]);
+    run(
+        host,
+        &["exchange", "define", "plain", "--alternate", "amq.fanout"],
+    );
     assert_eq!(json_of(host, &import)["changes"], json!([]));
 }
 

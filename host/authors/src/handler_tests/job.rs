@@ -295,7 +295,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         idempotency_key: None,
         restarts_hops: false,
         is_repeat_only: false,
-allows_copy_key: false,
+        allows_copy_key: false,
         amqp: None,
     };
     let found = put::faults(&options);

@@ -39,9 +39,14 @@ pub(crate) const COPY_KEY_PREFIX: &str = "oncue.exchange/";
 /// Returns the prefix of an idempotency key if only the manager may use that prefix.
 #[must_use]
 pub fn reserved_key_prefix(key: &str) -> Option<&'static str> {
-    [IMPORT_KEY_PREFIX, SCHEDULE_KEY_PREFIX, REQUEST_KEY_PREFIX, COPY_KEY_PREFIX]
-        .into_iter()
-        .find(|prefix| key.starts_with(*prefix))
+    [
+        IMPORT_KEY_PREFIX,
+        SCHEDULE_KEY_PREFIX,
+        REQUEST_KEY_PREFIX,
+        COPY_KEY_PREFIX,
+    ]
+    .into_iter()
+    .find(|prefix| key.starts_with(*prefix))
 }
 
 /// Returns whether a producer may use an idempotency key. An invalid key must not be looked up.

@@ -355,7 +355,7 @@ impl Task {
             idempotency_key: None,
             restarts_hops: false,
             is_repeat_only: false,
-allows_copy_key: false,
+            allows_copy_key: false,
             amqp: header.amqp.as_ref().map(crate::contract::amqp::forwarded),
         };
         PutRequest {

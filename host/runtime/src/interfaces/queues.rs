@@ -232,7 +232,7 @@ fn put_options(options: PutOptions) -> Result<port::PutOptions, CallError> {
         idempotency_key: options.idempotency_key,
         restarts_hops: false,
         is_repeat_only: false,
-allows_copy_key: false,
+        allows_copy_key: false,
         amqp: None,
     })
 }

@@ -295,7 +295,7 @@ mod tests {
             idempotency_key: text(),
             restarts_hops: false,
             is_repeat_only: false,
-allows_copy_key: false,
+            allows_copy_key: false,
             amqp: None,
         };
         let read = from_headers(&to_headers(&options)).expect("options");

@@ -25,7 +25,13 @@ use crate::session::Subject::*;
 facet!(Definitions, definitions, "definitions");
 
 /// The attributes that can make a queue refuse messages.
-const REFUSING_ATTRIBUTES: [&str; 5] = ["idempotency-window", "max-depth", "max-message-length", "put", "usage"];
+const REFUSING_ATTRIBUTES: [&str; 5] = [
+    "idempotency-window",
+    "max-depth",
+    "max-message-length",
+    "put",
+    "usage",
+];
 
 /// Returns whether a patch sets or resets one of the [`REFUSING_ATTRIBUTES`].
 fn can_restrict(patch: &QueuePatch) -> bool {

@@ -58,7 +58,10 @@ fn a_handler_needs_a_grant_and_publishes_to_all_queues_or_none() {
     let result = run_publisher(rig, "amq.topic", CallEnd::Ok);
     assert!(matches!(result, Err(PortError::TooLarge(_))), "{result:?}");
     let text = result.expect_err("a refusal").to_string();
-    assert!(text.contains("amq.topic") && !text.contains("\"b\""), "{text}");
+    assert!(
+        text.contains("amq.topic") && !text.contains("\"b\""),
+        "{text}"
+    );
     assert_eq!([rig.depth("in"), rig.depth("a")], [0, 0]);
 }
 
