@@ -277,8 +277,8 @@ impl<'a> Arrivals<'a> {
         check_takes(&route, &route.attributes, put.header.size)?;
         if is_relayed && put.header.hop_count >= route.attributes.hop_limit {
             let why = format!(
-                "the message for queue \"{target}\" was forwarded too many times and reached the \
-                 queue's hop-limit"
+                "the message for queue \"{target}\" was forwarded too many times and reached \
+                 the queue's hop-limit; check for a forwarding loop, or raise hop-limit"
             );
             return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));
         }

@@ -137,7 +137,7 @@ impl Declared<'_> {
             Some(current) => (current.check_equivalent(declaration), "delete it first"),
             None => (
                 declaration.check_provided_by(&queue.attributes.load()),
-                "declare it passively, because an operator or a manifest defined it",
+                "use a passive declaration, because an operator or a manifest defined the queue",
             ),
         };
         checked.map_err(|difference| {

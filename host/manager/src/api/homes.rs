@@ -204,14 +204,16 @@ impl Homes<'_> {
             HomeRequest::Check(queue, _) | HomeRequest::Step(queue, ..)
                 if !rights.queues.has(&queue) =>
             {
-                let cure =
-                    format!("give the token of \"{from}\" the right \"transfer\" on the queue");
+                let cure = format!(
+                    "the token of \"{from}\" lacks the right \"transfer\" on the queue; grant that \
+                     right"
+                );
                 Ok(HomeAnswer::Refused(cure))
             }
             HomeRequest::Check(queue, _) if !rights.forwards.has(&queue) => {
                 Ok(HomeAnswer::Refused(format!(
-                    "give the token of \"{from}\" the rights \"put\", \"get\" and \"browse\" on \
-                     the queue, so that it can forward its clients' requests"
+                    "the token of \"{from}\" needs the rights \"put\", \"get\" and \"browse\" \
+                     on the queue to forward client requests; grant those rights"
                 )))
             }
             HomeRequest::Check(queue, needs) => {
@@ -285,6 +287,7 @@ impl Homes<'_> {
 fn malformed() -> ApiError {
     ApiError::new(
         Code::InvalidMessage,
-        "the request is not a valid batch of a queue move",
+        "the request does not contain a valid batch of messages for a queue move; run the same \
+         version of oncue on both queue managers",
     )
 }

@@ -135,7 +135,7 @@ impl Channels<'_> {
         }
         Err(ApiError::new(
             Code::StoreBusy,
-            "the batch kept conflicting with changes to its destination queues; send it again",
+            "the batch was not stored, because its destination queues kept changing; retry",
         ))
     }
 

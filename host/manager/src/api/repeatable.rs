@@ -45,7 +45,8 @@ impl Handle {
             let age = request.in_doubt_for;
             if age.is_some_and(|age| age.saturating_add(MARGIN) >= window) {
                 let message = "an earlier attempt may have put the message, but that cannot \
-                               be checked because its idempotency key has expired";
+                               be checked because its idempotency key has expired; find out \
+                               whether the message arrived before you put it again";
                 return Err(ApiError::new(Code::CommitUnknown, message));
             }
             added.push(hidden.is_some());

@@ -167,7 +167,7 @@ impl Workers<'_> {
                 return Err(ApiError::new(Code::NotPermitted, fact));
             }
             None => {
-                let why = "the host has restarted or has timed out the worker";
+                let why = "the host has restarted, or did not hear from the worker in time";
                 return Ok(Response::NoSeat(why.to_owned()));
             }
         };
@@ -192,8 +192,8 @@ fn count_workers(members: &BTreeMap<u64, Member>, identity: &str) -> (usize, usi
 fn check_protocol(protocol: u32) -> Result<(), ApiError> {
     if protocol != PROTOCOL {
         return Err(invalid(format!(
-            "it uses protocol {protocol} but this host uses protocol {PROTOCOL}; run the same \
-             version of oncue on both machines"
+            "the worker uses protocol {protocol} but this host uses protocol {PROTOCOL}; run \
+             the same version of oncue on both machines"
         )));
     }
     Ok(())

@@ -224,7 +224,7 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
     if let Some(delay) = options.delay.filter(|delay| *delay > MAX_DELAY) {
         fault(
             "delay",
-            format!("is {delay} ms; at most {MAX_DELAY} (a year) is allowed"),
+            format!("is {delay} ms; at most {MAX_DELAY} ms (a year) is allowed"),
         );
     }
     if options.amqp.as_ref().is_some_and(is_oversized) {
@@ -244,7 +244,7 @@ fn check_properties(options: &PutOptions, mut fault: impl FnMut(&str, String)) {
     if count > MAX_PROPERTIES {
         fault(
             "properties",
-            format!("there are {count}; at most {MAX_PROPERTIES} are allowed"),
+            format!("has {count} entries; at most {MAX_PROPERTIES} are allowed"),
         );
     }
     let bytes: usize = options
@@ -256,7 +256,7 @@ fn check_properties(options: &PutOptions, mut fault: impl FnMut(&str, String)) {
     if bytes > MAX_PROPERTY_BYTES {
         fault(
             "properties",
-            format!("take {bytes} bytes; at most {MAX_PROPERTY_BYTES} are allowed"),
+            format!("has a total size of {bytes} bytes; at most {MAX_PROPERTY_BYTES} are allowed"),
         );
     }
     let mut names = options.properties.iter().map(|(name, _)| name.as_str());

@@ -201,7 +201,10 @@ impl ManagerState {
                 route = self.describe_route(other)
             ),
             (None, Some(other)) => {
-                format!("its home is \"{home}\"; {}", self.describe_route(other))
+                format!(
+                    "the queue is stored at queue manager \"{home}\"; {}",
+                    self.describe_route(other)
+                )
             }
             (None, None) => format!("the queue is stored on this queue manager, \"{home}\""),
         };

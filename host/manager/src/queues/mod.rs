@@ -302,8 +302,8 @@ impl ManagerState {
     pub fn unknown_queue(&self, queue: &QueueName) -> ApiError {
         if queue.is_remote() {
             let text = format!(
-                "queue \"{queue}\" is remote and only accepts puts here; send other requests to \
-                 its own queue manager"
+                "queue \"{queue}\" belongs to another queue manager and only accepts puts here; \
+                 send other requests to that queue manager"
             );
             return ApiError::new(Code::UnknownQueue, text);
         }
@@ -329,7 +329,8 @@ impl ManagerState {
     pub fn alarm_parked(&self, queue: &QueueName, message: MessageId) {
         tracing::error!(
             %queue, message_id = %message,
-            "message parked: neither its backout queue nor the dead-letter queue can take it"
+            "message parked: it stays on its queue undelivered, because neither its backout \
+             queue nor the dead-letter queue can accept it; make room in one of those queues"
         );
         self.emit(|| HostEvent::Parked {
             queue: queue.clone(),

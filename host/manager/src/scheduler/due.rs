@@ -118,7 +118,7 @@ impl DueMessages {
         let record = message.dead_letter.as_deref()?;
         if !self.keeps_expired_dead_letters {
             let (id, from) = (message.header.id, &record.queue);
-            tracing::warn!(%queue, %id, %from, "a dead letter expired and is deleted");
+            tracing::warn!(%queue, %id, %from, "deleting a dead letter, because it has expired");
             return None;
         }
         let attributes = &catalog.queues.get(queue)?.attributes;

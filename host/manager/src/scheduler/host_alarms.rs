@@ -116,7 +116,9 @@ fn listed(facts: impl Iterator<Item = String>) -> Option<String> {
 
 fn no_follower(view: &HostsView) -> Option<String> {
     let owner = &view.answered_by;
-    (view.candidates() == 0).then(|| format!("no follower could take over if \"{owner}\" failed"))
+    (view.candidates() == 0).then(|| {
+        format!("no follower could take over if host \"{owner}\", which owns the store, failed")
+    })
 }
 
 fn lagging(view: &HostsView) -> Option<String> {

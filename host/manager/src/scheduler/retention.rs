@@ -87,7 +87,7 @@ impl RecordRetention {
                 self.next_check = now.after(AGAIN);
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "old task records cannot be read"),
+            Err(error) => tracing::warn!(%error, "could not read old task records to delete them"),
         }
     }
 }

@@ -242,7 +242,8 @@ impl Schedules {
             match self.next_action(&cx.catalog, &queue, wall) {
                 ScheduleAction::Wait(look) => self.look_at(&queue, look),
                 ScheduleAction::Skip(at) => {
-                    tracing::info!(%queue, missed = at.0, "a scheduled put was missed and skipped");
+                    tracing::info!(%queue, missed = at.0,
+                        "skipped a scheduled put, because its scheduled time was missed");
                     self.done(&queue, at, wall);
                     if could_put(&cx.shared, &queue) {
                         // Otherwise the alarm would stay active until the next run, although the

@@ -58,7 +58,8 @@ impl NewDeclarations {
             };
             faults.extend(checked.err().map(|it| {
                 let reason = format!(
-                    "its {argument} differs ({it}); delete the queue first",
+                    "the queue already exists with a different {argument} ({it}); delete the \
+                     queue first",
                     argument = it.argument
                 );
                 fault("declared", name.as_str(), reason)

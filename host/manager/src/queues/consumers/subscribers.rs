@@ -266,7 +266,7 @@ impl Subscribers {
                 "already has a consumer, so an exclusive consumer cannot subscribe"
             }
             None if is_exclusive && self.has_single_active_consumer() => {
-                "has a single active consumer; subscribe without the exclusive flag"
+                "is in single-active-consumer mode; subscribe without the exclusive flag"
             }
             _ => return Ok(()),
         };

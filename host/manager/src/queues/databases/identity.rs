@@ -101,8 +101,8 @@ fn check_restored(
             (
                 "may have deleted their inbox rows, because the messages are older than its \
                  inbox-retention",
-                "Do not raise inbox-retention now, because that brings no row back. Remove the \
-                 messages that were already handled, and run",
+                "Do not raise inbox-retention now, because that does not restore deleted rows. \
+                 Remove the messages that were already handled, and run",
             )
         }
         Ok(Some(_)) => (

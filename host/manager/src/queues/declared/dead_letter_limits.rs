@@ -68,7 +68,7 @@ impl ManagerState {
         let earlier = reservations.letters.entry(to.queue.name.clone());
         let earlier = earlier.or_default();
         let problem = if !attributes.put {
-            "has puts disabled; enable them".to_owned()
+            "has puts disabled; enable puts on that queue".to_owned()
         } else if size > attributes.max_message_length {
             format!("does not accept a body of {size} bytes; raise its max-message-length")
         } else if !is_declared_limit && to.queue.depth() + *earlier >= max {
@@ -80,8 +80,8 @@ impl ManagerState {
         };
         let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
         let detail = format!(
-            "a dead-letter exchange routed this message to queue \"{queue}\", which {problem}, and \
-             then redrive the message"
+            "a dead-letter exchange routed this message to queue \"{queue}\", which {problem}. \
+             Then redrive the message"
         );
         let reason = DeadLetterReason::Undeliverable;
         put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, self.now()));

@@ -113,7 +113,7 @@ pub(crate) fn store_secret(cx: &mut Context) {
             cx.commits.submit(unit, None);
         }
         Err(error) => tracing::warn!(%error,
-            "the key that encrypts the rows of inbox tables cannot be read"),
+            "could not read the encryption key for database inbox tables from the store"),
     }
 }
 

@@ -67,8 +67,8 @@ pub(super) async fn resolve(
         let lookup = match &shared.databases.pools {
             Some(pools) => pools.look_up(&name, keys).await,
             None => Err(DatabaseError::unavailable(format!(
-                "database \"{name}\" cannot be used, because this queue manager has no database \
-                 client"
+                "database \"{name}\" cannot be used, because this queue manager was started \
+                 without database support; use a host started by \"oncue serve\""
             ))),
         };
         let lookup = match lookup {

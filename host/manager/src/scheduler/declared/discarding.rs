@@ -75,7 +75,8 @@ impl Discarding {
                 Poll::Pending => return true,
                 Poll::Ready(Ok(_)) => {}
                 Poll::Ready(Err(error)) => {
-                    tracing::warn!(%error, "messages of a declared queue cannot be discarded yet");
+                    tracing::warn!(%error,
+                        "could not discard messages of a client-declared queue; will retry");
                     if error == CommitError::Full {
                         shared.declared.spills.store(true, Ordering::Relaxed);
                         self.spills_until = Some(now.after(SPILL_PERIOD));

@@ -165,7 +165,11 @@ pub(crate) fn check_channels<'a>(
         let queue = definition.resolve().queue_for(name);
         let queue = queue.filter(|queue| !queue.is_remote() && !queue.is_reserved());
         let fault = match (queue, catalog.shared.channels.get(name)) {
-            (None, _) => Some("is not a valid queue name; choose another".to_owned()),
+            (None, _) => Some(
+                "names a remote or reserved queue, or its default (to.CHANNEL) is too long; set \
+                 it to a local queue whose name does not start with \"oncue.\""
+                    .to_owned(),
+            ),
             (Some(queue), Some(known)) => (queue != known.queue)
                 .then(|| "cannot be changed; delete the channel and define it again".to_owned()),
             (Some(queue), None) if usage(&queue) != Some(Usage::Transmission) => Some(format!(
@@ -173,7 +177,8 @@ pub(crate) fn check_channels<'a>(
                  another queue"
             )),
             (Some(_), None) if used.len() >= MAX_CHANNELS => Some(format!(
-                "cannot be created: the maximum of {MAX_CHANNELS} channels is reached; delete one"
+                "cannot be created: the maximum of {MAX_CHANNELS} channels is reached; delete a \
+                 channel"
             )),
             (Some(queue), None) => (!used.insert(queue.clone()))
                 .then(|| format!("is \"{queue}\", which another channel uses; name another queue")),

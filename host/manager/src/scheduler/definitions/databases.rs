@@ -103,7 +103,9 @@ pub(crate) fn check_databases<'a>(
         if names.insert(name.clone()) && names.len() > MAX_DATABASES {
             found.push(Fault {
                 path: Vec::new(),
-                message: format!("exceeds the maximum of {MAX_DATABASES} databases; delete one"),
+                message: format!(
+                    "exceeds the maximum of {MAX_DATABASES} databases; delete a database"
+                ),
             });
         }
         faults.extend(found.into_iter().map(|fault| (name, fault)));

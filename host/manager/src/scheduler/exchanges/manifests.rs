@@ -131,7 +131,9 @@ fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) 
     let cause = match table.get(&missing.source) {
         None => "the exchange is not defined".to_owned(),
         Some(it) if !it.entry.admits(plugin) => {
-            "the plugin is not among the exchange's subscribers".to_owned()
+            "the plugin is not among the exchange's subscribers; add the plugin to the \
+             exchange's attribute \"subscribers\""
+                .to_owned()
         }
         Some(_) => {
             let creator = Creator::Manifest(plugin.clone());

@@ -40,7 +40,8 @@ impl HomeTable {
     ) -> HomeAnswer {
         let Some(entry) = catalog.queues.get(queue) else {
             return HomeAnswer::Refused(format!(
-                "define the queue and set its home attribute to \"{from}\""
+                "the queue is not defined; define the queue and set its home attribute to \
+                 \"{from}\""
             ));
         };
         let row = self.row(queue);
@@ -50,21 +51,30 @@ impl HomeTable {
         for (lacks, cure) in [
             (
                 is_moving,
-                "wait for the queue's previous move to finish, or end it with --force",
+                "the queue's previous move is still in progress (wait for it to finish, or end \
+                 it with --force)",
             ),
-            (entry.counts.depth() > 0, "empty the queue"),
+            (
+                entry.counts.depth() > 0,
+                "the queue already has messages (remove them)",
+            ),
             (
                 catalog.host.store_stopped,
-                "make the store accept writes again",
+                "the store is not accepting writes (that host's log gives the cause)",
             ),
-            (is_busy, "wait for other queue moves to finish"),
+            (
+                is_busy,
+                "too many queues are already moving (wait for a move to finish)",
+            ),
         ] {
             unmet.extend(lacks.then(|| cure.to_owned()));
         }
         // The switch would wait for the stopped channel, blocking handlers and puts.
         let way_back = catalog.shared.channels.get(from);
         if way_back.is_some_and(|it| it.status.lock().progress.stop.is_some()) {
-            unmet.push(format!("start the channel \"{from}\""));
+            unmet.push(format!(
+                "the channel back to \"{from}\" is stopped (start the channel)"
+            ));
         }
         if let Some(precautions) = &needs.precautions {
             let missing = unmet_precautions(catalog, targets, entry, from, precautions);
@@ -130,7 +140,7 @@ impl Manager {
                 }
                 MoveStep::Cancel => HomeAnswer::Taken(row.last),
                 _ => HomeAnswer::Refused(
-                    "the receiving queue manager has no record of this move; cancel it".to_owned(),
+                    "there is no record of this move; cancel the move".to_owned(),
                 ),
             });
         };

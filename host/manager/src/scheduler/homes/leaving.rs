@@ -36,7 +36,7 @@ impl Manager {
         if queue.is_reserved() || entry.attributes.usage != Usage::Normal {
             return Err(refused(
                 queue,
-                "it is a reserved or transmission queue, which belongs to this queue manager",
+                "reserved queues and transmission queues always stay on their own queue manager",
             ));
         }
         if let Some(reason) = crate::scheduler::declared::pinned_because(&self.shared, queue) {

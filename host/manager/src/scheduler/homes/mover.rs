@@ -50,7 +50,9 @@ pub(crate) async fn call(
     }
     let sender = Sender::new(shared, &channel);
     match sender.request(None, Some(request)).await? {
-        TransferAnswer::Home(HomeAnswer::Refused(why)) => Err(format!("at \"{to}\", {why}")),
+        TransferAnswer::Home(HomeAnswer::Refused(why)) => Err(format!(
+            "the destination queue manager refused. At \"{to}\", {why}"
+        )),
         TransferAnswer::Home(answer) => Ok(answer),
         other => Err(sender.describe(&other)),
     }

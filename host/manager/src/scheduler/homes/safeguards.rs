@@ -228,15 +228,20 @@ pub(super) fn unmet_precautions(
     let own = safeguards_of(catalog, targets, entry);
     let missing = wanted.safeguards.difference(&own);
     let mut unmet: Vec<_> = missing
-        .map(|it| format!("{}, as at \"{from}\"", it.instruction()))
+        .map(|it| {
+            format!(
+                "{}, to match the source queue manager \"{from}\"",
+                it.instruction()
+            )
+        })
         .collect();
     let serving = catalog.handler_of(entry);
     if let Some(digest) = &wanted.version
         && serving.is_none_or(|it| it.digest != *digest)
     {
         unmet.push(format!(
-            "activate version {digest:.64} of its plugin, because \"{from}\" runs that version \
-             after a rollout or a rollback"
+            "activate version {digest:.64} of the queue's plugin, because the source \"{from}\" \
+             runs that version after a rollout or a rollback"
         ));
     }
     match plugin_with_state(catalog, entry) {

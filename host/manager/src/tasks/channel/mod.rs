@@ -190,7 +190,9 @@ impl<'a> Sender<'a> {
 
         let (shared, to) = (self.shared, &self.channel.name);
         let link = shared.channels.link.as_ref();
-        let link = link.ok_or_else(|| NotSent("this host has no network transport".to_owned()))?;
+        let link = link.ok_or_else(|| {
+            NotSent("this host was started without network support for channels".to_owned())
+        })?;
         let transfer = Transfer {
             from: ManagerName::new(&shared.name).map_err(|error| NotSent(error.to_string()))?,
             to: to.clone(),

@@ -190,7 +190,8 @@ impl Sender<'_> {
         if let Some(record) = message.dead_letter.clone() {
             return self.settle(message, move_to_dead_letters(message, record));
         }
-        let detail = "the message was on a transmission queue without a destination; resend it";
+        let detail = "the message was on a transmission queue but has no destination \
+                      address; resend it to the intended queue";
         self.dead_letter(message, detail.to_owned())
     }
 }

@@ -239,7 +239,8 @@ impl LiveSession {
             }
         }
         if let Err(error) = self.pipeline.commit(self).await {
-            tracing::warn!(task = %self.spec.id, %error, "a failed attempt could not be recorded");
+            tracing::warn!(task = %self.spec.id, %error,
+                "could not record a message's failed attempt in the store");
         }
     }
 }

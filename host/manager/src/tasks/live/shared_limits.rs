@@ -38,13 +38,16 @@ pub(super) fn limit_used_by_earlier_calls(
         && (index > 0 || session.pipeline.served.load(Ordering::Relaxed) > 0)
         && session.shared.now().since(session.started) >= session.spec.attributes.task_deadline
     {
-        return Some("task-deadline expired during a call; no failed attempt is counted");
+        return Some(
+            "the task reached its task-deadline during a handler call; no failed attempt is \
+             counted",
+        );
     }
     let unit = session.unit.lock();
     let is_at_a_limit =
         outcome == Outcome::OutputLimit || unit.reads.len() + unit.writes.len() >= MAX_KEYS;
     (index > 0 && is_at_a_limit).then_some(
-        "the batch reached a limit of its unit of work during a call; no failed attempt is \
-             counted",
+        "the batch reached a limit of its unit of work during a handler call; no failed attempt \
+         is counted",
     )
 }

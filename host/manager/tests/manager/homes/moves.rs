@@ -262,7 +262,7 @@ fn everything_that_the_new_home_lacks_is_said_before_the_move() {
                  install its plugin";
     refused(net.order(A, order.clone()), cures);
     net.rights.forwards = VisibleQueues::by(|_| false);
-    refused(net.order(A, order.clone()), "forward its clients");
+    refused(net.order(A, order.clone()), "forward client requests");
     net.rights.queues = VisibleQueues::by(|_| false);
     refused(net.order(A, order), "the right \"transfer\"");
     assert_eq!(net.phase(A), None);
@@ -338,7 +338,10 @@ fn no_move_begins_whose_switch_would_wait_for_a_stopped_channel() {
     let mut net = Net::new();
     let handle = net.at[B].handle.clone();
     net.at[B].ask(handle.channels().stop(to(A).to)).unwrap();
-    refused(net.order(A, to(B)), "start the channel \"a\"");
+    refused(
+        net.order(A, to(B)),
+        "to \"a\" is stopped (start the channel)",
+    );
 }
 
 #[test]

@@ -184,7 +184,11 @@ async fn begin(
         .for_process(database, &task.spec.process)
         .map_err(|error| DatabaseError::unavailable(error.to_string()))?;
     let pools = shared.databases.pools.as_ref().ok_or_else(|| {
-        DatabaseError::unavailable("this queue manager has no database client".to_owned())
+        DatabaseError::unavailable(
+            "this queue manager was started without database support; run the handler on a host \
+             started by \"oncue serve\""
+                .to_owned(),
+        )
     })?;
     let longest_unit = match task.spec.component.style.works_the_queue() && claims.is_none() {
         true => limits.task_deadline,
