@@ -129,7 +129,8 @@ impl Session {
         if !has_key && repeatable.is_some_and(|it| it.in_doubt_for.is_some()) {
             let home = home.manager;
             let detail = format!(
-                "the store's previous owner may already have forwarded the put to \"{home}\""
+                "the host that previously owned the store may already have forwarded the put to \
+                 queue manager \"{home}\""
             );
             return Err(ApiError::new(Code::CommitUnknown, detail));
         }

@@ -193,7 +193,10 @@ fn reopen(directory: &Path, path: &Path) -> io::Result<Open> {
     }
     let opened = open(path)?;
     let path = path.display();
-    tracing::warn!("audit file \"{path}\" was deleted, moved or replaced, and was opened again");
+    tracing::warn!(
+        "audit file \"{path}\" was deleted, moved or replaced while in use; the host has \
+         reopened that path"
+    );
     Ok(opened)
 }
 

@@ -120,7 +120,8 @@ impl Access {
     /// tokens file is unusable.
     pub fn why_closed(&self) -> Option<&'static str> {
         let is_closed = self.0.fault.load().is_some() && self.has_no_tokens();
-        is_closed
-            .then_some("the host cannot use its tokens file and rejects all requests; see its log")
+        is_closed.then_some(
+            "the host cannot use its tokens file and rejects all requests; see the host's log",
+        )
     }
 }

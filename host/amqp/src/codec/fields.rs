@@ -38,7 +38,7 @@ pub enum DecodeError {
     UnknownFrameType(u8),
     #[error("a frame of {size} bytes is larger than the negotiated frame_max of {max}")]
     FrameTooLarge { size: u64, max: u32 },
-    #[error("the frame ends with byte {0} instead of 206")]
+    #[error("the frame ends with byte {0} instead of the frame-end marker (206)")]
     BadFrameEnd(u8),
 }
 

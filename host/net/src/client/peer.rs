@@ -122,7 +122,7 @@ impl Peer {
         }
         if let Some(token) = token {
             let value = HeaderValue::try_from(format!("Bearer {}", token.trim()))
-                .map_err(|_| self.not_sent("the token is not one line of text; copy it again"))?;
+                .map_err(|_| self.not_sent("the token has an invalid character; copy it again"))?;
             request = request.header(header::AUTHORIZATION, value);
         }
         let request = request.body(Body::from(body));
@@ -142,7 +142,8 @@ impl Peer {
             Err(_) if head.status == 413 && !head.headers.contains_key(header::RETRY_AFTER) => {
                 LinkError::Refused {
                     code: oncue_core::code::Code::BodyTooLarge.to_string(),
-                    message: "a proxy refused the request as too large (413); raise its limit"
+                    message: "a proxy refused the request as too large (413); raise its limit on \
+                         request size"
                         .to_owned(),
                 }
             }

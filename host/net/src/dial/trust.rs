@@ -72,7 +72,9 @@ impl Trust {
                     known.roots = Arc::new(found);
                 }
                 Err(why) if !had_warned => {
-                    tracing::warn!("the previous ca-file stays in use: {why}")
+                    tracing::warn!(
+                        "could not reload ca-file, so the previous ca-file stays in use: {why}"
+                    )
                 }
                 _ => {}
             }

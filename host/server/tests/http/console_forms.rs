@@ -210,7 +210,7 @@ async fn tokens_are_for_administrators_whose_own_the_console_cannot_touch() {
         host.submit(&admin, "/tokens/define", form)
             .await
             .is(403)
-            .has("is managed only with");
+            .has("cannot be managed through the API; run");
     }
     host.submit(&admin, "/tokens/revoke", "name=admin&confirm=admin")
         .await;

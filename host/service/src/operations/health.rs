@@ -51,7 +51,7 @@ impl Check {
             Self::Disk => (store_word(store.stopped) == "full").then(|| {
                 let free = store.disk_free.map(format_bytes);
                 let free = free.unwrap_or_else(|| "too little".to_owned());
-                format!("the disk has {free} left, and puts are refused; free disk space")
+                format!("the disk has {free} left, so puts are refused; free disk space")
             }),
             Self::Store => store.stopped.map(|why| {
                 let word = store_word(Some(why));

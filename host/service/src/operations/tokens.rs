@@ -18,7 +18,9 @@ use crate::session::Subject::*;
 facet!(Tokens, tokens, "tokens and console sessions");
 
 fn only_by_command(what: &str) -> ApiError {
-    let detail = format!("{what} is managed only with \"oncue token\", on the host's machine");
+    let detail = format!(
+        "{what} cannot be managed through the API; run \"oncue token\" on the host's machine"
+    );
     ApiError::new(Code::NotPermitted, detail)
 }
 
