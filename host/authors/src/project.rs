@@ -185,7 +185,7 @@ fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
     let plugin = stem.map(PluginName::new).transpose();
     if let Err(error) = &plugin {
         faults.push(format!(
-            "the plugin takes its name from its file name: {error}"
+            "the component's file name is used as the plugin name, but it is not valid: {error}"
         ));
     }
     match (name, component, plugin) {
@@ -241,7 +241,7 @@ mod tests {
                 "did you mean \"name\"?",
                 "\"project.build\" is",
                 "\"project.watch\" has an item",
-                "the plugin takes its name from its file name",
+                "file name is used as the plugin name, but it is not valid",
             ],
         );
         check(

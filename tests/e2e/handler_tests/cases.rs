@@ -142,7 +142,7 @@ fn faults_of_cases_are_told_at_once() {
         "\"messages[0]\" has an invalid reply-to",
         "\"messages[0]\" has an invalid field: \"priority\" is 12",
         "\"messages[0]\" has an invalid field: \"group\" has 0 bytes",
-        "\"messages[1]\" has more than one of text, base64",
+        "\"messages[1]\" has more than one of the body fields text, base64",
         "\"trigger\"",
         "it is not a regular file",
     ];

@@ -106,9 +106,16 @@ fn trigger(text: &str) -> Result<Trigger, String> {
         ("first" | "every" | "depth", None) => None,
         ("depth", Some(depth)) => match depth.parse::<u64>() {
             Ok(depth) if depth > 0 => Some(depth),
-            _ => return Err("write depth=NUMBER with a number of at least 1".to_owned()),
+            _ => {
+                return Err(
+                    "the trigger depth must be a whole number of at least 1, as in depth=10"
+                        .to_owned(),
+                );
+            }
         },
-        _ => return Err("use first, every, depth or depth=NUMBER".to_owned()),
+        _ => {
+            return Err("unknown trigger type; use first, every, depth or depth=NUMBER".to_owned());
+        }
     };
     Ok(Trigger {
         word: word.to_owned(),

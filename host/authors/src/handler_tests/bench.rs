@@ -254,7 +254,9 @@ impl<'a> ActiveRun<'a> {
                 }
                 if self.begun.elapsed() > MAX_RUN {
                     let text = format!(
-                        "queue \"{queue}\" is still busy after an hour; giving up",
+                        "queue \"{queue}\" is still busy after an hour, so the run was stopped; \
+                         check whether the handler keeps putting messages to \
+                         its own queue",
                         queue = self.queue
                     );
                     return Err(Failure::new(Exit::Failed, text));

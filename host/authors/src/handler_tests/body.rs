@@ -69,7 +69,10 @@ impl InputBody {
             file.is_some(),
         ];
         if named.into_iter().filter(|is_there| *is_there).count() > 1 {
-            return Err("has more than one of text, base64, json and file; keep one".to_owned());
+            return Err(
+                "has more than one of the body fields text, base64, json and file; keep only one"
+                    .to_owned(),
+            );
         }
         if let Some(text) = text {
             return Ok(Bytes::copy_from_slice(text.as_bytes()));
@@ -190,7 +193,7 @@ mod tests {
         );
         check(
             serde_json::json!({"text": "a", "base64": "/w=="}),
-            Err("has more than one of text, base64, json and file; keep one"),
+            Err("has more than one of the body fields text, base64, json and file; keep only one"),
         );
         check(
             serde_json::json!({"base64": "%"}),

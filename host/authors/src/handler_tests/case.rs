@@ -215,7 +215,7 @@ impl Case {
         let responses = read_optional(&folder.join(RESPONSES))?;
         if input.messages.is_empty() || input.messages.len() > MAX_MESSAGES {
             return Err(vec![format!(
-                "\"{}\" has {} messages; 1 to {MAX_MESSAGES} are allowed",
+                "\"{}\" has {} messages; a test case must have 1 to {MAX_MESSAGES}",
                 folder.join(INPUT).display(),
                 input.messages.len()
             )]);

@@ -69,7 +69,11 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
         trial.wrong = retry_with_enough_fuel(rig, &job, low, given)?;
     }
     rig.job = job;
-    trial.note = format!("least {} of {}", format_number(high), format_count(given));
+    trial.note = format!(
+        "needs at least {} fuel; the limit is {}",
+        format_number(high),
+        format_count(given)
+    );
     Ok(trial)
 }
 

@@ -68,7 +68,10 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
     }
     let problems = running.outside.problems();
     if !problems.is_empty() {
-        let failure = Failure::new(Exit::Failed, "the run is incomplete:");
+        let failure = Failure::new(
+            Exit::Failed,
+            "the run is incomplete, because of problems with its HTTP or SQL calls:",
+        );
         return Err(failure.with_faults(problems));
     }
     if let Some(folder) = &args.save {
@@ -187,7 +190,10 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     let read = reader.take(MAX_BODY + 1).read_to_end(&mut body);
     read.map_err(cannot)?;
     if body.len() as u64 > MAX_BODY {
-        let message = format!("\"{}\" has more than {MAX_BODY} bytes", path.display());
+        let message = format!(
+            "\"{}\" has more than {MAX_BODY} bytes, the limit for a message body",
+            path.display()
+        );
         return Err(Failure::new(Exit::Usage, message));
     }
     Ok(body)
@@ -240,7 +246,7 @@ fn fields(args: &FieldArgs) -> Result<Fields, Failure> {
 fn set(fields: &mut Fields, name: &str, value: String) -> Result<(), String> {
     let number = |text: &str| {
         text.parse()
-            .map_err(|_| format!("is \"{text}\"; use a number"))
+            .map_err(|_| format!("has the value \"{text}\", which is not a number; use a number"))
     };
     let time = |text: &str| oncue_core::quantity::parse_millis(text).map_err(|error| error.fact());
     match name {

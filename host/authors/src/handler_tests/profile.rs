@@ -69,8 +69,9 @@ fn notes(profile: &Profile) -> Vec<String> {
     // Generated adapters have no names even in a component that was not stripped.
     if unnamed > 0.5 {
         notes.push(format!(
-            "the component has no function names for {percent:.0}% of the fuel, so indexes are \
-             shown; build it without stripping the name section (in Rust, strip = \"debuginfo\")",
+            "functions that used {percent:.0}% of the fuel have no function names, so their \
+             indexes are shown; build the component without stripping the name section (in Rust, \
+             strip = \"debuginfo\")",
             percent = 100.0 * unnamed
         ));
     }

@@ -269,7 +269,7 @@ fn bless(
     if !changing.is_empty() {
         let mut wrong = vec![
             "the result changes from run to run and was not saved; keep times and random numbers \
-             out of the handler's output:"
+             out of the handler's output. These values differ:"
                 .to_owned(),
         ];
         wrong.extend(describe_failure(&changing, seen));

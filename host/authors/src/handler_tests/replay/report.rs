@@ -200,7 +200,8 @@ fn first_few(
     name: &'static str,
     all: impl ExactSizeIterator<Item = String>,
 ) -> impl Iterator<Item = (&'static str, String)> {
-    let more = (all.len() > SHOWN_ITEMS).then(|| "and more; see -o json".to_owned());
+    let more =
+        (all.len() > SHOWN_ITEMS).then(|| "more are not shown; -o json lists all".to_owned());
     all.take(SHOWN_ITEMS)
         .chain(more)
         .map(move |text| (name, text))

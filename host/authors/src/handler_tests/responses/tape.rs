@@ -117,7 +117,8 @@ impl<E: Exchange> Tape<E> {
         if state.recorded_bytes > MAX_BYTES {
             drop(state);
             return self.report(format!(
-                "the responses exceed {MAX_BYTES} bytes at {request}; record a smaller case",
+                "the recorded responses exceed the limit of {MAX_BYTES} bytes at the request \
+                 {request}; record a smaller case",
                 request = cut_line(&exchange.head(), MAX_SHOWN)
             ));
         }
