@@ -189,10 +189,12 @@ fn a_known_loss_stops_hosts_that_never_saw_the_commits_until_it_is_accepted() {
     assert_eq!(c.stop(), 0);
     let backup = |home| run(home, &["backup", "out", "--data-dir", "data"], &[]).2;
     let (stale, current) = (backup(&homes[0]), backup(&homes[2]));
-    assert!(stale.contains("stopped replicating") && stale.contains("records no data loss"));
+    assert!(
+        stale.contains("stopped replicating") && stale.contains("records no use of --accept-loss")
+    );
     assert!(!current.contains("stopped replicating"), "{current}");
     assert!(
-        current.contains("a data loss accepted with --accept-loss at"),
+        current.contains("a data loss was accepted with --accept-loss at"),
         "{current}"
     );
 }

@@ -111,8 +111,8 @@ impl Client {
         if client.token.is_some() && may_be_read && !config.is_on("insecure-http") {
             let base = &client.base;
             let message = format!(
-                "url \"{base}\" is plain HTTP to another machine, where others can read the token; \
-                 use https, or set insecure-http"
+                "url \"{base}\" is plain HTTP to another machine, so the token could be read on \
+                 the network; use https, or allow this with the insecure-http setting"
             );
             return Err(Failure::coded(Code::InvalidConfiguration, message));
         }

@@ -24,7 +24,10 @@ pub(super) fn problem(answer: &HttpResponse) -> Failure {
     let Some(sentence) = first(&json, &["message", "detail", "title"]).as_str() else {
         let text = String::from_utf8_lossy(&answer.body);
         let shown: String = text.chars().take(SHOWN_LENGTH).collect();
-        let message = format!("the host answered {status}: {}", shown.trim());
+        let message = format!(
+            "the host answered with HTTP status {status}: {}",
+            shown.trim()
+        );
         return Failure::new(exit, message);
     };
     let faults: Vec<String> = json

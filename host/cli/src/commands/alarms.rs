@@ -16,7 +16,10 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
         screen.table(&table(&view), "no alarm is raised")?;
         match view.active.saturating_sub(view.alarms.len() as u64) {
             0 => Ok(()),
-            more => screen.line(&format!("\n{} more are not listed", format_number(more))),
+            more => screen.line(&format!(
+                "\n{} more alarms are not listed",
+                format_number(more)
+            )),
         }
     })
 }

@@ -53,7 +53,7 @@ fn cells(entry: &AuditEntry) -> [String; 6] {
         _ => object.clone(),
     };
     let result = match entry.unwritten {
-        Some(count) => format!("{result} ({count} more before it)"),
+        Some(count) => format!("{result} ({count} earlier failures not logged)"),
         None => result.clone(),
     };
     let who = entry.identity.as_deref().filter(|name| !name.is_empty());
@@ -106,7 +106,7 @@ mod tests {
         let ends = [
             (
                 1_usize,
-                "GET /v1/status    not-authorized (7 more before it)",
+                "GET /v1/status    not-authorized (7 earlier failures not logged)",
             ),
             (2, "queue-clear  a (3 messages)  done"),
             (3, "message-remove  a/00c0  unknown-message"),

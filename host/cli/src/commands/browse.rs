@@ -47,8 +47,8 @@ fn describe_unlisted(context: &Context, name: &str) -> String {
     match view.ok().and_then(|view| view["depth"].as_u64()) {
         None | Some(0) => format!("queue \"{name}\" is empty"),
         Some(depth) => format!(
-            "queue \"{name}\" holds {messages}, but expired messages are not listed; see \"oncue \
-             explain {name}\"",
+            "queue \"{name}\" holds {messages}, but none can be shown, because expired messages \
+             are not listed; see \"oncue explain {name}\"",
             messages = number_of(depth, "message")
         ),
     }

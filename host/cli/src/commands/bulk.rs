@@ -80,8 +80,8 @@ pub(super) fn ask(
 
 fn interruption_note(doing: &str) -> &'static str {
     if doing == REDRIVING {
-        "a redrive first waits for plugins that are being written or compiled; Ctrl-C cancels the \
-         redrive during that wait, but not after it has begun to move messages"
+        "a redrive first waits for plugins that are being written or compiled. Ctrl-C cancels \
+         the redrive during that wait, but not once messages are being moved"
     } else {
         "Ctrl-C does not stop this operation; the host completes it anyway"
     }

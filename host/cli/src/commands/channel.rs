@@ -255,7 +255,8 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let view = fetch(context, name)?;
     if view.state != "stopped" {
         let message = format!(
-            "{channel_status}; only a stopped channel can be reset",
+            "{channel_status}; only a stopped channel can be reset, so run \"oncue channel \
+             stop\" first",
             channel_status = headline(&view)
         );
         return Err(Failure::coded(Code::ChannelNotStopped, message));
@@ -274,7 +275,8 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
              dead-letter queue, where you can redrive or discard them",
         ];
         stakes.extend(choices.map(str::to_owned));
-        let message = "nothing was done; choose --resend or --set-aside";
+        let message = "nothing was done, because a reset needs to know how to treat messages \
+             whose delivery is in doubt; choose --resend or --set-aside";
         return Err(Failure::new(Exit::Usage, message).with_faults(stakes));
     }
     for line in &stakes {
@@ -299,9 +301,8 @@ fn release(context: &Context, name: &str) -> Result<(), Failure> {
         .client
         .ask(Request::post(&["senders", name, "release"]))?;
     let sentence = format!(
-        "sender \"{name}\" is no longer bound to its token; the next token that sends under this \
-         name \
-         becomes the only one allowed to use it"
+        "sender \"{name}\" is no longer bound to its token; the sender name will be bound to the \
+         next token that uses it"
     );
     done(context, &answer, &sentence)
 }

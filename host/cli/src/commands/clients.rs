@@ -39,7 +39,10 @@ pub(super) fn consumer(context: &Context, command: &ConsumerCommand) -> Result<(
         }
         ConsumerCommand::Cancel { consumer: id } => context.perform(
             Request::delete(&["consumers", &id.to_string()]),
-            &format!("consumer {id} is cancelled; close its connection to requeue its messages"),
+            &format!(
+                "consumer {id} is cancelled; to requeue its unacknowledged messages, close \
+                 its connection"
+            ),
         ),
     }
 }

@@ -116,7 +116,7 @@ fn ping(context: &Context, name: &str) -> Result<(), Failure> {
         false => "no process commits to this database yet, so its inbox table was not checked",
     };
     let sentence = format!(
-        "database \"{name}\" responded in {millis} ms, with version {version}; {inbox}",
+        "database \"{name}\" responded in {millis} ms, with server version {version}; {inbox}",
         millis = ping.round_trip,
         version = ping.version
     );

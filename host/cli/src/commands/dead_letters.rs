@@ -123,8 +123,8 @@ fn report_uncounted(context: &Context, view: &DeadLettersView) {
     let (screen, queue) = (&context.screen, &view.queue);
     if view.without_record > 0 {
         screen.say(&format!(
-            "messages not listed because they were put on the queue directly and have no \
-             dead-letter record: {count}; see \"oncue browse {queue}\"",
+            "messages not listed: {count} (they were put on the queue directly and have no \
+             dead-letter record); see \"oncue browse {queue}\"",
             count = format_number(view.without_record)
         ));
     }
@@ -134,7 +134,7 @@ fn report_uncounted(context: &Context, view: &DeadLettersView) {
             count => format!("{} were", messages(count)),
         };
         screen.say(&format!(
-            "queue \"{queue}\": only the first {scanned} scanned"
+            "queue \"{queue}\": only the first {scanned} scanned, so the counts may be too low"
         ));
     }
 }
@@ -377,9 +377,10 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
         result
             .stayed
             .saturating_sub(result.held_back.unwrap_or_default()),
-        "their original queue was deleted or is being cleared, or they are in flight. Dead letters \
-         with the reason not-permitted are redriven only with --reason not-permitted. Those that \
-         could repeat a database transaction must be selected by id",
+        "a dead letter is not redriven if it is in flight, or if its original queue was deleted \
+         or is being cleared. Dead letters with the reason not-permitted are redriven only with \
+         --reason not-permitted. Dead letters that could repeat a database transaction must be \
+         selected by id",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));
@@ -455,7 +456,7 @@ fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
             stayed(
                 context,
                 result.stayed,
-                "a client or task is processing them",
+                "a dead letter cannot be discarded while a client or task is processing it",
             );
             Ok(answer)
         },

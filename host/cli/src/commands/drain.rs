@@ -20,9 +20,10 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     let answer = context.client.ask(Request::post(&path))?;
     let view = wait(context, name, Duration::from_millis(args.wait))?;
     if !view.workers.iter().any(|machine| machine.state == "ready") {
-        context
-            .screen
-            .say("no machine is left to run tasks: messages will wait");
+        context.screen.say(
+            "no machine is left to run tasks; messages will wait until a drain is undone or \
+                 a worker connects",
+        );
     }
     let sentence = match name {
         HOST => "the host runs no tasks; it continues to serve its queues".to_owned(),
@@ -62,7 +63,10 @@ fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<
     let is_host = view.drained_hosts.iter().any(|host| host == name);
     let worker = view.workers.iter().find(|it| it.name == name);
     if let Some(worker) = worker.filter(|it| it.state == "draining") {
-        return Ok(Some(format!("it runs {}", workers::tasks(worker))));
+        return Ok(Some(format!(
+            "it is still running {}",
+            workers::tasks(worker)
+        )));
     }
     if !is_host && worker.is_none_or(|it| it.state != "drained") {
         let fact = format!(

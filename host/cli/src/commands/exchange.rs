@@ -29,7 +29,8 @@ pub(super) fn run(context: &Context, command: &ExchangeCommand) -> Result<(), Fa
         ExchangeCommand::List => {
             let answer = context.client.list("exchanges", &[], None)?;
             context.present(&answer, |page: ExchangesPage| {
-                let empty = "the token has no permission for any exchange";
+                let empty =
+                    "no exchange is listed, because the token has no permission for any exchange";
                 context.screen.table(&exchanges(&page.exchanges), empty)
             })
         }

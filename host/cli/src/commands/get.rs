@@ -86,8 +86,9 @@ fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpResponse>, F
                     return Err(failure);
                 }
                 context.screen.say(
-                    "a response was lost; still waiting. Any message in it returns to the queue \
-                     when its lease expires",
+                    "a response from the host was lost, so the get is being retried. If that \
+                     response held a message, the message returns to the queue when its lease \
+                     expires",
                 );
                 continue;
             }

@@ -41,8 +41,9 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
              managers"
         );
         context.screen.say(&format!(
-            "run this command with --force on \"{to}\" first, then on the other queue managers; a \
-             forced move does not keep message order, leases or idempotency keys"
+            "run this command with --force on the destination queue manager \"{to}\" first, then \
+             on the other queue managers. A forced move does not keep message order, leases or \
+             idempotency keys"
         ));
         context.screen.confirm(&what, name, args.yes)?;
     }

@@ -49,7 +49,9 @@ fn hosts(view: &HostsView, drained: &[String]) -> Table {
         let (mut tone, mut state) = state(host);
         if drained.contains(&host.name) {
             state = match tone {
-                Tone::Good => "drained; becomes the owner only if no other host can".to_owned(),
+                Tone::Good => {
+                    "drained; becomes the store's owner only if no other host can".to_owned()
+                }
                 _ => format!("drained; {state}"),
             };
             tone = Tone::Warn;

@@ -83,7 +83,8 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
             Some("lagged") => {
                 let missed = plain(at(&event, "missed"));
                 context.screen.say(&format!(
-                    "{missed} events were missed; \"oncue tasks\" lists all tasks"
+                    "{missed} events from the host were missed, so some task logs may not be \
+                     shown; \"oncue tasks\" lists all tasks"
                 ));
                 continue;
             }

@@ -100,7 +100,10 @@ fn reason(plugin: &PluginView) -> String {
             "its file is missing; copy it into the plugins directory".to_owned()
         }
         0 => reason,
-        more => format!("{first}; {more} more: oncue plugin show {}", plugin.name),
+        more => format!(
+            "{first}; and {more} more, see: oncue plugin show {}",
+            plugin.name
+        ),
     }
 }
 
@@ -285,7 +288,7 @@ mod tests {
         check(
             "quarantined",
             Some("one; also two; also three [x]"),
-            "one; 2 more: oncue plugin show a",
+            "one; and 2 more, see: oncue plugin show a",
         );
     }
 }

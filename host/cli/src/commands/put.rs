@@ -53,8 +53,8 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
     let body = read_body(&args.source)?;
     if looks_like_json_lines(&body) {
         context.screen.say(
-            "these JSON lines are put as a single message; use --lines to put one message \
-                 per line",
+            "the input has several JSON lines, but is put as a single message; use --lines to \
+             put one message per line",
         );
     }
     if args.count == 1 {
@@ -142,7 +142,10 @@ impl Fields {
             } else if let Some(field) = name.strip_prefix("oncue-") {
                 json.insert(field.to_owned(), text.as_str().into());
             } else {
-                let message = format!("header \"{name}\" can be given for one message only");
+                let message = format!(
+                    "header \"{name}\" cannot be used when several messages \
+                     are put at once; omit the header, or put one message at a time"
+                );
                 return Err(Failure::new(Exit::Usage, message));
             }
         }
@@ -347,8 +350,8 @@ pub(super) fn read_body(source: &BodyArgs) -> Result<Vec<u8>, Failure> {
         (Some(_), _) => read_whole("stdin", io::stdin().lock()),
         (None, Some(path)) => read_whole(&path.display().to_string(), open(path)?),
         (None, None) => {
-            let message =
-                "no body is given; pass it as an argument, use --file, or pass - to read stdin";
+            let message = "no message body was given; pass it as an argument, use --file, or \
+                 pass - to read stdin";
             Err(Failure::new(Exit::Usage, message))
         }
     }
@@ -377,7 +380,7 @@ fn open_lines(source: &BodyArgs) -> Result<Box<dyn BufRead>, Failure> {
         }
         (_, Some(path)) => Ok(Box::new(BufReader::new(open(path)?))),
         (None, None) if io::stdin().is_terminal() => {
-            let message = "no lines are given; use --file, or pass - to read them from stdin";
+            let message = "--lines has no input; use --file, or pass - to read them from stdin";
             Err(Failure::new(Exit::Usage, message))
         }
         _ => Ok(Box::new(BufReader::new(io::stdin()))),

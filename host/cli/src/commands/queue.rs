@@ -50,7 +50,7 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
     context.present(&answer, |page: QueuesPage| {
         let none = match page.defined {
             0 => "no queue is defined".to_owned(),
-            1 => "the only queue does not match the filter".to_owned(),
+            1 => "one queue is defined, and it does not match the filter".to_owned(),
             defined => format!(
                 "none of the {count} queues match the filter",
                 count = format_number(defined)

@@ -46,7 +46,10 @@ pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
     if let Some(file) = &args.save {
         save(file, &text)?;
         let file = file.display().to_string();
-        let sentence = format!("saved \"{file}\"; it holds message bodies, state and responses");
+        let sentence = format!(
+            "saved \"{file}\"; the file holds message bodies, state and \
+             responses, which may be sensitive"
+        );
         return super::done(context, &json!({ "file": file }), &sentence);
     }
     let (component, config) = (&recording.component, &context.config);

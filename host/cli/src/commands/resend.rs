@@ -24,7 +24,8 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
         };
         // Empty input usually means that an earlier command in the pipeline failed.
         if args.file.is_some() && body.as_ref().is_some_and(Vec::is_empty) {
-            let message = "nothing was sent: the input is empty; --body '' sends an empty body";
+            let message = "nothing was sent, because the input is empty; to send an empty body, \
+                 use --body \"\"";
             return Err(Failure::new(Exit::Refused, message));
         }
         return send(context, args, body);
@@ -71,7 +72,9 @@ fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
         .arg(file)
         .status();
     if !ended.is_ok_and(|status| status.success()) {
-        let message = format!("nothing was sent: \"{editor}\" failed; set EDITOR, or use --file");
+        let message = format!(
+            "nothing was sent, because the editor \"{editor}\" failed; set EDITOR, or use --file"
+        );
         return Err(Failure::new(Exit::Failed, message));
     }
     let mut body = input::read(file, MAX_MESSAGE_LENGTH)?;

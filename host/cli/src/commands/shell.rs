@@ -34,7 +34,11 @@ pub(super) fn man(context: &Context, args: &ManArgs) -> Result<(), Failure> {
     if screen.is_json() {
         return screen.json(&json!({ "pages": pages }));
     }
-    screen.say(&format!("{} pages in {}", pages.len(), directory.display()));
+    screen.say(&format!(
+        "wrote {} pages in {}",
+        pages.len(),
+        directory.display()
+    ));
     Ok(())
 }
 

@@ -52,7 +52,9 @@ pub(super) fn ledger(context: &Context) -> Result<(), Failure> {
     context.show(Request::get(&["ledger"]), |ledger: LedgerView| {
         screen.table(&resources(&ledger), "")?;
         let refused = format_number(ledger.refused);
-        screen.line(&format!("\n{refused} starts refused so far"))?;
+        screen.line(&format!(
+            "\n{refused} task starts refused so far for lack of resources"
+        ))?;
         if ledger.waiting.is_empty() {
             return Ok(());
         }

@@ -20,7 +20,8 @@ pub(super) fn run(context: &Context, command: &TargetCommand) -> Result<(), Fail
         .ask(Request::post(&["targets", name, verb]))?;
     let state = match decode::<TargetView>(&answer)?.circuit.as_str() {
         "open" => {
-            "the next available message is used to probe the target; see \"oncue target list\""
+            "its circuit is open, and the next available message will be used to probe the \
+             target for recovery; see \"oncue target list\""
         }
         "probing" => "a probe is under way; see \"oncue target list\"",
         "off" => "the target has no circuit breaker; set target.breaker=on for one of its queues",
@@ -35,7 +36,9 @@ fn list(context: &Context) -> Result<(), Failure> {
         context.screen.table(&table(&view.targets), none)?;
         let more = view.defined.saturating_sub(view.targets.len() as u64);
         if more > 0 {
-            context.screen.say(&format!("{more} more are not listed"));
+            context
+                .screen
+                .say(&format!("{more} more targets are not listed"));
         }
         Ok(())
     })

@@ -30,7 +30,9 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Resul
             TokenCommand::Revoke(_) => Effect::Removes,
         };
         refuse_other_host(context, &config, "token", effect).map_err(|failure| {
-            failure.with_faults(vec!["the host's console also manages tokens".to_owned()])
+            failure.with_faults(vec![
+                "you can also manage tokens in the host's web console".to_owned(),
+            ])
         })?;
         Ok(Tokens::path(Path::new(config.text("data-dir"))))
     };
@@ -129,10 +131,11 @@ fn say_where(context: &Context, args: &CreateArgs, path: &Path) {
 fn warn(context: &Context, role: Role) {
     let screen = &context.screen;
     screen.say(&format!(
-        "this is the only token. Within a second, a host on this directory refuses every request \
-         without a token. Commands read the token from {TOKEN_VARIABLE} or --token-file, the \
-         console asks for it at /login, and programs send the header \"authorization: Bearer \
-         TOKEN\". Create a separate token for each application"
+        "this is the only token. Within a second, a host that uses this data directory refuses \
+         every request without a token. Commands read the token from {TOKEN_VARIABLE} or \
+         --token-file, the console asks for it at /login, and programs send the header \
+         \"authorization: Bearer TOKEN\". Create a separate token for \
+         each application"
     ));
     if role != Role::Admin {
         screen.say(&format!(
@@ -169,7 +172,7 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
         let expires = token.expires.map_or_else(
             || "never".to_owned(),
             |end| {
-                let over = if end <= now { " (over)" } else { "" };
+                let over = if end <= now { " (expired)" } else { "" };
                 format!("{}{over}", format_timestamp(end))
             },
         );

@@ -48,7 +48,7 @@ pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
             // A disconnected, drained worker was retired on purpose, so it is not reported.
             "drained" if it.connected => return Some(drained(&it.name)),
             "ready" => (
-                format!("has trouble: {}", it.troubles.first()?),
+                format!("reports a problem: {}", it.troubles.first()?),
                 "see \"oncue workers\"",
             ),
             _ => return None,

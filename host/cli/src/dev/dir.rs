@@ -50,7 +50,8 @@ impl DevDir {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let message = format!(
-                    "project \"{project}\" is already in use by another \"oncue dev\"",
+                    "project \"{project}\" is already in use by another \"oncue dev\"; stop that \
+                     one first",
                     project = project.display()
                 );
                 return Err(Failure::coded(Code::StoreInUse, message));

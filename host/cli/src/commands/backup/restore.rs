@@ -90,7 +90,8 @@ fn check(context: &Context, file: &Path, reader: &mut Reader<impl BufRead>) -> R
         .or_else(|_| builder.tempdir_in(file.with_file_name(".")))
         .map_err(|error| {
             let message = format!(
-                "cannot create a temporary directory for checking the backup: {error}; set TMPDIR"
+                "cannot create a temporary directory for checking the backup: {error}; set \
+                 TMPDIR to a writable directory"
             );
             Failure::new(Exit::Failed, message)
         })?;

@@ -154,15 +154,15 @@ impl<'a> Source<'a> {
         })?;
         let known = match copy.loss_accepted() {
             Some(time) => format!(
-                "a data loss accepted with --accept-loss at {}",
+                "that a data loss was accepted with --accept-loss at {}",
                 format_timestamp(time.0)
             ),
-            None => "no data loss accepted with --accept-loss".to_owned(),
+            None => "no use of --accept-loss".to_owned(),
         };
         let history = format!(
-            "this copy of the store records {known}. If a host has been started with --accept-loss \
-             since then, this copy is out of date. In that case, back up the copy that records the \
-             most recent loss, even if its log is shorter"
+            "this copy of the store records {known}. If a host has been started with \
+             --accept-loss more recently, this copy is out of date. In that case, back up the \
+             host whose copy records the most recent loss, even if its log is shorter"
         );
         for warning in copy.warnings().iter().chain([&history]) {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.

@@ -50,15 +50,16 @@ const FOREIGN: [(&str, &str, &str); 5] = [
 /// The global parameters that only identify the cluster.
 const IDENTIFIERS: [&str; 3] = ["internal_cluster_id", "cluster_name", "cluster_tags"];
 
-const NOT_DURABLE: &str = "it is not durable; its client declares it again when it connects";
+const NOT_DURABLE: &str =
+    "it is not durable, so the client that uses it declares it again on connecting";
 
 const NOT_EXPORTED: &str = "it is used as a dead-letter or alternate exchange, but the file does \
                             not define it (RabbitMQ does not export internal exchanges); define \
                             and bind the exchange, or its messages are dropped";
 
-const NO_DEFAULT_TYPE: &str = "oncue treats a declaration without x-queue-type as classic, and \
-                               refuses it for an imported quorum queue; have clients pass \
-                               x-queue-type";
+const NO_DEFAULT_TYPE: &str = "oncue has no default queue type, so a client that declares an \
+     imported quorum queue without x-queue-type is refused; have clients pass \
+     x-queue-type";
 
 /// A definition that was left out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -175,7 +176,8 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
     }
     for name in list(file, "vhosts").iter().map(name_of) {
         if vhost.is_some_and(|chosen| chosen != name) {
-            let reason = "an oncue host has one; import this one into another host";
+            let reason = "an oncue host has only one virtual host; import this virtual host into \
+                 another oncue host";
             import.note("virtual host", name, Err(reason.to_owned()));
         }
     }
@@ -200,7 +202,7 @@ fn policy_reason(policy: &Raw) -> String {
         .map(|(key, _)| key.as_str());
     format!(
         "its settings ({settings}) will not apply to the names that match {pattern:?}; have \
-         clients pass them as arguments when they declare those names",
+         clients pass these settings as arguments in their declarations",
         settings = Vec::from_iter(keys).join(", "),
         pattern = text(policy, "pattern").unwrap_or_default()
     )

@@ -105,7 +105,9 @@ pub(super) fn definitions(text: &str, vhost: Option<&str>) -> Result<Definitions
         .collect();
     if faults.len() > shown.len() {
         let more = faults.len() - shown.len();
-        shown.push(format!("and at least {more} more; correct these first"));
+        shown.push(format!(
+            "errors not shown: at least {more}; correct the ones above first"
+        ));
     }
     if shown.is_empty() {
         Ok(DefinitionsFile {
@@ -278,7 +280,7 @@ mod tests {
         let faults = definitions(&tables.concat()).expect_err("faults");
         assert_eq!(
             faults[limits::MAX_FAULTS..],
-            ["and at least 1 more; correct these first"]
+            ["errors not shown: at least 1; correct the ones above first"]
         );
     }
 }

@@ -84,7 +84,10 @@ pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Top
         return Ok(topology);
     }
     let faults = list_faults(&faults);
-    let message = format!("the host has definitions that this version cannot export: {faults}");
+    let message = format!(
+        "the host has definitions that this version of oncue cannot export \
+         ({faults}); use the same version as the host"
+    );
     Err(Failure::new(Exit::Failed, message))
 }
 

@@ -78,8 +78,8 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
 /// but it is a failure if the user has named a host on another machine.
 fn unreachable_host(config: &Config, base: &str, is_local: bool, failure: &Failure) -> Line {
     if conflicting_url(config, is_local, Effect::Keeps).is_some() {
-        let cure = "Check the URL and that host. The other checks describe this machine; use \
-                    --here to run only those.";
+        let cure = "Check the URL, and check that the host is running. The other checks describe \
+             this machine; use --here to run only those.";
         return of_host(Line::fail("host", failure.message.clone(), cure));
     }
     let fact =
@@ -121,8 +121,8 @@ fn judge_status(status: &StatusView, base: &str) -> Line {
     if store != "ok" {
         let cure = match store.as_str() {
             "full" => {
-                "Free space on the data directory's disk. The host then accepts puts \
-             again automatically."
+                "Free up space on the data directory's disk. The host then accepts puts again \
+                 automatically."
             }
             "unconfirmed" | "moved" => NO_OWNER,
             _ => {

@@ -54,8 +54,9 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     };
     if has_settings && lines.iter().any(|line| line.of == Of::Host) {
         context.screen.say(
-            "the settings that you passed were ignored, because a running host was checked with \
-             its own; use --here to check whether a host could start with yours",
+            "the settings that you passed were ignored, because the running host was checked \
+             with its own settings; use --here to check whether a host could start with your \
+             settings",
         );
     }
     let worst = lines.iter().map(|line| line.state).max();

@@ -133,8 +133,8 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Translation {
     }
     if keyword == "BOTHRESH" && text == Some("0") {
         return Translation::Ignored(
-            "0 means unlimited retries in IBM MQ, which oncue does not allow; the default \
-             threshold applies"
+            "a backout threshold of 0 means unlimited retries in IBM MQ, which oncue does not \
+             allow; the default threshold applies"
                 .into(),
         );
     }

@@ -155,8 +155,8 @@ pub(super) fn assumed(name: &str) -> AttributeReport {
         outcome: Outcome::Assumed,
         attribute: format!("CHANNEL({})", quoted_name(name)),
         text: format!(
-            "the channel is named after the remote queue manager; set its token with \"oncue \
-             channel alter {name} --token-secret NAME\""
+            "the channel must have the same name as the remote queue manager; set its access \
+             token with \"oncue channel alter {name} --token-secret NAME\""
         ),
     }
 }
@@ -203,7 +203,7 @@ pub(super) fn operate(
     }
     let verb = command.verb.word().to_ascii_lowercase();
     let sentence = if dry_run {
-        format!("it would {verb} channel \"{name}\"")
+        format!("this command would {verb} channel \"{name}\"")
     } else if command.verb == Verb::Ping {
         channel::ping(context, name)?.1
     } else {

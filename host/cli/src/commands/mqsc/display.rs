@@ -74,7 +74,7 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
         objects.push(chosen);
     }
     if objects.is_empty() {
-        let sentence = format!("no {} is {}", what.word(), command.name);
+        let sentence = format!("no {} matches {}", what.word(), command.name);
         return Ok(Report {
             // An empty result is valid for a wildcard or filter, but an error for an exact name.
             refused: !is_generic && command.filter.is_none(),

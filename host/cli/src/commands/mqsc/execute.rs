@@ -392,7 +392,7 @@ fn translate(command: &MqscCommand) -> Translated {
                 translated.switches.push((switch, is_on));
                 let (name, none) = (switch.attribute, switch.none);
                 let text = if is_on {
-                    format!("{name} has a threshold")
+                    format!("the alarm {name} is enabled")
                 } else {
                     format!("{name} = {none}")
                 };

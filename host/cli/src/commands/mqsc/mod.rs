@@ -128,7 +128,8 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
     for whole in &commands {
         let report = match parse::command(&whole.text) {
             _ if whole.is_cut_off => Report::refused(
-                "the script ends after a continuation character (+ or -); is the file complete?",
+                "the script ends after a continuation character (+ or -); check that the file is \
+                 complete",
             ),
             Ok(Parsed::End) => break,
             Ok(Parsed::Command(command)) => executor

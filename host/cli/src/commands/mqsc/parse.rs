@@ -295,7 +295,10 @@ fn parameters(text: &str) -> Result<Vec<Parameter>, String> {
             .unwrap_or(rest.len());
         if end == 0 {
             let character: String = rest.chars().take(1).collect();
-            return Err(format!("{character:?} appears where a keyword is expected"));
+            return Err(format!(
+                "found the character {character:?} where a keyword is expected; \
+                 check the command's syntax"
+            ));
         }
         let keyword = rest[..end].to_ascii_uppercase();
         rest = rest[end..].trim_start();
@@ -346,7 +349,9 @@ fn bracketed<'a>(text: &'a str, keyword: &str) -> Result<(Value, &'a str), Strin
             }
             '"' | '‘' | '’' | '“' | '”' => {
                 return Err(format!(
-                    "{keyword}: {character} is not a valid quote character in MQSC; use '"
+                    "the value of {keyword} contains a double or curly quotation mark, which is \
+                     not a valid quote character in MQSC; use straight single quotes, as in \
+                     {keyword}('text')"
                 ));
             }
             '(' => depth += 1,
@@ -355,7 +360,9 @@ fn bracketed<'a>(text: &'a str, keyword: &str) -> Result<(Value, &'a str), Strin
         }
     }
     let what = if in_quotes { "quote" } else { "bracket" };
-    Err(format!("{keyword}: a {what} is not closed"))
+    Err(format!(
+        "the value of {keyword} is incomplete, because a {what} is not closed"
+    ))
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ impl Tally {
         if self.gives_up() {
             sentences.push(format!(
                 "stopped after line {last} because {MAX_UNKNOWN} keywords or commands were not \
-                 recognized; is the file MQSC?"
+                 recognized; check that the file is an MQSC script"
             ));
         }
         sentences
