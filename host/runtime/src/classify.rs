@@ -137,7 +137,9 @@ fn guest_failure(
     }
     if text.contains(HOST_CALL_FUEL) {
         let most = format_bytes(facts.host_call_bytes);
-        let detail = format!("passed more than {most} to the host in one call");
+        let detail = format!(
+            "passed more than {most} to the host in one call; send the data in smaller parts"
+        );
         return (Outcome::HostCallLimit, detail);
     }
     let trap = with_cause(trap_sentence(error, backtrace, &text), &facts.trap_cause);
@@ -300,7 +302,8 @@ mod tests {
             Outcome::HandleLimit,
             handles,
         );
-        let bytes = "passed more than 1 MiB to the host in one call";
+        let bytes =
+            "passed more than 1 MiB to the host in one call; send the data in smaller parts";
         check(
             format_err!("{HOST_CALL_FUEL}: x"),
             &facts(),

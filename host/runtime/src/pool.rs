@@ -209,7 +209,10 @@ fn pooled(slots: u32, pools: u32) -> Result<(Engine, u32, bool), PluginError> {
         }
         fewer /= 2;
     }
-    tracing::warn!("no instance pool can be reserved; starting tasks will be slower");
+    tracing::warn!(
+        "cannot reserve address space for any instance pool, so tasks will start more \
+         slowly; run \"oncue doctor\""
+    );
     let engine = Engine::new(&settings()).map_err(host_fault)?;
     Ok((engine, slots, false))
 }

@@ -386,7 +386,8 @@ fn poll(work: Arc<WorkerTask>) -> Option<Arc<WorkerTask>> {
             let what = what.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
             tracing::error!(
                 panic = what.unwrap_or("unknown"),
-                "a task panicked in the host; its work was backed out; report this as a bug"
+                "the host panicked while running a task, so the task's work was backed \
+                 out; report this as a bug"
             );
             if catch_unwind(AssertUnwindSafe(|| drop(future))).is_err() {
                 tracing::error!("cleaning up after a task's panic caused another panic");

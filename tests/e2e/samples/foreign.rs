@@ -281,7 +281,7 @@ pub(super) fn spin_sqs() {
         assert!(tail.lines().any(|it| it == line), "no {line} in:\n{tail}");
     }
     for (body, outcome, words) in [
-        (&b"leave"[..], "retry", "left the message on its queue"),
+        (&b"leave"[..], "retry", "returned the action \"leave\""),
         (b"fail no stock", "retry", "no stock"),
         (b"dance", "trapped", "the body says \"dance\""),
         (b"delete \xff", "rejected", "the body is not UTF-8"),

@@ -99,7 +99,7 @@ impl VersionTag {
         let crashes = path.metadata().ok()?.len() / RECORD.len() as u64;
         (crashes >= MAX_CRASHES).then(|| {
             format!(
-                "\"{plugin_file}\" crashed this process {crashes} times, which is a bug in oncue \
+                "\"{plugin_file}\" crashed oncue {crashes} times, which is a bug in oncue \
                  or wasmtime; report it, then deploy another build of the plugin, or delete \
                  \"{crash_file}\" to try the same build again [{code}]",
                 crash_file = path.display(),

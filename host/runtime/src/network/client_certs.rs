@@ -107,7 +107,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<ClientCertificate>, NetworkError> 
 fn scope(entry: &Entry) -> Result<Scope, String> {
     if entry.processes.is_empty() {
         return Err(
-            "processes is empty; name the processes that may use the certificate".to_owned(),
+            "\"processes\" is empty; list the process definitions that may use the \
+             certificate"
+                .to_owned(),
         );
     }
     if entry.origins.is_empty() && entry.socket_hosts.is_empty() {

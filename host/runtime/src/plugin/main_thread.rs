@@ -259,7 +259,10 @@ fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
     for (plugin, bytes) in handle.plugins().pins() {
         match serde_json::from_slice(&bytes) {
             Ok(pin) => drop(pins.insert(plugin, pin)),
-            Err(error) => warn!(%plugin, %error, "the stored rollback or rollout cannot be read"),
+            Err(error) => {
+                warn!(%plugin, %error, "a plugin's rollback or rollout record cannot be read \
+                    from the store")
+            }
         }
     }
     pins

@@ -67,7 +67,9 @@ impl ReceivedPlugins {
         make_private(cache)?;
         let folder = cache.metadata()?;
         if folder.mode() & 0o022 != 0 || folder.uid() != rustix::process::geteuid().as_raw() {
-            return Err(io::Error::other("other users can write to the directory"));
+            return Err(io::Error::other(
+                "other users can write to the directory, so its compiled code cannot be trusted",
+            ));
         }
         let engine = bridge::compatibility().map_err(io::Error::other)?;
         let cache = Some(Cache::open_shared(

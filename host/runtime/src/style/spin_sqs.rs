@@ -153,7 +153,9 @@ async fn call(handle: Handle, store: &mut Store<Guest>, message: &Delivered) -> 
     let (answer,) = handle.call_async(&mut *store, (given,)).await?;
     let reason = match answer {
         Ok(Action::Delete) => return Ok(Ok(())),
-        Ok(Action::Leave) => "the handler left the message on its queue".to_owned(),
+        Ok(Action::Leave) => "the handler returned the action \"leave\", which asks for the \
+             message to be delivered again"
+            .to_owned(),
         Err(SqsError::Other(reason)) => cut(&reason, MAX_REASON),
     };
     Ok(Err(Failure::Retry {

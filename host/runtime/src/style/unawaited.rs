@@ -87,8 +87,8 @@ pub(super) fn check(log: &Log) -> Result<(), Failure> {
         return Ok(());
     };
     let reason = format!(
-        "the coroutine \"{}\" was never awaited, so its work is not done; await it, and build an \
-         async handler in a fresh project created by \"oncue new\"",
+        "the coroutine \"{}\" was never awaited, so its code did not run; await it. If \
+         the handler itself is async, move it into a project created by \"oncue new\"",
         cut(name, MAX_NAME)
     );
     Err(Failure::Retry {

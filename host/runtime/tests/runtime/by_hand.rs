@@ -102,7 +102,8 @@ fn too_much_in_one_call_is_a_host_call_limit() {
     // Twice the whole memory: no body is like that, only lists that name one place many times.
     let all = "(call $log (i32.const 2) (i32.const 0) (i32.const 1048576) (i32.const 0) \
                (i32.const 1048576))";
-    let detail = "passed more than 1088 KiB to the host in one call";
+    let detail =
+        "passed more than 1088 KiB to the host in one call; send the data in smaller parts";
     check(
         "",
         all,

@@ -66,8 +66,8 @@ async fn increment(
         // The result cannot be returned, so undo the increment.
         return Ok((match guest.increment(again, key, -delta).await? {
             Ok(_) => other(
-                "the counter would be negative, which this version of wasi:keyvalue cannot \
-                return",
+                "the counter would become negative, and this version of wasi:keyvalue \
+                 supports only unsigned counters",
             ),
             Err(error) => Err(error),
         },));

@@ -216,8 +216,8 @@ fn create_tcp(guest: &mut Guest, family: IpAddressFamily) -> Returned<Socket> {
         if !reserved.cover(open + 1) {
             // Other tasks hold the sockets, so this is no fault of the message.
             return Err(Stop::Host(format!(
-                "no socket is free (the limits are {MAX_PROCESS_SOCKETS} per process and \
-                 {MAX_HOST_SOCKETS} in total); lower max-tasks"
+                "no socket is free (the limits are {MAX_PROCESS_SOCKETS} per process \
+                 definition and {MAX_HOST_SOCKETS} in total); lower max-tasks"
             ))
             .into());
         }

@@ -116,8 +116,8 @@ impl PluginEntry {
         if replacement.is_some() || self.wanted.is_none() {
             self.unpin();
             let text = format!(
-                "plugin \"{plugin}\": the rollback was cancelled because the plugin's file \
-                changed"
+                "plugin \"{plugin}\": the rollback was cancelled because the plugin's \
+                 file changed; check the new version, and roll back again if needed"
             );
             actions.extend(self.fail_rollback(Code::PluginRefused, text));
             actions.push(Action::Remember(plugin.clone(), self.record.clone()));

@@ -87,8 +87,8 @@ impl Catalog {
         };
         let key = entry.file_key().filter(|_| entry.can_be_promoted(plugin));
         let (Some(wanted), Some(key)) = (&entry.wanted, key) else {
-            let fact = "has no next version to promote; a rollout starts when its file changes \
-                while rollout.share is above 0";
+            let fact = "has no next version to promote, because no rollout is in progress. To \
+                 start one, set rollout.share above 0 and replace the plugin's file";
             return refuse(Code::NoRollout, fact);
         };
         if !key.component.as_str().starts_with(version) {
@@ -102,7 +102,7 @@ impl Catalog {
             Some(VersionCheck::Failed(reason) | VersionCheck::Deferred { reason, .. }) => {
                 Some(reason.clone())
             }
-            _ => Some("it is still being loaded; try again".to_owned()),
+            _ => Some("that version is still being loaded; try again".to_owned()),
         };
         let fault = wanted.fault(plugin, &self.capacity);
         let fault = fault.or_else(|| self.conflict(plugin, &wanted.queues()));
@@ -144,7 +144,10 @@ impl Catalog {
         let reason = match published.map(|update| &update.state) {
             Some(ServingState::Ready(version)) => return Ok(version.component.clone()),
             Some(ServingState::Quarantined { reason, .. }) => reason,
-            _ => "the plugin's files have changed in the meantime",
+            _ => {
+                "the plugin's files have changed in the meantime; run oncue plugin list to \
+                 see its state"
+            }
         };
         let text = format!("plugin \"{plugin}\" has ended its rollout, but is not ready: {reason}");
         Err((Code::PluginRefused, text))

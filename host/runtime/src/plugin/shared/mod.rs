@@ -114,8 +114,8 @@ impl SharedPlugins {
         let is_meant = |name: &str| plugin.is_none_or(|plugin| plugin == name);
         let is_whole = |view: &Arc<View>| !view.writing.iter().any(|it| is_meant(it.as_str()));
         let Some(view) = self.settled_view().filter(is_whole) else {
-            let text = "this host's plugin files are still being written, or have not reached the \
-                database, so nothing was changed; try again, or see this host's log";
+            let text = "nothing was changed, because this host's plugin files are still being \
+                 written or have not reached the database; try again, or see this host's log";
             return Err((Code::PluginLoading, text.to_owned()));
         };
         for IgnoredFile { file, reason } in &view.ignored {

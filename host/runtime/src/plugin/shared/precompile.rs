@@ -38,7 +38,10 @@ pub(super) fn run(shared: &SharedPlugins, loader: &Loader) {
             {
                 Err(CheckError::Host(_)) if is_cancelled() => continue,
                 Err(CheckError::Host(why)) => {
-                    info!("a plugin could not be precompiled in preparation for a failover: {why}");
+                    info!(
+                        "a plugin could not be precompiled, so a failover to this host may \
+                         take longer: {why}"
+                    );
                     Some(Instant::now() + RETRY)
                 }
                 // The owner reports why a file is refused.

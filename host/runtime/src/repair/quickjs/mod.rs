@@ -22,10 +22,10 @@ pub(crate) const GUARD: &str = "oncue:dropped-promise";
 
 /// The error message for a JavaScript handler that was terminated because it used a promise that
 /// QuickJS would drop.
-pub(crate) const DROPPED_PROMISE: &str = "used a promise (async, await or then) that was still \
- pending or was rejected when the handler returned, and this QuickJS build would silently discard \
- it; move the handler into a new project \
-    created by \"oncue new\", which supports promises, or avoid promises";
+pub(crate) const DROPPED_PROMISE: &str = "used a promise (async, await or then), but its \
+     JavaScript runtime cannot wait for promises. The handler was stopped so that unfinished or \
+     failed work is not committed. Remove the promise, or move the code into a project created \
+     by \"oncue new\", which supports promises";
 
 const UNKNOWN_RUNTIME: &str = "was built with a version of componentize-qjs whose promises this \
     host cannot check, so a message may commit although a promise was dropped or rejected, and \

@@ -102,7 +102,7 @@ pub(super) async fn gather(
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {
             return Ok(HandlerResponse::Unusable(format!(
-                "answered {} but abandoned the response body",
+                "answered {} but abandoned the response body; call outgoing-body.finish",
                 status.as_u16()
             )));
         };
