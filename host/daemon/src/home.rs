@@ -120,8 +120,9 @@ pub fn record_store(data: &Path) {
 pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
     if data.join(STORE).exists() {
         let message = format!(
-            "data directory \"{directory}\" holds a local store; name another --data-dir, and move \
-             the messages with `oncue backup` and `oncue restore`",
+            "data directory \"{directory}\" holds a local store, so it cannot be used \
+             with --store; choose another --data-dir, and move the messages with `oncue backup` \
+             and `oncue restore`",
             directory = data.display()
         );
         return Err(Failure::coded(Code::InvalidConfiguration, message));

@@ -42,8 +42,8 @@ pub(crate) fn bind(
         match error.kind() {
             io::ErrorKind::AddrInUse => {
                 let cure = format!(
-                    "stop the process that is using the address, or choose another address with \
-                     --{setting}"
+                    "stop the program that is using the address, or choose another \
+                     address with --{setting}"
                 );
                 Failure::coded(Code::AddressInUse, format!("{text}; {cure}"))
             }

@@ -53,8 +53,8 @@ fn write_error(is_json: bool, message: &str) {
 )]
 fn exit(is_json: bool) -> ! {
     let message = format!(
-        "exiting because a critical task panicked on thread \"{thread}\"; restart the process and \
-         report this bug [{code}]",
+        "exiting because a critical task panicked on thread \"{thread}\"; restart oncue \
+         and report this bug [{code}]",
         thread = thread_name(),
         code = Code::Internal
     );

@@ -73,8 +73,8 @@ fn url(config: &Config, bound: SocketAddr) -> Result<String, Failure> {
     let Some(text) = config.optional("advertise").filter(|url| *url != "auto") else {
         if bound.ip().is_unspecified() {
             return Err(invalid(format!(
-                "other hosts cannot connect to {bound}; set this host's public URL with \
-                 --advertise {scheme}://NAME:PORT"
+                "other hosts cannot connect to the listen address {bound}; set this \
+                 host's public URL with --advertise {scheme}://NAME:PORT"
             )));
         }
         // Keep the host name as written, because the TLS certificate is issued for that name.

@@ -39,8 +39,8 @@ pub(super) fn check(config: &Config, handle: &Handle) -> Vec<Line> {
 fn name(setting: &str, in_force: &str) -> Option<Line> {
     if setting != in_force {
         let fact = format!(
-            "other queue managers already know this queue manager as \"{in_force}\", so that name \
-             stays in effect"
+            "the setting \"name\" is ignored, because other queue managers already know \
+             this queue manager as \"{in_force}\""
         );
         return Some(Line::warn("name", fact, "correct the setting \"name\""));
     }

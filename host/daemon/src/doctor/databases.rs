@@ -55,9 +55,8 @@ async fn judge(handle: Handle, view: DatabaseView) -> Line {
         return line(name, FindingState::Ok, fact, "");
     }
     let fact = format!("{fact}, {} in doubt", number_of(view.in_doubt, "message"));
-    let cure = "The host checks the inbox table to find out whether these messages were committed. \
-     If they stay in doubt, see \
-                \"oncue alarms\".";
+    let cure = "The host checks the database's inbox table to find out whether the transactions \
+         of these messages were committed. If they stay in doubt, see \"oncue alarms\".";
     line(name, FindingState::Warn, fact, cure)
 }
 
@@ -76,7 +75,7 @@ async fn unusable_grants(handle: &Handle, databases: &[DatabaseView]) -> Vec<Lin
                 Some(view) if view.attributes.admits(&process.name) => continue,
                 Some(_) => (
                     "does not allow that process",
-                    "Add the process to the database's attribute \"processes\".",
+                    "Add the process definition to the database's attribute \"processes\".",
                 ),
             };
             let fact = format!(

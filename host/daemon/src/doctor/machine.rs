@@ -113,8 +113,8 @@ pub(super) fn pool(configured: Option<u64>) -> Line {
         Err(error) => Line::fail(
             "instance pool",
             error.to_string(),
-            "This program cannot run handlers here; check that the processor and the system are \
-             supported.",
+            "oncue cannot run handlers on this machine; check that the processor and the \
+             system are supported.",
         ),
     }
 }

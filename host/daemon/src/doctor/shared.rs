@@ -22,7 +22,7 @@ pub(super) fn start(config: &Config) -> Option<Line> {
         None if config.is_on("volatile") => None,
         None => home::check_local_store(config).err(),
     }?;
-    let cure = "Fix this first, because a host cannot start with these settings.";
+    let cure = "Correct the settings first, because a host cannot start with them.";
     Some(Line::fail("store", failure.message, cure))
 }
 

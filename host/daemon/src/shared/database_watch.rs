@@ -42,7 +42,10 @@ fn watch(database: &Postgres, member: &Weak<Member>) {
                     }
                     member.report_cause(Condition::DatabaseBloat, bloat);
                 }
-                Err(error) => tracing::warn!(%error, "the shared log cannot be vacuumed"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot vacuum the shared store's log table, so \
+                        the database may grow")
+                }
             }
         }
         drop(member);

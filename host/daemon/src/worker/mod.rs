@@ -96,7 +96,10 @@ async fn log_joins(worker: Worker) {
 async fn log_drains(worker: Worker, name: WorkerName) {
     let mut orders = worker.orders();
     while orders.wait_for(|it| it.is_draining).await.is_ok() {
-        tracing::warn!("drained: this worker gets no tasks until \"oncue drain {name} --undo\"");
+        tracing::warn!(
+            "this worker was drained and gets no new tasks; to resume, run \"oncue \
+             drain {name} --undo\""
+        );
         if orders.wait_for(|it| !it.is_draining).await.is_ok() {
             tracing::info!("no longer drained; accepting tasks again");
         }
@@ -116,7 +119,10 @@ impl Parts {
         let (name, keys) = (settings::name(options)?, plugin_keys(config)?);
         let cache = options.cache.clone();
         let cache = cache.ok_or_else(|| {
-            invalid("this user has no home directory; set a cache directory with --cache")
+            invalid(
+                "the worker has no default cache directory, because its user has no home \
+                 directory; set one with --cache",
+            )
         })?;
         let unusable = |error: io::Error| {
             let cache = cache.display();

@@ -61,7 +61,8 @@ impl From<OutOfSync> for io::Error {
             OutOfSync::File(error) => Self::new(io::ErrorKind::Unsupported, error),
             OutOfSync::Database(error) => error,
             OutOfSync::Unconfirmed(host) => Self::other(format!(
-                "host \"{host}\" has not confirmed that a token was revoked"
+                "host \"{host}\" has not confirmed that a token was revoked, so it may \
+                 still accept the token; see \"oncue hosts\""
             )),
         }
     }
