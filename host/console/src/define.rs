@@ -114,8 +114,8 @@ impl Draft {
             let schedule = known
                 .as_ref()
                 .and_then(|view| view.attributes.schedule.as_deref());
-            editor.intro =
-                "The host puts a message at each scheduled time. Clear cron to turn it off.";
+            editor.intro = "The host puts a message at each scheduled time. Leave the cron field \
+                 empty to turn the schedule off.";
             editor.hidden.push(("part", SCHEDULE.to_owned()));
             editor
                 .fields

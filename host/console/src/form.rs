@@ -155,7 +155,9 @@ pub(super) fn confirmed(form: &Form, wanted: &str) -> Result<(), PageError> {
     if form.text("confirm").trim() == wanted {
         return Ok(());
     }
-    let detail = format!("nothing was done: type \"{wanted}\" to confirm");
+    let detail = format!(
+        "nothing was done because the confirmation does not match; type \"{wanted}\" to confirm"
+    );
     Err(Problem::new(Code::InvalidParameter, detail).into())
 }
 

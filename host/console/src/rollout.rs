@@ -57,7 +57,7 @@ pub(super) async fn promote(
     let done = viewer.plugins().promote(&plugin, shown).await;
     let done = done.map(|digest| {
         let digest = format::digest(&digest);
-        format!("Version {digest} of \"{plugin}\" now handles all messages.")
+        format!("Version {digest} of plugin \"{plugin}\" now handles all messages.")
     });
     Ok(back(
         &viewer,

@@ -22,7 +22,8 @@ async fn act(viewer: &Viewer, name: Named, action: CircuitAction) -> PageResult 
     let notice = done.map(|target| {
         if target.is_open() {
             format!(
-                "The next available message will be used to probe \"{target}\".",
+                "The next available message will be used to test whether target \
+                 \"{target}\" has recovered.",
                 target = target.name
             )
         } else {
