@@ -262,14 +262,14 @@ fn other_machines_are_listened_to_with_tokens_and_tls_only() {
             "{complaint}"
         );
     };
-    refused(&[], "no token is required");
+    refused(&[], "does not require a token");
     let required = start_open(&home, &["--auth", "required"])
         .err()
         .expect("refused");
     assert!(required.contains("there is no token"), "{required}");
     let admin = token(&home, &["ops", "--role", "admin"]);
     refused(&[], "tokens would be sent unencrypted");
-    refused(&["--auth", "off"], "no token is required");
+    refused(&["--auth", "off"], "does not require a token");
     let (certificate, key, _) = certificate(home.path(), "host");
     let (certificate, key) = (certificate.display().to_string(), key.display().to_string());
     let host = start_open(&home, &["--tls-cert", &certificate, "--tls-key", &key]);

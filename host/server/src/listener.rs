@@ -36,8 +36,8 @@ const OTHER_PROTOCOL: &[u8] = b"PRI ";
 /// The error for a listen address that other machines could reach without tokens and TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "refusing to listen on {address}, which other machines can reach, because {missing}, or use \
-     127.0.0.1 [invalid-configuration]"
+    "refusing to listen on {address}, which other machines can reach, because {missing}, \
+     or listen on 127.0.0.1 [invalid-configuration]"
 )]
 pub struct AddressRefused {
     address: SocketAddr,
@@ -54,7 +54,7 @@ pub fn check_address(address: SocketAddr, security: &Security) -> Result<(), Add
     }
     let missing = match (security.access.is_enforced(), security.is_secure()) {
         (true, true) => return Ok(()),
-        (false, _) => "no token is required; create one with \"oncue token create\"",
+        (false, _) => "this host does not require a token; create one with \"oncue token create\"",
         (true, false) => {
             "tokens would be sent unencrypted; set tls-cert and tls-key, or set insecure-http \
              if a proxy terminates TLS"
@@ -263,8 +263,8 @@ mod tests {
         check("[::1]:7373", Ok(()));
         check("[::ffff:127.0.0.1]:7373", Ok(()));
         let sentence = "refusing to listen on 0.0.0.0:7373, which other machines can reach, \
-                        because no token is required; create one with \"oncue token create\", \
-                        or use 127.0.0.1";
+             because this host does not require a token; create one with \"oncue token \
+             create\", or listen on 127.0.0.1";
         check("0.0.0.0:7373", Err(sentence));
         check("10.0.0.1:7373", Err("refusing to listen on 10.0.0.1:7373"));
         check("[::]:7373", Err("refusing to listen on [::]:7373"));

@@ -23,7 +23,10 @@ pub(super) fn encode(page: &mut MetricsPage<'_>, view: &ChannelsView) -> fmt::Re
         let channels = view.channels.iter();
         channels.map(move |channel| (channel.name.as_str(), value(channel)))
     };
-    let (help, values) = ("Messages not yet confirmed", each(|it| it.depth));
+    let (help, values) = (
+        "Messages that the receiver has not confirmed",
+        each(|it| it.depth),
+    );
     page.gauges("oncue_channel_waiting_messages", help, "channel", values)?;
     let help = "Age of the oldest message that the receiver has not confirmed";
     let values = each(|it| it.lag.unwrap_or(0)).map(|(name, lag)| (name, seconds(lag)));
@@ -31,9 +34,15 @@ pub(super) fn encode(page: &mut MetricsPage<'_>, view: &ChannelsView) -> fmt::Re
     let help = "Messages in the batch that is awaiting confirmation";
     let values = each(|it| it.in_doubt.map_or(0, |batch| batch.messages));
     page.gauges("oncue_channel_in_doubt_messages", help, "channel", values)?;
-    let (help, values) = ("Confirmed batches", each(|it| it.sent_batches));
+    let (help, values) = (
+        "Batches that the receiver has confirmed",
+        each(|it| it.sent_batches),
+    );
     page.counters("oncue_channel_sent_batches", help, "channel", values)?;
-    let (help, values) = ("Confirmed messages", each(|it| it.sent_messages));
+    let (help, values) = (
+        "Messages that the receiver has confirmed",
+        each(|it| it.sent_messages),
+    );
     page.counters("oncue_channel_sent_messages", help, "channel", values)?;
     let (help, values) = ("Failed send attempts", each(|it| it.failed_tries));
     page.counters("oncue_channel_failures", help, "channel", values)?;

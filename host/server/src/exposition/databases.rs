@@ -50,7 +50,7 @@ const COUNTERS: [MetricSpec; 3] = [
     ),
     (
         "oncue_handler_database_recovered_messages",
-        "Messages settled from the inbox table without a handler call",
+        "Messages completed without a handler call because their transaction had already committed",
         |it| it.recovered,
     ),
 ];

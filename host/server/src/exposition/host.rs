@@ -140,7 +140,7 @@ impl HostPage {
         let name = "oncue_queue_oldest_message_age_seconds";
         let help = "Age of the oldest available message, or 0 if there is none";
         page.gauge(name, help, seconds(age))?;
-        let help = "Get requests that are waiting for a message, without a filter";
+        let help = "Number of unfiltered get requests that are waiting for a message";
         let name = "oncue_queue_open_input_handles";
         page.gauge(name, help, state.waiting_inputs)?;
         let help = "Messages on the dead-letter queue";
@@ -173,7 +173,7 @@ impl HostPage {
             ("oncue_messages_got", "Messages delivered", |m| m.got),
             (
                 "oncue_messages_committed",
-                "Messages completed by a durable unit of work or an ack",
+                "Messages removed by a committed unit of work or an acknowledgement",
                 |m| m.committed,
             ),
             (
@@ -201,20 +201,21 @@ impl HostPage {
         let state = &self.view.state;
         let help = "Triggers that started a task";
         page.counters("oncue_trigger_fired", help, "type", state.fired)?;
-        let help = "Evaluations of the trigger rule that started no task";
+        let help = "Number of times that a queue's trigger conditions were checked and no task \
+             was started";
         let of = |name: &str| state.suppressed.iter().find(|(held, _)| *held == name);
         let counts = ALL_NAMES.map(|name| (name, of(name).map_or(0, |(_, count)| *count)));
         page.counters("oncue_trigger_suppressed", help, "reason", counts)?;
-        let help = "Evaluations of the trigger rule";
+        let help = "Number of times that a queue's trigger conditions were checked";
         page.counter("oncue_trigger_evaluations", help, state.status.asked)?;
         let help = "Queues that have messages but start no task, by reason";
         let held = ALL_NAMES.map(|name| (name, state.held.get(name).copied().unwrap_or(0)));
         page.gauges("oncue_queues_held", help, "reason", held)?;
         let help = "Queues whose trigger has fired and is still being processed";
         page.gauge("oncue_triggers_pending", help, state.pending)?;
-        let help = "Messages that are eligible to fire their queue's trigger";
+        let help = "Messages that count towards their queue's trigger";
         page.gauge("oncue_trigger_messages_counted", help, state.counted)?;
-        let help = "Messages eligible to fire the trigger for which no task is starting yet";
+        let help = "Messages that count towards a trigger but have no task starting for them yet";
         page.gauge("oncue_triggers_owed", help, state.owed)
     }
 
@@ -273,7 +274,11 @@ impl HostPage {
         let (ledger, refused) = (&self.view.state.ledger, &self.view.state.refused);
         let (capacity, reserved) = (ledger.capacity, ledger.reserved);
         let rows = [
-            ("oncue_ledger_slots", "Task slots", capacity.slots),
+            (
+                "oncue_ledger_slots",
+                "Maximum number of concurrent tasks",
+                capacity.slots,
+            ),
             (
                 "oncue_ledger_slots_reserved",
                 "Task slots in use",
@@ -281,7 +286,7 @@ impl HostPage {
             ),
             (
                 "oncue_ledger_memory_bytes",
-                "Memory for tasks",
+                "Total memory that tasks may reserve",
                 capacity.memory,
             ),
             (
@@ -323,14 +328,20 @@ impl HostPage {
         };
         let help = "Running tasks for the queues of a target";
         page.gauges("oncue_target_tasks", help, "target", of(|it| it.running))?;
-        let (name, help) = ("oncue_target_waiting_queues", "Queues waiting for a target");
+        let (name, help) = (
+            "oncue_target_waiting_queues",
+            "Queues waiting to start a task for a target",
+        );
         page.gauges(name, help, "target", of(|it| it.waiting))?;
         let (name, help) = (
             "oncue_target_circuit_open",
             "1 while the target's circuit breaker is open",
         );
         page.gauges(name, help, "target", of(|it| it.is_open().into()))?;
-        let (name, help) = ("oncue_target_outages", "Times the circuit has opened");
+        let (name, help) = (
+            "oncue_target_outages",
+            "Times the target's circuit breaker has opened",
+        );
         page.counters(name, help, "target", of(|it| it.opened))
     }
 

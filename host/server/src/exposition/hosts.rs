@@ -52,13 +52,13 @@ impl Membership {
         let view = &self.view;
         page.gauge(
             "oncue_store_shared",
-            "1 on a shared store",
+            "1 if this host uses a shared store",
             u64::from(view.shared),
         )?;
         let roles = ["owner", "follower", "waiting"].map(|it| (it, u64::from(it == self.role)));
         page.gauges(
             "oncue_host_role",
-            "1 for this host's current role",
+            "1 for this host's current role, 0 for the others",
             "role",
             roles,
         )?;
@@ -79,7 +79,7 @@ impl Membership {
         let hosts = HostRole::ALL.map(|role| (role.as_str(), view.with_role(role).count() as u64));
         page.gauges(
             "oncue_hosts",
-            "Hosts of the store by role, as this host sees them",
+            "Number of hosts that share the store, by role, as seen by this host",
             "role",
             hosts,
         )?;
@@ -92,7 +92,7 @@ impl Membership {
             let found = view.takeovers.iter().find(|it| it.reason == reason);
             (reason, seconds(found.map_or(0, |it| it.time.0)))
         });
-        let help = "Time of the store's last change of owner, by reason; 0 if none";
+        let help = "Unix time of the store's last change of owner, by reason; 0 if none";
         page.gauges(
             "oncue_last_takeover_timestamp_seconds",
             help,

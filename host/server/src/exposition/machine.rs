@@ -49,7 +49,7 @@ impl Machine {
 
     pub(crate) fn encode(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         if let Some(seconds) = self.cpu {
-            let help = "Processor time of this process, user and system";
+            let help = "User and system CPU time used by the oncue program";
             page.counter("process_cpu_seconds", help, seconds)?;
         }
         let bytes = [
@@ -81,7 +81,7 @@ impl Machine {
             }
         }
         if let Some(started) = self.started {
-            let help = "When this process started, in seconds since 1970";
+            let help = "Start time of the oncue program, in seconds since the Unix epoch";
             page.gauge("process_start_time_seconds", help, started)?;
         }
         Ok(())

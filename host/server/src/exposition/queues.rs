@@ -82,7 +82,8 @@ impl Collector for QueuesPage {
 
 impl QueuesPage {
     fn info(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
-        let help = "A queue's process, trigger and reason for starting no task, as labels";
+        let help = "Always 1; the labels give the queue's process definition, trigger settings \
+             and the reason why no task starts";
         page.family("oncue_queue", help, MetricType::Info, |family| {
             for queue in &self.view.queues {
                 let labels: Labels<'_> = &[
@@ -132,12 +133,16 @@ impl QueuesPage {
             ("deferred", "Messages deferred by their handler", |q| {
                 unsigned(q.counts.deferred)
             }),
-            ("group_held", "Messages whose group is busy", |q| {
-                unsigned(q.counts.group_held)
-            }),
-            ("parked", "Parked messages, which need an operator", |q| {
-                unsigned(q.counts.parked)
-            }),
+            (
+                "group_held",
+                "Messages waiting for an earlier message of the same group",
+                |q| unsigned(q.counts.group_held),
+            ),
+            (
+                "parked",
+                "Failed messages that no backout or dead-letter queue could accept",
+                |q| unsigned(q.counts.parked),
+            ),
         ];
         for (state, help, value) in rows {
             let name = format!("oncue_detailed_queue_messages_{state}");
@@ -166,21 +171,23 @@ impl QueuesPage {
         let rows: [MetricSpec; 5] = [
             (
                 "messages_counted",
-                "Messages eligible to fire the trigger",
+                "Messages that count towards the queue's trigger",
                 |q| q.counted,
             ),
             (
                 "triggers_owed",
-                "Messages eligible to fire the trigger for which no task is starting yet",
+                "Messages that count towards a trigger but have no task starting for them yet",
                 |q| q.owed,
             ),
-            ("trigger_pending", "1 while a trigger is in progress", |q| {
-                u64::from(q.pending)
-            }),
+            (
+                "trigger_pending",
+                "1 while the queue's trigger has fired and is still being processed",
+                |q| u64::from(q.pending),
+            ),
             ("tasks", "Running tasks", |q| u64::from(q.running)),
             (
                 "open_input_handles",
-                "Get requests that are waiting for a message, without a filter",
+                "Number of unfiltered get requests that are waiting for a message",
                 |q| u64::from(q.waiting_inputs),
             ),
         ];

@@ -12,13 +12,21 @@ type Family = (&'static str, &'static str, fn(&WorkerView) -> u64);
 
 const GAUGES: [Family; 6] = [
     ("oncue_worker_tasks", "Running tasks", |it| it.running),
-    ("oncue_worker_threads", "Threads for tasks", |it| {
-        it.threads.into()
-    }),
-    ("oncue_worker_slots", "Task slots", |it| it.capacity.slots),
-    ("oncue_worker_memory_bytes", "Memory for tasks", |it| {
-        it.capacity.memory
-    }),
+    (
+        "oncue_worker_threads",
+        "Number of threads that run tasks",
+        |it| it.threads.into(),
+    ),
+    (
+        "oncue_worker_slots",
+        "Maximum number of concurrent tasks",
+        |it| it.capacity.slots,
+    ),
+    (
+        "oncue_worker_memory_bytes",
+        "Total memory that tasks may reserve",
+        |it| it.capacity.memory,
+    ),
     (
         "oncue_worker_memory_reserved_bytes",
         "Memory reserved by tasks",
@@ -26,15 +34,17 @@ const GAUGES: [Family; 6] = [
     ),
     (
         "oncue_worker_troubles",
-        "Problems on a worker: rejected plugins and failing task starts",
+        "Number of problems that a worker reports, such as rejected plugins or failing task starts",
         |it| it.troubles.len() as u64,
     ),
 ];
 
 const COUNTERS: [Family; 2] = [
-    ("oncue_worker_exchanges", "Requests from a worker", |it| {
-        it.exchanges
-    }),
+    (
+        "oncue_worker_exchanges",
+        "Requests that the host has received from a worker",
+        |it| it.exchanges,
+    ),
     (
         "oncue_worker_messages",
         "Handler calls that a worker has reported",

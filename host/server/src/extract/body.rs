@@ -221,7 +221,7 @@ fn next_part(
             Poll::Ready(part) => Poll::Ready(part.transpose().map_err(|_ended| {
                 Problem::new(
                     Code::InvalidParameter,
-                    "the body ended before its declared length",
+                    "the body ended before its declared length; send the request again",
                 )
             })),
             Poll::Pending => {

@@ -76,7 +76,8 @@ impl Front {
                     if attempts.doubt.is_some() && lacks_lease(&response) =>
                 {
                     return Err(unknown(
-                        "the response was lost, and the message's lease has since ended",
+                        "the response of the store's owner was lost, and the message's \
+                         lease has since ended",
                     ));
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {

@@ -81,7 +81,11 @@ impl Front {
             match self.find_successor(None, &term.drained_hosts()).await {
                 Ok(to) if should_leave() && term.name_successor(&to) => return to,
                 Err(why) if why != logged => {
-                    let state = if is_drained() { "drained" } else { "unfit" };
+                    let state = if is_drained() {
+                        "drained"
+                    } else {
+                        "unfit to be the owner"
+                    };
                     tracing::warn!("this host is {state} but cannot hand over the store: {why}");
                     logged = why;
                 }
@@ -190,7 +194,8 @@ impl Front {
                 Ok((from, owner))
             }
             Some(owner) => Err(refused(&format!(
-                "host \"{successor}\" did not take over, and \"{owner}\" owns the store"
+                "host \"{successor}\" did not take over, and \"{owner}\" owns the store; \
+                 see \"oncue hosts\""
             ))),
             None => {
                 let why = self.trouble.lock().clone();

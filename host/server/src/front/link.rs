@@ -120,8 +120,8 @@ impl Links {
         link.state.greeting = greeting
             .and_then(|greeting| self.secret.read_greeting(&challenge, greeting))
             .ok_or(
-                "a different process responds at that address; if this persists, correct the \
-                 host's advertise setting",
+                "a program other than the expected host responds at that address; if this \
+                 persists, correct the host's advertise setting",
             )?;
         link.answered = Instant::now();
         self.peer_requires_tokens

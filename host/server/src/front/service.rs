@@ -251,7 +251,10 @@ impl Front {
                 Some(_) => "the database",
                 None => "an owner of the store",
             };
-            let detail = format!("this host cannot reach {missing}; nothing was done");
+            let detail = format!(
+                "this host cannot reach {missing}; nothing was done, so try \
+                 again, and see \"oncue hosts\""
+            );
             problem = Problem::new(Code::StoreMoved, detail);
         }
         let Parts { uri, headers, .. } = &request.parts;

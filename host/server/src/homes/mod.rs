@@ -182,7 +182,8 @@ pub(crate) async fn explain(
     let home = &home.manager;
     let silent = |_late| {
         Err(format!(
-            "queue \"{queue}\": its home queue manager \"{home}\" does not respond",
+            "queue \"{queue}\": its home queue manager \"{home}\" does not respond; check \
+             that it is running and reachable",
             queue = own.queue
         ))
     };

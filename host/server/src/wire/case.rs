@@ -421,7 +421,9 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
         ));
     }
     if unit.messages.is_empty() {
-        notes.push("the handler had not received a message".to_owned());
+        notes.push(
+            "the test case has no message, because the handler had not received one".to_owned(),
+        );
     }
     if unit.masked {
         notes.push("secrets are masked: each is replaced by [secret NAME]".to_owned());

@@ -65,8 +65,10 @@ pub(crate) fn read(raw: &Raw) -> Result<(LeaseSettlement, Origins), Vec<Fault>> 
         }
     }
     if matches!(raw, Raw::Table(_)) && !(1..=MAX_SETTLED).contains(&count) {
-        let problem =
-            format!("has {count} leases; give 1 to {MAX_SETTLED} in ack, return and reject");
+        let problem = format!(
+            "has {count} leases; give 1 to {MAX_SETTLED} in total across the lists ack, \
+             return and reject"
+        );
         faults.add("body", problem);
     }
     faults.finish((request, origins))

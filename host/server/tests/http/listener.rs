@@ -234,7 +234,7 @@ async fn another_machines_reach_is_refused() {
         std::future::pending(),
     );
     let error = refused.await.expect_err("refused").to_string();
-    assert!(error.contains("no token is required"), "{error}");
+    assert!(error.contains("does not require a token"), "{error}");
 }
 
 #[tokio::test]
