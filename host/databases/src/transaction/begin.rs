@@ -117,6 +117,7 @@ impl OpenTransaction {
             [] => Vec::new(),
             [_] if claimed.is_some_and(|it| it.affected == 1) => Vec::new(),
             [_] => {
+                let connection = self.lease.connection()?;
                 inbox::claim(connection, &inbox.table, keys, retention)?;
                 let results = connection.run(host_timeout(&attributes)).await?;
                 inbox::completed(keys, results.last())?
