@@ -316,7 +316,7 @@ codes! {
 /// The error for a code that this version does not know. A client should fall back on the HTTP
 /// status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this version does not know the error code; update oncue")]
+#[error("this version of oncue does not recognize the error code; upgrade oncue")]
 pub struct UnknownCode;
 
 impl FromStr for Code {

@@ -84,7 +84,9 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
         .decode_utf8()
         .map(Cow::into_owned)
         .map_err(|_bytes| {
-            "is not UTF-8; percent-encode other bytes as % and two hex digits".to_owned()
+            "is not UTF-8; encode the text as UTF-8, and write each non-ASCII byte as % and two \
+             hex digits"
+                .to_owned()
         })
 }
 

@@ -274,18 +274,19 @@ impl HomeChange<'_> {
                 messages = number_of(self.depth, "message")
             ),
             (None, Some(after)) if self.could_move => format!(
-                "is \"{own}\", and \"{after}\" would forward the queue's messages back here; leave \
-                 it unchanged, or use \"oncue queue move {queue} --to {after}\""
+                "cannot change from \"{own}\" to \"{after}\", because \"{after}\" would forward \
+                 the queue's messages back here; leave it unchanged, or use \"oncue queue move \
+                 {queue} --to {after}\""
             ),
             (Some(before), None) if self.is_connected => format!(
-                "is currently \"{before}\", and the messages that are stored there would be left \
-                 behind; leave it unchanged, \
-                 or run \"oncue queue move {queue} --to {own}\" there"
+                "cannot change, because the messages stored on queue manager \"{before}\" would \
+                 be left behind; to move them, run \"oncue queue move {queue} --to {own}\" on \
+                 \"{before}\""
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
-                "is \"{before}\", and new puts would overtake earlier messages that are still on \
-                 their way to that queue manager; try again after those messages are delivered, \
-                 while no handler that can put to this queue is running"
+                "cannot change yet, because new puts would overtake earlier messages that are \
+                 still on their way to queue manager \"{before}\"; try again after those \
+                 messages are delivered, while no handler that can put to this queue is running"
             ),
             _ => return None,
         })

@@ -88,8 +88,8 @@ alarms! {
          it";
     /// An exchange or a binding that a plugin's manifest lists is not in effect.
     BindingMissing = "binding-missing",
-        "define the exchange and list plugin {name} in its subscribers, or add the missing binding \
-         yourself";
+        "define the exchange and add plugin {name} to the exchange's subscribers attribute, or \
+         add the missing binding yourself";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
         "free disk space or inodes (for a shared store, also on the database server); after a disk \
@@ -145,7 +145,7 @@ alarms! {
     /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
         "choose which queue manager should store the queue, then run oncue queue move {name} \
-         --force with that destination on every manager, starting with the chosen one";
+         --force with that destination on every queue manager, starting with the chosen one";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when the database \
@@ -174,7 +174,7 @@ alarms! {
          this alarm clears after an hour";
     /// A host cannot exchange plugin files or tokens with the others.
     FilesUnshared = "files-unshared",
-        "fix the file or the disk on that host; its log lists the causes";
+        "read that host's log to find the cause, then fix the file or the disk that the log names";
     /// A host has a problem that would keep it from serving properly if it took over the shared
     /// store.
     HostUnfit = "host-unfit",
@@ -189,8 +189,9 @@ alarms! {
         "stop the old primary, or make it a standby";
     /// PostgreSQL's vacuum cannot reclaim the space of deleted rows in a shared store's database.
     DatabaseBloat = "database-bloat",
-        "find the oldest xmin in pg_stat_activity or pg_replication_slots, and end that \
-         transaction or drop that slot; also check that the hosts' database user owns the tables";
+        "find what blocks vacuum (the oldest xmin in pg_stat_activity or pg_replication_slots), \
+         and end that transaction or drop that slot; also check that the hosts' database user \
+         owns the tables";
     /// A database that handlers use cannot be reached, or cannot begin a transaction.
     HandlerDatabaseDown = "handler-database-down",
         "check the database, the network and the database definition (oncue doctor); waiting \
@@ -211,8 +212,8 @@ alarms! {
     /// A declared queue has dropped a message within the last hour, although no client asked for
     /// that.
     MessagesDropped = "messages-dropped",
-        "declare and bind the dead-letter exchange of queue {name}, or drain its token's private \
-         queues; this alarm clears an hour after the last drop";
+        "declare and bind the dead-letter exchange of queue {name}, or drain the private queues \
+         of the token that owns it; this alarm clears an hour after the last dropped message";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.

@@ -293,7 +293,10 @@ impl<'de> Visitor<'de> for ValueVisitor {
         let mut table = FieldTable::default();
         while let Some((name, value)) = from.next_entry::<String, FieldValue>()? {
             if name.len() > MAX_SHORT {
-                let text = format!("a name has {} bytes; use at most {MAX_SHORT}", name.len());
+                let text = format!(
+                    "a field name has {} bytes; use at most {MAX_SHORT}",
+                    name.len()
+                );
                 return Err(A::Error::custom(text));
             }
             table.0.insert(name, value);

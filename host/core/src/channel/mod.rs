@@ -250,8 +250,8 @@ impl Progress {
         };
         let lost = match there < here {
             true => format!(
-                "the receiver may have lost batches {first_lost} to {here} (everything sent after \
-                 the time that \"oncue channel list\" shows there), and ",
+                "the receiver may have lost batches {first_lost} to {here} (everything sent \
+                 after the time that \"oncue channel list\" shows on the receiver), and ",
                 first_lost = there + 1
             ),
             false => String::new(),

@@ -88,8 +88,8 @@ impl ChannelAttributes {
         if secret.starts_with("oncue_") || (!secret.is_empty() && PluginName::new(secret).is_err())
         {
             // Do not echo the value, because it may be the token itself.
-            let message = "is not a valid secret name, or is the token itself; give the name of a \
-                secret that holds the token";
+            let message = "must be the name of a secret, not the token itself; store the token \
+                 in a secret, and give that secret's name";
             faults.push(Fault::new("token-secret", message));
         }
         faults

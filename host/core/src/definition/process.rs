@@ -228,13 +228,14 @@ impl ProcessAttributes {
                 format_millis(self.task_deadline),
             );
             let message = format!(
-                "is {deadline}, more than task-deadline {task}; lower it or raise task-deadline"
+                "is {deadline}, but must not exceed task-deadline ({task}); lower it or raise \
+                 task-deadline"
             );
             faults.push(Fault::new("deadline", message));
         }
         if self.is_host_only() && self.runs_on.iter().any(|label| label.as_str() == WORKER) {
-            let message = "requires both labels host and worker, but no machine has both; leave it \
-                empty to run on any machine";
+            let message = "requires both the labels \"host\" and \"worker\", but no machine has \
+                 both; leave it empty to run on any machine";
             faults.push(Fault::new("runs-on", message));
         }
         if let Some(database) = &self.grants.database
@@ -255,8 +256,8 @@ impl ProcessAttributes {
         let mut warnings = Vec::new();
         if self.fuel < LOW_FUEL {
             let message = format!(
-                "is {}, below {}: interpreted languages may not finish one message; raise the \
-                 limit if tasks fail with out-of-fuel",
+                "is {}, and with less than {} a handler in an interpreted language may not \
+                 finish one message; raise the limit if tasks fail with out-of-fuel",
                 format_count(self.fuel),
                 format_count(LOW_FUEL)
             );
@@ -264,8 +265,9 @@ impl ProcessAttributes {
         }
         if self.memory < LOW_MEMORY {
             let message = format!(
-                "is {}, below {}: components with a large stack or a garbage collector may not \
-                 start; raise the limit if tasks fail with start-failed or over-memory",
+                "is {}, and with less than {} components with a large stack or a garbage \
+                 collector may not start; raise the limit if tasks fail with start-failed or \
+                 over-memory",
                 format_bytes(self.memory),
                 format_bytes(LOW_MEMORY)
             );

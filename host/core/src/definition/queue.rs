@@ -181,8 +181,10 @@ impl QueueAttributes {
         ] {
             if initial > max {
                 let (initial, max) = (format_millis(initial), format_millis(max));
-                let message =
-                    format!("is {initial}, above {name}.max {max}; lower it or raise max");
+                let message = format!(
+                    "is {initial}, but must not exceed {name}.max ({max}); lower it or raise \
+                     {name}.max"
+                );
                 faults.push(Fault::new(&format!("{name}.initial"), message));
             }
         }
@@ -216,7 +218,8 @@ impl QueueAttributes {
         }
         if self.target.pause > self.target.max_pause {
             let message = format!(
-                "is {pause}, above target.max-pause {max_pause}; lower it or raise max-pause",
+                "is {pause}, but must not exceed target.max-pause ({max_pause}); lower it or \
+                 raise target.max-pause",
                 pause = format_millis(self.target.pause),
                 max_pause = format_millis(self.target.max_pause)
             );

@@ -349,8 +349,10 @@ fn rules_between_attributes_name_both() {
                 "backout-queue": "orders"}"#
         ),
         [
-            "\"backoff.initial\" is 2m, above backoff.max 1m; lower it or raise max",
-            "\"retry.initial\" is 1h, above retry.max 10s; lower it or raise max",
+            "\"backoff.initial\" is 2m, but must not exceed backoff.max (1m); lower it or raise \
+             backoff.max",
+            "\"retry.initial\" is 1h, but must not exceed retry.max (10s); lower it or raise \
+             retry.max",
             "\"trigger-depth\" is 11, which the queue can never reach with max-depth 10; lower it \
              or raise max-depth",
             "\"backout-queue\" is \"orders\", the queue itself; name another queue, or use \"\" \
@@ -386,7 +388,10 @@ fn rules_between_attributes_name_both() {
     let texts: Vec<String> = task.check().iter().map(ToString::to_string).collect();
     assert_eq!(
         texts,
-        ["\"deadline\" is 10m, more than task-deadline 5m; lower it or raise task-deadline"]
+        [
+            "\"deadline\" is 10m, but must not exceed task-deadline (5m); lower it or raise \
+             task-deadline"
+        ]
     );
 }
 

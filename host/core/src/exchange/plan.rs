@@ -44,7 +44,7 @@ pub enum RoutingError {
         current: String,
         wanted: String,
     },
-    #[error("exchange \"{0}\" is in use by {1} of its bindings; remove the bindings first")]
+    #[error("exchange \"{0}\" is in use (bindings: {1}); remove its bindings before you delete it")]
     InUse(ExchangeName, usize),
     #[error("the binding's key has {0} bytes; use at most {MAX_KEY_LENGTH}")]
     KeyTooLong(usize),

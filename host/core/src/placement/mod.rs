@@ -155,7 +155,10 @@ impl fmt::Display for Unfit<'_> {
             Self::TooSmall(Shortage::Slots { .. }) => f.write_str("has no task slots"),
             Self::TooSmall(Shortage::Fuel { wanted, free }) => {
                 let (wanted, all) = (format_count(wanted), format_count(free));
-                write!(f, "has only {all} of fuel, and a task needs {wanted}")
+                write!(
+                    f,
+                    "has only {all} of fuel (CPU budget), and a task needs {wanted}"
+                )
             }
             Self::TooSmall(
                 Shortage::Memory { wanted, free } | Shortage::Headroom { wanted, free },
@@ -163,9 +166,9 @@ impl fmt::Display for Unfit<'_> {
                 let (wanted, all) = (format_bytes(wanted), format_bytes(free));
                 write!(f, "has only {all} of memory, and a task needs {wanted}")
             }
-            Self::TooOld => f.write_str(
-                "runs a version of oncue that lacks a feature that this process needs; upgrade it",
-            ),
+            Self::TooOld => {
+                f.write_str("needs a newer version of oncue to run this process definition")
+            }
             Self::Drained => f.write_str("is drained"),
             Self::Leaving => f.write_str("is stopping"),
             Self::Refused(why) => write!(f, "could not load the component ({why})"),

@@ -318,7 +318,7 @@ fn pace(facts: &Facts<'_>, now: Timestamp) -> [Condition; 2] {
         |backoff| {
             let again = format_duration(backoff.until.since(now));
             format!(
-                "{} in a row without progress; next attempt in {again}",
+                "tasks in a row without progress: {}; next attempt in {again}",
                 backoff.failures
             )
         },

@@ -347,7 +347,7 @@ fn a_process_past_the_capacity_is_refused_with_the_numbers() {
     );
     let refused = rig.update(big).unwrap_err();
     assert!(
-        refused.contains("needs 2 T of fuel, but only 1 T is free"),
+        refused.contains("needs 2 T of fuel (CPU budget), but only 1 T is free"),
         "{refused}"
     );
     assert!(refused.ends_with("[over-capacity]"), "{refused}");

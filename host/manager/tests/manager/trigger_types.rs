@@ -126,8 +126,8 @@ fn a_task_that_traps_before_its_first_get_is_owed_and_retried_with_growing_delay
         let explained = rig.explain("echo");
         assert_eq!(explained.reason, Some("backing-off"));
         let said = match failures {
-            1 => "after a task without progress".to_owned(),
-            _ => format!("after {failures} tasks without progress"),
+            1 => "because the last task made no progress".to_owned(),
+            _ => format!("because {failures} tasks in a row made no progress"),
         };
         assert!(explained.sentence.contains(&said), "{}", explained.sentence);
         let next = explained.next_check.expect("it is looked at again");

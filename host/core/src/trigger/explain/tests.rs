@@ -72,7 +72,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
             })
         },
         "not-backing-off",
-        "2 in a row without progress; next attempt in 150ms",
+        "tasks in a row without progress: 2; next attempt in 150ms",
     );
     check(
         first,

@@ -47,14 +47,21 @@ fn fmt_consumer(f: &mut fmt::Formatter<'_>, waiting: u32, leases: u64) -> fmt::R
     )
 }
 
+fn fmt_no_worker(f: &mut fmt::Formatter<'_>, why: &str) -> fmt::Result {
+    write!(
+        f,
+        "no machine can run a task, because {why} (see \"oncue workers\")"
+    )
+}
+
 impl HoldReason {
     fn fmt_home(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::HomeElsewhere(home) => write!(f, "its home is queue manager \"{home}\""),
             Self::Moving => f.write_str("the queue is being moved to another queue manager"),
             _ => f.write_str(
-                "the queue's handler has a grant for a queue that is being moved to another queue \
-                 manager",
+                "the queue's handler may use another queue that is being moved to another queue \
+                 manager; tasks resume after the move",
             ),
         }
     }
@@ -139,7 +146,8 @@ impl HoldReason {
             ),
             Self::InsufficientFuel { wanted, free } => write!(
                 f,
-                "insufficient resources: a task needs {needed} of fuel, but only {free} is free",
+                "insufficient resources: a task needs {needed} of fuel (CPU budget), but only \
+                 {free} is free",
                 needed = shown_fuel(*wanted),
                 free = shown_fuel(*free)
             ),
@@ -158,13 +166,10 @@ impl HoldReason {
                 f,
                 "the component \"{name}\" is missing; put it into the plugins directory"
             ),
-            Self::ComponentCompiling(name) => {
-                write!(
-                    f,
-                    "the component \"{name}\" is being read and compiled; tasks start when it is \
-                     ready"
-                )
-            }
+            Self::ComponentCompiling(name) => write!(
+                f,
+                "the component \"{name}\" is being read and compiled; tasks start when it is ready"
+            ),
             Self::ComponentQuarantined(why) => {
                 write!(f, "the component is quarantined: {why}")
             }
@@ -221,7 +226,7 @@ impl fmt::Display for HoldReason {
             | Self::DatabaseBusy(_)
             | Self::DatabaseUnavailable(_)
             | Self::StartFailed(_) => self.fmt_start(f),
-            Self::NoWorker(why) => write!(f, "no machine can run a task: {why}; see oncue workers"),
+            Self::NoWorker(why) => fmt_no_worker(f, why),
             Self::NoChannel => f.write_str("no channel uses this transmission queue; define one"),
             Self::ChannelStopped(text) | Self::ChannelRetrying(text) => f.write_str(text),
             Self::HomeElsewhere(_) | Self::Moving | Self::UsesMovingQueue => self.fmt_home(f),
@@ -232,8 +237,8 @@ impl fmt::Display for HoldReason {
                 f.write_str("an operator turned the trigger off; turn it on to start tasks")
             }
             Self::TriggerOffByDepth => f.write_str(
-                "the depth trigger fired and turned itself off; it turns on again when its task \
-                 ends or an operator enables it",
+                "the depth trigger fired and turned itself off; the trigger turns on again when \
+                 its task ends or an operator enables it",
             ),
             Self::TriggerTypeNone => f.write_str(
                 "the trigger type is none, so messages wait for an application to get them",
@@ -247,11 +252,11 @@ impl fmt::Display for HoldReason {
                 write!(f, "{tasks} {are} running, max-tasks is {max}")
             }
             Self::BackingOff { failures: 1 } => {
-                f.write_str("backing off after a task without progress or a failed start")
+                f.write_str("backing off, because the last task made no progress or did not start")
             }
             Self::BackingOff { failures } => write!(
                 f,
-                "backing off after {failures} tasks without progress or failed starts in a row"
+                "backing off, because {failures} tasks in a row made no progress or did not start"
             ),
             Self::WaitingForDepth { counted, depth } => {
                 let messages = messages(*counted);

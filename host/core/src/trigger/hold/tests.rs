@@ -131,7 +131,7 @@ fn the_sentence_of_a_hold_for_memory() {
             wanted: 10_000_000_000,
             free: 1_234_567,
         },
-        "insufficient resources: a task needs 10 G of fuel, but only 1234 K is free",
+        "insufficient resources: a task needs 10 G of fuel (CPU budget), but only 1234 K is free",
     );
     check(
         HoldReason::NoTaskSlot { slots: 4 },

@@ -21,7 +21,7 @@ fn amqp_waits_for_an_older_worker_and_then_gives_it_no_tasks() {
     worker.change(&mut rig, |it| it.offer.attributes_revision = 1);
     rig.put_all(publish()).unwrap();
     assert_eq!(worker.tasks(), 0);
-    explains(&mut rig, "upgrade it");
+    explains(&mut rig, "needs a newer version of oncue");
 
     worker.change(&mut rig, |it| it.offer.attributes_revision = 2);
     worker.load(&mut rig);
