@@ -81,8 +81,8 @@ pub enum CommitError {
     /// The task that submitted the unit of work no longer holds one of the messages that the unit
     /// removes or updates.
     #[error(
-        "the messages of this unit of work were released or removed before it could commit \
-         [state-conflict]"
+        "this unit of work was not committed, because its messages were released or removed in \
+         the meantime [state-conflict]"
     )]
     Fenced,
     /// The queue cannot be deleted because it still has messages.

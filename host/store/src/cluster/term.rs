@@ -118,7 +118,8 @@ impl Term {
             }
             Err(error) => {
                 let number = entry.position.number;
-                tracing::warn!(%error, entry = number, "the outcome of a commit is unknown");
+                tracing::warn!(%error, entry = number, "the outcome of a commit is unknown, \
+                     because the database did not confirm it");
                 let kind = error.kind();
                 self.doubt = Some(InDoubtAppend {
                     position: entry.position,
@@ -149,7 +150,8 @@ impl Term {
         self.finish("this host has released the store");
         let successor = self.member.host_state.lock().successor.take();
         if let Err(error) = connection.release(self.epoch, successor.as_deref()) {
-            tracing::warn!(%error, "could not release the store's lease; it will expire");
+            tracing::warn!(%error, "could not release the store's lease; another host can take \
+                 over when the lease expires");
         }
     }
 

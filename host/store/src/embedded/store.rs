@@ -246,7 +246,7 @@ impl Store for EmbeddedStore {
             None => Ok(None),
         });
         oldest.unwrap_or_else(|error| {
-            tracing::warn!(%error, "the oldest message cannot be read");
+            tracing::warn!(%error, "could not read a queue's oldest message to determine its age");
             None
         })
     }
@@ -377,7 +377,8 @@ impl Store for EmbeddedStore {
                 Ok(()) => {}
                 Err(fault @ WriteFault::Sync(_)) => self.shared.stop_permanently(&fault),
                 Err(error) => {
-                    tracing::warn!(%error, "could not record the clean shutdown")
+                    tracing::warn!(%error, "could not record in the store that the host shut \
+                         down cleanly")
                 }
             }
         }

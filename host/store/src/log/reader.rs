@@ -177,7 +177,7 @@ impl Reader {
             ));
         } else if has_high_water && self.is_torn(bytes, at) {
             self.findings.remarks.push(format!(
-                "the log's last batch was only partly written and is dropped {place}"
+                "the log's last batch was only partly written {place} and is dropped"
             ));
         } else {
             self.lose(format!("the log's last batch is damaged {place}"));

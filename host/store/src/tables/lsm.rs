@@ -246,7 +246,11 @@ impl Rows for LsmTables {
 impl Tables for LsmTables {
     fn ingest(&self, space: Space, rows: &[(Slice, Option<Slice>)]) -> io::Result<()> {
         if self.0.tree(space).rows.l0_run_count() >= UNMERGED_MAX {
-            let why = format!("the tables of \"{}\" must be compacted first", space.name());
+            let why = format!(
+                "keyspace \"{}\" has too many table files, and must be compacted \
+                 before more can be written",
+                space.name()
+            );
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
         }
         let _ingesting = self.0.tree(space).ingesting.lock();

@@ -208,7 +208,8 @@ impl Committer {
         let Err(error) = finished else {
             return Some(prepared);
         };
-        tracing::error!(%error, "could not prepare a batch of commits");
+        tracing::error!(%error, "could not prepare a batch of commits for writing; the batch is \
+             refused");
         index.unmark(batch);
         drop(index);
         self.shared.refuse_uncommitted(&prepared.tracked);

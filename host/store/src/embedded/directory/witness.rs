@@ -48,9 +48,9 @@ impl Witness {
         let known = HighWater::decode(&bytes, engine.salt());
         if known.is_none() && !bytes.is_empty() {
             remarks.push(format!(
-                "\"{file}\" is damaged or describes another store, which is normal after a \
-                 restore; until a host rewrites this file, oncue cannot detect whether the store \
-                 was replaced by an older copy",
+                "\"{file}\" is damaged or belongs to another store (the latter is normal after a \
+                 restore); until a host rewrites this file, oncue cannot detect whether the \
+                 store was replaced by an older copy",
                 file = path.display()
             ));
         }

@@ -75,7 +75,8 @@ pub(super) fn upgrade(
     fail_point::abort_at(fail_point::UPGRADE_ABORT);
     let (engine, meta) = open_checked(dir, options, &kept).inspect_err(|_| {
         if let Err(fault) = kept.put_back() {
-            tracing::error!(%fault, "could not restore the original journals (*.kept)");
+            tracing::error!(%fault, "the store's upgrade failed, and the original journal files \
+                 (*.kept) could not be put back");
         }
     })?;
     kept.forget().map_err(disk)?;

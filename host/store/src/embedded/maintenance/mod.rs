@@ -147,9 +147,11 @@ impl StoreState {
             .dir
             .free_bytes()
             .map_or(u64::MAX, |free| free - free / 4);
-        let flushed = self.attempt(engine, "could not flush the log to the tables", || {
-            engine.flush(extent, room)
-        });
+        let flushed = self.attempt(
+            engine,
+            "could not flush the write-ahead log to the store's table files",
+            || engine.flush(extent, room),
+        );
         self.maintenance.change(|it| {
             it.flush_failed = flushed.is_none();
             if !it.flush_failed && engine.layers.lock().full() >= LAYERS_TO_WAIT {

@@ -103,7 +103,11 @@ pub(crate) fn replay(
             begin_log(dir, tables.as_ref(), options)?
         }
         None => {
-            losses.push("\"tables/meta\" has lost its position in the log".to_owned());
+            losses.push(
+                "\"tables/meta\" no longer records how much of the log has been flushed \
+                 to the tables"
+                    .to_owned(),
+            );
             let Anchor { salt, start } = Anchor::recover(dir.disk.as_ref()).map_err(disk)?;
             FlushRow {
                 salt: salt.unwrap_or_else(|| random_u32(options)),

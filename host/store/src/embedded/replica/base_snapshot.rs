@@ -73,7 +73,8 @@ impl BaseSnapshotWriter {
         if let Err(error) = self.shorten_log()
             && is_running(&self.shared)
         {
-            tracing::warn!(%error, "could not prune the shared log, so it keeps growing");
+            tracing::warn!(%error, "could not delete old entries of the shared log, so the log \
+                 keeps growing in the database");
             self.steps_to_skip = STEPS_AFTER_FAILURE;
         }
     }

@@ -191,7 +191,7 @@ impl LocalCopy {
             && engine.end().number < base.position.number
             && base.bytes < engine.disk_used()
         {
-            self.discard("this host's disk is full, and a fresh copy would be smaller");
+            self.discard("this host's disk is full, and a rebuilt copy would need less space");
         }
         maintained
     }

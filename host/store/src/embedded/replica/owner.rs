@@ -41,7 +41,7 @@ impl EmbeddedStore {
                 Err(dir.beyond_repair(what))
             }
             Err(error) => {
-                tracing::warn!(%error, "this host could not start as the store's owner");
+                tracing::warn!(%error, "this host could not take over the shared store");
                 if matches!(error, StoreError::Corrupt(_)) {
                     distrust_copy(&dir, &log);
                 }
@@ -125,7 +125,8 @@ fn new_copy_may_help(log: &SharedLog, damage: &str) -> bool {
 fn distrust_copy(dir: &DataDir, log: &SharedLog) {
     log.member.host_state.lock().distrusts_copy = true;
     if let Err(error) = dir.set(Marker::Rebuilding) {
-        tracing::warn!(%error, "could not mark this host's copy for rebuilding");
+        tracing::warn!(%error, "could not record on disk that this host's copy of the store must \
+             be rebuilt");
     }
 }
 

@@ -140,7 +140,8 @@ fn last_accepted_loss(dir: &DataDir) -> io::Result<Option<Timestamp>> {
 pub(crate) fn flush_before_closing(dir: &DataDir, engine: &Engine) {
     let room = dir.free_bytes().map_or(u64::MAX, |free| free / 2);
     if let Err(error) = engine.flush(Extent::All, room) {
-        tracing::warn!(%error, "could not write the newest entries to this host's copy");
+        tracing::warn!(%error, "could not write the newest log entries to this host's copy of \
+             the store");
     }
 }
 

@@ -61,7 +61,8 @@ impl BackupSnapshot {
                 total += &counts;
             } else if counts.depth() > 0 {
                 return Err(StoreError::Unavailable(format!(
-                    "the definition of queue \"{name}\" is lost; define it before a backup"
+                    "the definition of queue \"{name}\" is lost; define the queue again, then \
+                     repeat the backup"
                 )));
             }
         }
