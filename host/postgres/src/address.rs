@@ -338,7 +338,10 @@ fn server(
         )));
     }
     if host.starts_with('@') {
-        return Err(invalid("names an abstract socket, which is not supported"));
+        return Err(invalid(
+            "names an abstract socket (a host that starts with @), which is not \
+             supported; use a host name or the directory of a Unix socket",
+        ));
     }
     config.host(host).port(port);
     let is_socket = matches!(config.get_hosts(), [Host::Unix(_)]);
@@ -358,8 +361,8 @@ fn schema_name(name: String) -> io::Result<String> {
     {
         true => Ok(name),
         false => Err(invalid(format!(
-            "has the invalid schema {name:?}; use up to {NAME_BYTES_MAX} of a-z, 0-9 and _, not \
-             starting with pg_"
+            "has the invalid schema {name:?}; use up to {NAME_BYTES_MAX} characters (a-z, 0-9 \
+             and _), and do not start the name with pg_"
         ))),
     }
 }

@@ -161,8 +161,8 @@ fn vacuum(row: &Row, usage: &Usage) -> Found {
         ),
         (true, age @ SNAPSHOT_AGE_MAX..) => (
             format!(
-                "a snapshot has been open for {age} transactions, so vacuum cannot free space and \
-                 the database grows"
+                "a transaction or replication slot holds a snapshot that is {age} transactions \
+                 old, so vacuum cannot free space and the database grows"
             ),
             Some(END_SNAPSHOT),
         ),
@@ -173,7 +173,9 @@ fn vacuum(row: &Row, usage: &Usage) -> Found {
 fn log(row: &Row) -> Found {
     match row.get("logs_values") {
         true => (
-            "statements are logged with their values, which contain whole messages".to_owned(),
+            "statements are logged with their values, so the database server's log contains \
+             whole messages"
+                .to_owned(),
             Some("ALTER ROLE user SET log_parameter_max_length = 0"),
         ),
         false => (

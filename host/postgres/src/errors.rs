@@ -9,8 +9,9 @@ use oncue_store::cluster::Rejected;
 use tokio_postgres::error::{DbError, Severity, SqlState};
 use tokio_rustls::rustls;
 
-pub(crate) const POOLER: &str = "this host is connected to a connection pooler, which would lose \
-    the session's timeouts; use the PostgreSQL server's own port in --store";
+pub(crate) const POOLER: &str = "this host is connected to a connection pooler, which does not \
+     preserve the session timeouts that oncue needs; use the PostgreSQL server's own port in \
+     --store";
 
 /// Creates an error that retrying cannot fix, and that needs an operator's action.
 pub(crate) fn unsupported(what: impl Into<String>) -> io::Error {
@@ -109,7 +110,7 @@ fn of_server(error: &DbError) -> io::Error {
         ),
         SqlState::UNDEFINED_TABLE => (
             ErrorKind::Other,
-            "the store's tables are missing; restore them",
+            "the store's tables are missing; restore them from a backup",
         ),
         _ => return io::Error::other(message),
     };

@@ -218,8 +218,8 @@ fn find_roots(mode: Mode, file: Option<&str>, home: Option<PathBuf>) -> io::Resu
     if let Some(list) = default("root.crl") {
         return Err(invalid(format!(
             "asks for certificate verification, but oncue cannot check the revocation list \
-             \"{path}\", which other PostgreSQL clients would apply; run the host as a user who \
-             does not have that file",
+             \"{path}\", which other PostgreSQL clients would apply; run the host as an \
+             operating system user whose home directory does not contain that file",
             path = list.display()
         )));
     }

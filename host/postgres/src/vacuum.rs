@@ -44,8 +44,8 @@ impl Usage {
     pub(crate) fn bloat(&self) -> Option<String> {
         (self.dead > self.live.max(BLOAT_BYTES)).then(|| {
             format!(
-                "vacuum has not reclaimed about {deleted} MiB of deleted rows ({live} MiB are in \
-                 use)",
+                "vacuum has not reclaimed about {deleted} MiB of deleted rows (live rows take \
+                 {live} MiB)",
                 deleted = self.dead >> 20,
                 live = self.live >> 20
             )

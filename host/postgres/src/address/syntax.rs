@@ -66,7 +66,11 @@ impl Parameters {
             return Ok(None);
         };
         let number = value.trim().parse::<i32>();
-        let number = number.map_err(|_| invalid(format!("has a {key} that is not an integer")))?;
+        let number = number.map_err(|_| {
+            invalid(format!(
+                "sets {key} to a value that is not an integer; use a whole number"
+            ))
+        })?;
         Ok(u32::try_from(number).ok().filter(|number| *number > 0))
     }
 
@@ -188,7 +192,11 @@ fn read_value(text: &str) -> io::Result<(String, &str)> {
             Some('\'') if is_quoted => break,
             Some(space) if !is_quoted && space.is_ascii_whitespace() => break,
             Some(character) => value.push(character),
-            None if is_quoted => return Err(invalid("has a quoted value without its closing '")),
+            None if is_quoted => {
+                return Err(invalid(
+                    "has a quoted value without a closing single quote; add the quote",
+                ));
+            }
             None => break,
         }
     }
