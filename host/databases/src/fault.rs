@@ -34,8 +34,8 @@ pub(crate) enum Fault {
     )]
     Timeout(Duration),
     #[error(
-        "the commit's wait for the synchronous standby was cancelled, so a failover could undo \
-         it; check the standby"
+        "the commit's wait for the synchronous standby was cancelled, so a database failover \
+         could undo the commit; check the standby"
     )]
     Unreplicated,
     #[error(
@@ -45,7 +45,7 @@ pub(crate) enum Fault {
     PoolEmpty(u32),
     #[error("{0}")]
     Server(Box<ServerError>),
-    #[error("the inbox table cannot be used: {cause}; ask a database administrator to run: {fix}")]
+    #[error("the inbox table cannot be used ({cause}); ask a database administrator to run: {fix}")]
     Inbox { cause: String, fix: String },
     #[error("the inbox table (oncue_inbox) was replaced while a transaction was starting")]
     InboxReplaced,

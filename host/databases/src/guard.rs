@@ -36,7 +36,7 @@ pub(crate) enum Refusal {
     SetTransaction,
     #[error("COPY is not supported; use INSERT with array parameters and unnest, or SELECT")]
     Copy,
-    #[error("the text contains several statements; send one statement in each call")]
+    #[error("the SQL text contains several statements; send one statement in each call")]
     Several,
     #[error("the statement contains a NUL character")]
     Nul,

@@ -181,7 +181,7 @@ impl OpenTransaction {
             Violation::Bytes => too_large(format_bytes(attributes.max_bytes), "max-bytes"),
             Violation::Format => SqlError::Refused(
                 "the statement was rolled back, because it changed client_encoding or DateStyle, \
-                 or returned text that is not UTF-8"
+                 or returned text that is not UTF-8; handlers must not change those two settings"
                     .to_owned(),
             ),
         }
