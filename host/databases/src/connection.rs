@@ -90,6 +90,12 @@ impl Connection {
         Ok(self.wire.queue(statement, parameters, Some(max_rows))?)
     }
 
+    /// Queues a request for the types of a statement's parameters. The statement does not run.
+    pub(crate) fn describe(&mut self, statement: &str) -> Result<(), Fault> {
+        self.queued += 1;
+        Ok(self.wire.describe(statement)?)
+    }
+
     /// Queues the settings with which the open transaction's commit is durable, or else warns that
     /// it is not.
     pub(crate) fn require_durability(&mut self) -> Result<(), Fault> {

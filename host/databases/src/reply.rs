@@ -21,6 +21,8 @@ pub(crate) enum Violation {
 pub(crate) struct Reply {
     /// The result of each statement that completed, in order.
     pub(crate) results: Vec<Rows>,
+    /// The ids of the parameters' types, if a statement was described.
+    pub(crate) parameter_types: Vec<u32>,
     /// Whether a `COMMIT` statement really committed. In a failed transaction, PostgreSQL treats
     /// `COMMIT` as `ROLLBACK`.
     pub(crate) has_committed: bool,
@@ -42,6 +44,7 @@ impl Reply {
     pub(crate) fn new(max_rows: usize, max_bytes: usize) -> Self {
         Self {
             results: Vec::new(),
+            parameter_types: Vec::new(),
             has_committed: false,
             is_unreplicated: false,
             error: None,
@@ -61,6 +64,7 @@ impl Reply {
     pub(crate) fn accept(&mut self, message: Message) -> io::Result<()> {
         let Message { kind, body, length } = message;
         match kind {
+            b't' => self.parameter_types = parameter_types(body).ok_or_else(malformed)?,
             b'T' => {
                 self.current.columns = columns(body).ok_or_else(malformed)?;
                 self.decoder.describe(&self.current.columns);
@@ -120,6 +124,11 @@ fn changes_format(status: &[u8]) -> bool {
     let encoding = status.strip_prefix(b"client_encoding\0");
     let style = status.strip_prefix(b"DateStyle\0");
     encoding.is_some_and(|it| it != b"UTF8\0") || style.is_some_and(|it| !it.starts_with(b"ISO"))
+}
+
+fn parameter_types(mut body: Bytes) -> Option<Vec<u32>> {
+    let count = body.try_get_u16().ok()?;
+    (0..count).map(|_| body.try_get_u32().ok()).collect()
 }
 
 fn columns(mut body: Bytes) -> Option<Vec<Column>> {

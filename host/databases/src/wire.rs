@@ -28,7 +28,8 @@ const REPORT_BYTES_MAX: usize = 16 << 10;
 /// It is large enough for a description of 1,664 columns, which is PostgreSQL's limit.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
-const BYTEA: u32 = 17;
+/// The id of `bytea` in `pg_type`.
+pub(crate) const BYTEA: u32 = 17;
 
 /// A parameter as it is sent.
 pub(crate) enum Parameter<'a> {
@@ -99,6 +100,12 @@ impl Wire {
             frontend::describe(b'P', "", &mut self.output)?;
         }
         frontend::execute("", rows.unwrap_or(0), &mut self.output)
+    }
+
+    /// Queues a request for the types that the server infers for a statement's parameters.
+    pub(crate) fn describe(&mut self, statement: &str) -> io::Result<()> {
+        frontend::parse("", statement, std::iter::empty(), &mut self.output)?;
+        frontend::describe(b'S', "", &mut self.output)
     }
 
     /// Discards the queued statements. Call this only if no part of them has been sent yet.

@@ -11,11 +11,13 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
     scene.server.psql(
         "ALTER ROLE app SET DateStyle = 'German'; ALTER ROLE app SET TimeZone = 'Asia/Kolkata';
          ALTER ROLE app SET bytea_output = 'escape'; ALTER ROLE app SET extra_float_digits = -5;
-         CREATE TYPE mood AS ENUM ('calm');
+         CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN blob AS bytea;
+         CREATE DOMAIN label AS text;
          SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
     );
     every_type_makes_the_round_trip(&scene);
     other_types_arrive_as_text(&scene);
+    bytes_take_the_expected_type(&scene);
     results_and_errors_are_described(&scene);
 }
 
@@ -73,6 +75,32 @@ fn other_types_arrive_as_text(scene: &Scene) {
     for (step, (_, text)) in scene.run(json!(steps)).iter().zip(cases) {
         assert_eq!(step["rows"], json!([[format!("text:{text}")]]), "{step}");
     }
+}
+
+fn bytes_take_the_expected_type(scene: &Scene) {
+    let bytes = |text: &str| json!(format!("bytes:{:?}", text.as_bytes()));
+    let uuid = "uuid:30303030-3030-3030-3030-303030303030";
+    let cases = [
+        ("text", bytes("é\\"), json!("text:é\\")),
+        ("label", bytes("hi"), json!("text:hi")),
+        ("jsonb", bytes("[1]"), json!("json:[1]")),
+        ("integer", bytes("1234"), json!("integer:1234")),
+        ("uuid", bytes("0000000000000000"), json!(uuid)),
+        ("blob", bytes("\\x41"), bytes("\\x41")),
+        ("text[]", json!([bytes("hi")]), json!(["text:hi"])),
+    ];
+    let step = |kind: &str, value: &Value| {
+        json!({ "sql": format!("SELECT $1::{kind}"), "parameters": [value] })
+    };
+    let steps = cases.iter().map(|(kind, value, _)| step(kind, value));
+    for (report, (_, _, expected)) in scene.run(steps.collect()).iter().zip(&cases) {
+        assert_eq!(report["rows"], json!([[expected]]), "{report}");
+    }
+    let report = scene.run(json!([
+        step("text", &json!("bytes:[255]")),
+        step("integer", &json!("bytes:[0, 0, 0, 1]")),
+    ]));
+    assert_eq!(errors(&report), ["refused"; 2]);
 }
 
 fn results_and_errors_are_described(scene: &Scene) {

@@ -1,5 +1,7 @@
 //! Runs a handler's statements within the database's limits.
 
+mod bytes;
+
 use std::time::Duration;
 
 use oncue_core::quantity::format_bytes;
@@ -11,7 +13,6 @@ use crate::fault::Fault;
 use crate::guard::{self, Statement};
 use crate::reply::{Reply, Violation};
 use crate::savepoints::{DEPTH_MAX, Owner};
-use crate::values::encode;
 
 /// The maximum number of parameters, which every version of the protocol and pooler accepts.
 const PARAMETERS_MAX: usize = i16::MAX as usize;
@@ -111,11 +112,21 @@ impl OpenTransaction {
         let attributes = self.lease.pool.attributes.clone();
         let max_bytes = usize::try_from(attributes.max_bytes).unwrap_or(usize::MAX);
         self.check_size(statement, parameters, max_bytes)?;
+        let parameters = self.encode_parameters(statement, parameters).await?;
         let connection = self.for_call()?;
         let earlier = connection.queued();
-        let parameters: Vec<_> = parameters.iter().map(encode).collect();
         let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
         connection.query(statement, &parameters, stop_after)?;
+        let mut reply = self.exchange(earlier).await?;
+        Ok(reply.results.pop().ok_or(Fault::Unexpected)?)
+    }
+
+    /// Sends the queued statements within the handler's limits, and returns the reply if all of
+    /// them succeed. The first `earlier` statements are the host's own.
+    async fn exchange(&mut self, earlier: usize) -> Result<Reply, Failure> {
+        let attributes = self.lease.pool.attributes.clone();
+        let max_bytes = usize::try_from(attributes.max_bytes).unwrap_or(usize::MAX);
+        let connection = self.lease.connection()?;
         let mut reply = Reply::new(attributes.max_rows as usize, max_bytes);
         let limit = Duration::from_millis(attributes.statement_timeout) + CANCEL_DELAY;
         match connection.send_cancellable(&mut reply, limit).await {
@@ -138,13 +149,13 @@ impl OpenTransaction {
             self.aborted_by = Some(error.to_string());
             return Err(error.into());
         }
-        match reply.error {
+        match reply.error.take() {
             Some(error) if reply.results.len() < earlier => {
                 self.lease.close();
                 Err(Fault::from(error).into())
             }
             Some(error) => Err(self.abort(error)),
-            None => Ok(reply.results.pop().ok_or(Fault::Unexpected)?),
+            None => Ok(reply),
         }
     }
 

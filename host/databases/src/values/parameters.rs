@@ -20,6 +20,51 @@ pub(crate) fn encode(value: &Value) -> Parameter<'_> {
     }
 }
 
+/// Returns whether a value is bytes, or an array that contains bytes.
+pub(crate) fn has_bytes(value: &Value) -> bool {
+    let is_bytes = |scalar: &Scalar| matches!(scalar, Scalar::Bytes(_));
+    match value {
+        Value::Single(scalar) => is_bytes(scalar),
+        Value::Array(items) => items.iter().any(is_bytes),
+    }
+}
+
+/// Encodes a value for a type other than `bytea`, so that its bytes are that type's text form.
+/// Returns `None` if they are not text. If `is_uuid`, 16 bytes are the UUID itself.
+pub(crate) fn encode_as_text(value: &Value, is_uuid: bool) -> Option<Parameter<'_>> {
+    Some(Parameter::Text(match value {
+        Value::Single(Scalar::Bytes(bytes)) if is_uuid && bytes.len() == 16 => {
+            hex("", bytes).into()
+        }
+        Value::Single(Scalar::Bytes(bytes)) => utf8(bytes)?,
+        Value::Single(_) => return Some(encode(value)),
+        Value::Array(items) => {
+            let mut texts = Vec::with_capacity(items.len());
+            for item in items {
+                texts.push(match item {
+                    Scalar::Bytes(bytes) => Some(utf8(bytes)?),
+                    other => text(other),
+                });
+            }
+            super::arrays::write(texts.into_iter()).into()
+        }
+    }))
+}
+
+/// Returns bytes as text, if PostgreSQL can hold them as text.
+fn utf8(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let text = str::from_utf8(bytes).ok()?;
+    (!text.contains('\0')).then_some(Cow::Borrowed(text))
+}
+
+fn hex(prefix: &str, bytes: &[u8]) -> String {
+    let mut hex = String::from(prefix);
+    for byte in bytes {
+        let _ = write!(hex, "{byte:02x}");
+    }
+    hex
+}
+
 fn text(scalar: &Scalar) -> Option<Cow<'_, str>> {
     Some(match scalar {
         Scalar::Null => return None,
@@ -30,13 +75,7 @@ fn text(scalar: &Scalar) -> Option<Cow<'_, str>> {
         // A whole number keeps its ".0". If the server infers an integer, as in `cents / $1`, it
         // then reports an error instead of truncating the result.
         Scalar::Float(value) => format!("{value:?}").into(),
-        Scalar::Bytes(bytes) => {
-            let mut hex = String::from("\\x");
-            for byte in bytes.iter() {
-                let _ = write!(hex, "{byte:02x}");
-            }
-            hex.into()
-        }
+        Scalar::Bytes(bytes) => hex("\\x", bytes).into(),
         Scalar::Numeric(text)
         | Scalar::Text(text)
         | Scalar::Date(text)

@@ -41,6 +41,7 @@ function parameterText(value: unknown): string | null {
 }
 
 export function parameter(value: unknown): Value {
+  if (value instanceof ArrayBuffer) return parameter(new Uint8Array(value));
   if (ArrayBuffer.isView(value))
     return { tag: "single", val: { tag: "bytes", val: bytesOf(value) } };
   const text = parameterText(value);

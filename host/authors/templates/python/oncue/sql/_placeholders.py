@@ -23,6 +23,9 @@ def _type_of(value: object) -> str | None:
         # As a float8, a float would make a sum with a numeric column inexact.
         case int() | float() | Decimal():
             return "numeric"
+        # Where the type is open, as in `length(%s)`, PostgreSQL would infer text.
+        case bytes() | bytearray() | memoryview():
+            return "bytea"
         case datetime():
             return "timestamp" if value.utcoffset() is None else "timestamptz"
         case date():

@@ -1,0 +1,75 @@
+//! Finds out which type a statement expects for each parameter that contains bytes.
+//!
+//! Go and JavaScript often hold text and JSON as bytes. If those were declared as `bytea`,
+//! PostgreSQL would store their hexadecimal form in a text column. If they were sent in the binary
+//! format without a type, it would read any four bytes as an integer. The check costs a round trip,
+//! so it is made only for statements that have such a parameter.
+
+use std::collections::BTreeMap;
+
+use oncue_core::sql::{Scalar, SqlError, Value};
+
+use super::{Failure, OpenTransaction};
+use crate::connection::field;
+use crate::values::{encode, encode_as_text, has_bytes, parameter};
+use crate::wire::{BYTEA, Parameter};
+
+const BYTEA_ARRAY: u32 = 1001;
+const UUID: u32 = 2950;
+
+/// The lowest id in `pg_type` that a domain can have.
+const FIRST_DOMAIN: u32 = 10_000;
+
+/// The query that returns whether a type is built from `bytea` through domains and arrays.
+const IS_BINARY: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid UNION
+    SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END
+    FROM pg_catalog.pg_type JOIN chain ON oid = id)
+    SELECT EXISTS (SELECT FROM chain WHERE id = 17)";
+
+impl OpenTransaction {
+    /// Encodes a statement's parameters. Bytes are sent as text unless it expects `bytea`.
+    pub(super) async fn encode_parameters<'a>(
+        &mut self,
+        statement: &str,
+        values: &'a [Value],
+    ) -> Result<Vec<Parameter<'a>>, Failure> {
+        let mut encoded: Vec<_> = values.iter().map(encode).collect();
+        if !values.iter().any(has_bytes) {
+            return Ok(encoded);
+        }
+        let connection = self.for_call()?;
+        let earlier = connection.queued();
+        connection.describe(statement)?;
+        let types = self.exchange(earlier).await?.parameter_types;
+        let mut binary = BTreeMap::from([(BYTEA, true), (BYTEA_ARRAY, true)]);
+        for (at, &expected) in types.iter().enumerate().take(values.len()) {
+            if !has_bytes(&values[at]) {
+                continue;
+            }
+            let is_binary = match binary.get(&expected) {
+                Some(known) => *known,
+                None => expected >= FIRST_DOMAIN && self.is_binary_domain(expected).await?,
+            };
+            binary.insert(expected, is_binary);
+            if !is_binary {
+                let text = encode_as_text(&values[at], expected == UUID);
+                encoded[at] = text.ok_or_else(|| not_text(at + 1))?;
+            }
+        }
+        Ok(encoded)
+    }
+
+    async fn is_binary_domain(&mut self, type_oid: u32) -> Result<bool, Failure> {
+        let connection = self.for_call()?;
+        connection.query(IS_BINARY, &[parameter(type_oid)], 0)?;
+        let reply = self.exchange(0).await?;
+        Ok(*field(reply.results.last(), 0)? == Scalar::Boolean(true))
+    }
+}
+
+fn not_text(number: usize) -> SqlError {
+    SqlError::Refused(format!(
+        "parameter ${number} has bytes that are not UTF-8 text, but the statement does not expect \
+         bytea there; use a bytea column, or cast the parameter to bytea where its type is open"
+    ))
+}
