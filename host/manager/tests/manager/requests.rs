@@ -215,8 +215,9 @@ fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
     rig.put("ask", "b");
     rig.put("side", "shared");
     let inputs = rig.browse("ask");
-    // Every attempt gets the same message last. The third attempt is a retry of the second.
-    for (input, question) in [(0, "about a"), (1, "about b"), (1, "about b again")] {
+    // Every attempt gets the same message last. The last two attempts are retries of the second.
+    let changed = "about b again";
+    for (input, question) in [(0, "about a"), (1, "about b"), (1, changed), (1, "about b")] {
         let task = rig.next_task();
         let own = GetOptions {
             id: Some(inputs[input].message.header.id),
@@ -230,7 +231,13 @@ fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
             assert!(matches!(rig.drive(task.get(options)), Ok(Got::Message(_))));
         }
         let mut asking = Box::pin(task.request(plain("serve", question), 60_000));
-        assert!(rig.poll(&mut asking).is_none());
+        match rig.poll(&mut asking) {
+            Some(answer) => {
+                let error = answer.unwrap_err().to_string();
+                assert!(question == changed && error.contains("a different body"));
+            }
+            None => assert_ne!(question, changed),
+        }
         drop(asking);
         rig.end(&task, CallEnd::HostFailed("stopped".to_owned()));
         rig.advance(60_000);

@@ -8,6 +8,8 @@
 //! The key names only one message, but a handler can get several, and may get others when it is
 //! retried. The digest therefore also identifies those messages and the request's content. If both
 //! differ, the stored request may be about another message, so the new request gets its own key.
+//! If only the content differs, the request is refused. The stored request's reply would be wrong,
+//! and a second request could repeat an effect such as a payment.
 
 use oncue_store::{KnownKey, StoreError};
 use sha2::{Digest as _, Sha256};
@@ -88,13 +90,20 @@ impl Requester<'_> {
             .is_none_or(|stored| stored[..10] == own[..10] || stored[16..26] == own[16..26])
     }
 
-    /// Returns whether the reply to this handler's stored request also answers the new request.
-    fn repeats(&self, known: &KnownKey) -> bool {
+    /// Returns whether this handler's stored request is known to have other content than the new
+    /// request. Older releases did not record the content.
+    pub(super) fn has_changed(&self, known: &KnownKey) -> bool {
         let older = self.handler_digest();
-        known.body_digest.is_none_or(|stored| {
+        known.body_digest.is_some_and(|stored| {
             let is_older = stored[..16] == older[..16] || stored[16..] == older[16..];
-            is_older || stored[10..16] == self.gets || stored[26..] == self.content
+            !is_older && stored[26..] != self.content
         })
+    }
+
+    /// Returns whether the new request is a retry of this handler's stored request.
+    fn repeats(&self, known: &KnownKey) -> bool {
+        let has_same_gets = |stored: [u8; 32]| stored[10..16] == self.gets;
+        !self.has_changed(known) || known.body_digest.is_some_and(has_same_gets)
     }
 
     /// Returns the key for the request that `name` identifies, and the stored key if an earlier

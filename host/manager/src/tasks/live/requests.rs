@@ -244,6 +244,7 @@ impl LiveSession {
             false => shared.store.key(&put.queue, &route.key(key), shared.now()),
         })?;
         match &known {
+            Some(known) if requester.has_changed(known) => return Err(changed_request(known.id)),
             Some(known) if has_home => return Ok(PreparedRequest::Known(known.id)),
             // An earlier attempt may have put the request before the queue was altered.
             Some(_) => {}
@@ -350,6 +351,14 @@ impl LiveSession {
             }
         }
     }
+}
+
+fn changed_request(first: MessageId) -> PortError {
+    PortError::Other(format!(
+        "an earlier attempt already sent request {first} with a different body or options, so its \
+         reply would not answer this request; keep timestamps and random values out of requests, \
+         or resend the message to handle it as a new one [idempotency-conflict]"
+    ))
 }
 
 /// Begins the send span of a request.
