@@ -99,7 +99,7 @@ impl Manager {
         let queues: Vec<_> = defined.iter().map(|(name, _)| name.clone()).collect();
         let staged = self.stage_definitions(plan.processes, defined, now);
         let staged = self.with_declared(staged, declared, &declarations, creator);
-        let staged = with_databases(staged, plan.databases);
+        let staged = with_databases(&self.cx.shared, staged, plan.databases);
         with_channels(staged, plan.channels).after(|manager, now| {
             for name in processes {
                 manager.cx.announce("process", name.as_str(), now);

@@ -4,7 +4,8 @@
 //! the original store used. There is one record per database and store origin, so a restored store
 //! never overwrites the records of its original. A backup from before the first transaction has no
 //! record, so a missing row then shows nothing. Neither does a missing row of a message that is
-//! older than `inbox-retention`, because the row may have been pruned.
+//! older than `inbox-retention`, because the row may have been pruned. Raising the retention
+//! brings no row back, so the store also records the shortest retention that it has had.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -12,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use oncue_core::definition::DatabaseAttributes;
 use oncue_core::names::{DatabaseName, QueueName};
+use oncue_core::time::Millis;
 use oncue_core::unit_of_work::StateWrite;
 use oncue_store::StoreError;
 use parking_lot::Mutex;
@@ -65,6 +67,42 @@ pub(crate) fn record(
     }))
 }
 
+fn retention_name(shared: &ManagerState, database: &DatabaseName) -> String {
+    format!("retention/{database}/{:08x}", own_origin(shared))
+}
+
+/// Returns the shortest `inbox-retention` that a database has had in this store, including the
+/// current one. If the record cannot be read, no row is taken to be retained.
+fn shortest_retention(shared: &ManagerState, database: &DatabaseName, current: Millis) -> Millis {
+    let key = retention_name(shared, database);
+    match shared.store.state(NAMESPACE, &key) {
+        Ok(Some((stored, _))) => {
+            let earlier = stored.first_chunk().copied();
+            current.min(earlier.map_or(0, Millis::from_be_bytes))
+        }
+        Ok(None) => current,
+        Err(_) => 0,
+    }
+}
+
+/// Returns the write that remembers a database's retention, if a command raises it to `next` or
+/// deletes the database (`None`).
+pub(crate) fn record_retention(
+    shared: &ManagerState,
+    database: &DatabaseName,
+    next: Option<Millis>,
+) -> Option<StateWrite> {
+    let current = shared.database_definitions.get(database)?.inbox_retention;
+    next.is_none_or(|next| next > current).then(|| {
+        let shortest = shortest_retention(shared, database, current);
+        StateWrite {
+            namespace: NAMESPACE.to_owned(),
+            key: retention_name(shared, database),
+            value: Some(Bytes::copy_from_slice(&shortest.to_be_bytes())),
+        }
+    })
+}
+
 /// Returns why the messages `keys` must not be handled with the inbox table `inbox`, or `None` if
 /// they may be. The scheduler then holds their queue. `completed` lists the keys whose rows are
 /// complete.
@@ -94,15 +132,14 @@ fn check_restored(
         Ok(Some((known, _))) if known == inbox.as_bytes() => {
             // A row is written after its message's put, so a younger message still has its row.
             let age = shared.now().since(key.put_time);
-            let is_retained = (attributes.as_ref()).is_some_and(|it| age < it.inbox_retention);
-            if is_retained || completed.contains(key) {
+            let current = attributes.as_ref().map_or(0, |it| it.inbox_retention);
+            if age < shortest_retention(shared, database, current) || completed.contains(key) {
                 return None;
             }
             (
                 "may have deleted their inbox rows, because the messages are older than its \
-                 inbox-retention",
-                "Do not raise inbox-retention now, because that does not restore deleted rows. \
-                 Remove the messages that were already handled, and run",
+                 current or an earlier inbox-retention",
+                "Remove the messages that were already handled, and run",
             )
         }
         Ok(Some(_)) => (

@@ -13,6 +13,7 @@ use super::invalid;
 use crate::contract::database_command::{DatabaseCommand, DatabaseView, MAX_DATABASES};
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
+use crate::queues::databases::identity::record_retention;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::databases::{relays, store_secret};
@@ -55,7 +56,7 @@ fn define(
         let faults = faults.into_iter().map(|(_, fault)| fault).collect();
         return Err(invalid(format!("database \"{name}\" is not valid"), faults));
     }
-    let staged = with_databases(Staged::nothing(), planned);
+    let staged = with_databases(&catalog.shared, Staged::nothing(), planned);
     Ok(staged.then(move |manager, _| Ok((database_view(&manager.cx.catalog, &name)?, is_new))))
 }
 
@@ -66,7 +67,10 @@ fn delete(catalog: &Catalog, name: DatabaseName, force: bool) -> Result<Staged<(
         return Err(ApiError::new(Code::DatabaseInUse, text));
     }
     let change = delete_row(RecordKind::Host, format!("{DATABASE_ROW}{name}"));
-    Ok(Staged::write(vec![change]).after(move |manager, now| {
+    let mut staged = Staged::write(vec![change]);
+    let retention = record_retention(&catalog.shared, &name, None);
+    staged.unit.writes.extend(retention);
+    Ok(staged.after(move |manager, now| {
         install(&mut manager.cx, &name, None);
         manager.cx.announce("database", name.as_str(), now);
     }))
@@ -129,7 +133,11 @@ fn url_fault(
 }
 
 /// Adds validated database definitions to a write.
-pub(crate) fn with_databases(mut staged: Staged<()>, planned: Vec<PlannedDatabase>) -> Staged<()> {
+pub(crate) fn with_databases(
+    shared: &ManagerState,
+    mut staged: Staged<()>,
+    planned: Vec<PlannedDatabase>,
+) -> Staged<()> {
     for (name, definition) in &planned {
         let change = row(
             RecordKind::Host,
@@ -137,6 +145,8 @@ pub(crate) fn with_databases(mut staged: Staged<()>, planned: Vec<PlannedDatabas
             definition,
         );
         staged.unit.records.push(change);
+        let retention = record_retention(shared, name, Some(definition.resolve().inbox_retention));
+        staged.unit.writes.extend(retention);
     }
     staged.after(|manager, now| {
         for (name, definition) in planned {

@@ -92,6 +92,9 @@ fn restored_messages_wait_for_an_operator_if_their_rows_may_have_been_pruned() {
     let mut bank = restored(None);
     bank.define(&[("inbox-retention", "5s")]);
     bank.pass(6);
+    // A longer retention brings no row back.
+    bank.define(&[("inbox-retention", "1d")]);
+    bank.define(&[("inbox-retention", "30d")]);
     assert_held_without_its_row(bank);
 }
 
