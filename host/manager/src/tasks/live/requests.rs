@@ -357,7 +357,7 @@ fn changed_request(first: MessageId) -> PortError {
     PortError::Other(format!(
         "an earlier attempt already sent request {first} with a different body or options, so its \
          reply would not answer this request; keep timestamps and random values out of requests, \
-         or resend the message to handle it as a new one [idempotency-conflict]"
+         or resend the message to handle it as a new one [duplicate-key]"
     ))
 }
 
