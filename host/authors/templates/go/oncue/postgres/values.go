@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strconv"
 	"time"
 	"unicode/utf8"
 )
@@ -55,15 +56,21 @@ func scalarParameter(value any) (any, error) {
 	if duration, isDuration := value.(time.Duration); isDuration {
 		return fmt.Sprintf("%.6f seconds", duration.Seconds()), nil
 	}
-	if pointer, isPointer := value.(*time.Duration); isPointer && pointer != nil {
-		return scalarParameter(*pointer)
+	if inner, isWrapped := unwrap(value); isWrapped {
+		return scalarParameter(inner)
 	}
 	converted, err := driver.DefaultParameterConverter.ConvertValue(value)
 	if err != nil {
 		return nil, err
 	}
 	switch converted := converted.(type) {
-	case nil, bool, int64, float64:
+	case nil, bool, int64:
+	case float64:
+		// Widening has turned a float32 of 19.99 into 19.989999771118164.
+		given := reflect.ValueOf(value)
+		if given.Kind() == reflect.Float32 && given.Float() == converted {
+			return strconv.ParseFloat(strconv.FormatFloat(converted, 'g', -1, 32), 64)
+		}
 	case string:
 		if !utf8.ValidString(converted) {
 			return nil, errNotText
@@ -73,11 +80,32 @@ func scalarParameter(value any) (any, error) {
 			return nil, nil
 		}
 	case time.Time:
-		return timestamptzText(converted.Format("2006-01-02T15:04:05.999999Z07:00")), nil
+		layout := "2006-01-02T15:04:05.999999Z07:00"
+		if _, offset := converted.Zone(); offset%60 != 0 {
+			layout += ":00" // The offsets of historical dates have seconds.
+		}
+		return timestamptzText(converted.Format(layout)), nil
 	default:
 		return nil, fmt.Errorf("the type %T is not supported; pass its text form", converted)
 	}
 	return converted, nil
+}
+
+// unwrap returns the content of a pointer or a [sql.Null], whose type database/sql would lose.
+func unwrap(value any) (inner any, isWrapped bool) {
+	switch value := value.(type) {
+	case sql.Null[time.Duration]:
+		return value.V, value.Valid
+	case sql.Null[float32]:
+		return value.V, value.Valid
+	case *sql.Null[time.Duration], *sql.Null[float32]:
+	case driver.Valuer:
+		return nil, false
+	}
+	if pointer := reflect.ValueOf(value); pointer.Kind() == reflect.Pointer && !pointer.IsNil() {
+		return pointer.Elem().Interface(), true
+	}
+	return nil, false
 }
 
 // parseTimes converts dates and timestamps to [time.Time]. A value such as "infinity", which a Time

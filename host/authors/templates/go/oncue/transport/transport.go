@@ -93,6 +93,13 @@ func prepare(request *http.Request, length int) (uint32, error) {
 	if url.Scheme != "http" && url.Scheme != "https" {
 		return 0, errors.New("the URL must begin with http:// or https://")
 	}
+	if request.Host != "" && !strings.EqualFold(request.Host, url.Host) {
+		return 0, fmt.Errorf("Request.Host is %q, but a handler can send only the URL's host, %q; "+
+			"clear it or change the URL", request.Host, url.Host)
+	}
+	if len(request.Trailer) > 0 {
+		return 0, errors.New("trailers are not supported; send them as headers")
+	}
 	for _, ofHost := range []string{"Host", "Connection", "Keep-Alive", "Transfer-Encoding"} {
 		header.Del(ofHost)
 	}
@@ -179,15 +186,21 @@ func receive(future uint32, request *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	code := int(status(awaited.value))
+	header, length := readHeader(awaited.value), int64(len(body))
+	if request.Method == http.MethodHead {
+		if length, err = strconv.ParseInt(header.Get("Content-Length"), 10, 64); err != nil {
+			length = -1
+		}
+	}
 	return &http.Response{
 		Status:        fmt.Sprintf("%d %s", code, http.StatusText(code)),
 		StatusCode:    code,
 		Proto:         "HTTP/1.1",
 		ProtoMajor:    1,
 		ProtoMinor:    1,
-		Header:        readHeader(awaited.value),
+		Header:        header,
 		Body:          io.NopCloser(bytes.NewReader(body)),
-		ContentLength: int64(len(body)),
+		ContentLength: length,
 		Request:       request,
 	}, nil
 }

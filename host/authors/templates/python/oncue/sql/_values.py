@@ -95,17 +95,24 @@ def _interval(text: str) -> timedelta:
     return whole_days - clock if sign == "-" else whole_days + clock
 
 
+def _time(text: str) -> time:
+    """Parses a time of day. Python would read the end of the day as its start."""
+    if text.startswith("24"):
+        raise ValueError("the hour is 24")
+    return time.fromisoformat(text)
+
+
 PARSERS: dict[type, Callable[[str], object]] = {
     pg.Scalar_Date: date.fromisoformat,
     pg.Scalar_Numeric: Decimal,
-    pg.Scalar_Time: time.fromisoformat,
+    pg.Scalar_Time: _time,
     pg.Scalar_Timestamp: datetime.fromisoformat,
     pg.Scalar_Timestamptz: datetime.fromisoformat,
     pg.Scalar_Uuid: UUID,
 }
 # The types that arrive as text, by the ids of the type and of its array: interval and timetz.
 TEXT_PARSERS: dict[int, Callable[[str], object]] = {1186: _interval, 1187: _interval}
-TEXT_PARSERS |= {1266: time.fromisoformat, 1270: time.fromisoformat}
+TEXT_PARSERS |= {1266: _time, 1270: _time}
 
 
 def from_field(field: pg.Value, column: pg.Column, parse_json: Callable[[str], Any]) -> Any:

@@ -4,6 +4,7 @@ connection and does TLS. Redirects, cookies and decompression are left to the ca
 import io
 from collections.abc import Iterable
 from dataclasses import dataclass
+from urllib.parse import urlsplit
 
 from componentize_py_types import Err
 from wit_world.imports import http_types as wasi
@@ -67,8 +68,19 @@ def _error(request: Request, code: object) -> OSError:
     return ConnectionError(text)
 
 
+def _host_name(authority: str) -> str:
+    return (urlsplit(f"//{authority}").hostname or "").rstrip(".")
+
+
 def _outgoing(request: Request) -> wasi.OutgoingRequest:
-    headers = [header for header in request.headers if header[0].lower() not in HOST_HEADERS]
+    given = list(request.headers)
+    for host in (value.decode("latin-1") for name, value in given if name.lower() == "host"):
+        if _host_name(host) != _host_name(request.authority):
+            raise ConnectError(
+                f"the Host header is {host}, but a handler can send only the URL's host, "
+                f"{request.authority}; remove the header or change the URL"
+            )
+    headers = [header for header in given if header[0].lower() not in HOST_HEADERS]
     if request.body or request.method in ("POST", "PUT", "PATCH"):
         headers.append(("Content-Length", b"%d" % len(request.body)))
     outgoing = wasi.OutgoingRequest(wasi.Fields.from_list(headers))

@@ -27,9 +27,17 @@ macro_rules! scalars {
 scalars! {
     Boolean: bool;
     Integer: i8, i16, i32, i64, u16, u32;
-    Float: f32, f64;
+    Float: f64;
     Text: str, String;
     Bytes: [u8], Vec<u8>;
+}
+
+impl Parameter for f32 {
+    /// Keeps the decimal digits. A plain conversion would turn 19.99 into 19.989999771118164.
+    fn to_value(&self) -> Result<Value, Error> {
+        let wide = self.to_string().parse().unwrap_or(f64::from(*self));
+        Ok(Value::Single(Scalar::Float(wide)))
+    }
 }
 
 impl Parameter for u64 {

@@ -6,6 +6,9 @@ use serde::forward_to_deserialize_any;
 
 use crate::wit::oncue::sql::postgres::{Column, Scalar, Value};
 
+/// The ids of `json` and `jsonb` in `pg_type`.
+const JSON_TYPES: [u32; 2] = [114, 3802];
+
 /// Converts one row to `T`.
 pub(super) fn deserialize<T: DeserializeOwned>(
     columns: &[Column],
@@ -24,6 +27,17 @@ struct Row<'a> {
 }
 
 impl Row<'_> {
+    /// Returns whether the row has only one column, and that column is JSON.
+    fn is_document(&self) -> bool {
+        matches!(self.columns, [column] if JSON_TYPES.contains(&column.type_oid))
+    }
+
+    fn by_name<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let names = self.columns.iter().map(|column| column.name.as_str());
+        let fields = self.values.into_iter().map(Field);
+        MapDeserializer::new(names.zip(fields)).deserialize_any(visitor)
+    }
+
     fn only_field(self) -> Result<Field, Error> {
         match <[Value; 1]>::try_from(self.values) {
             Ok([value]) => Ok(Field(value)),
@@ -49,9 +63,28 @@ impl<'de> Deserializer<'de> for Row<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let names = self.columns.iter().map(|column| column.name.as_str());
-        let fields = self.values.into_iter().map(Field);
-        MapDeserializer::new(names.zip(fields)).deserialize_any(visitor)
+        if self.is_document() {
+            return self.only_field()?.deserialize_any(visitor);
+        }
+        // A map would silently keep only one of two columns that have the same name.
+        for (at, column) in self.columns.iter().enumerate() {
+            if self.columns[..at].iter().any(|it| it.name == column.name) {
+                return Err(Error::custom("two columns have the same name; use AS"));
+            }
+        }
+        self.by_name(visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        if self.is_document() && !fields.iter().any(|it| *it == self.columns[0].name) {
+            return self.only_field()?.deserialize_any(visitor);
+        }
+        self.by_name(visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
@@ -77,7 +110,7 @@ impl<'de> Deserializer<'de> for Row<'_> {
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
     }
 
-    forward_to_deserialize_any! { map struct unit_struct identifier ignored_any }
+    forward_to_deserialize_any! { map unit_struct identifier ignored_any }
 }
 
 /// One value of a row.
