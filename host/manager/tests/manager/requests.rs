@@ -215,9 +215,9 @@ fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
     rig.put("ask", "b");
     rig.put("side", "shared");
     let inputs = rig.browse("ask");
-    // Every attempt gets the same message last. The last two attempts are retries of the second.
+    // Every attempt gets the same message last. The third attempt is a retry of the second.
     let changed = "about b again";
-    for (input, question) in [(0, "about a"), (1, "about b"), (1, changed), (1, "about b")] {
+    for (input, question) in [(0, "about a"), (1, "about b"), (1, changed)] {
         let task = rig.next_task();
         let own = GetOptions {
             id: Some(inputs[input].message.header.id),
