@@ -216,8 +216,7 @@ fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
     rig.put("side", "shared");
     let inputs = rig.browse("ask");
     // Every attempt gets the same message last. The third attempt is a retry of the second.
-    let changed = "about b again";
-    for (input, question) in [(0, "about a"), (1, "about b"), (1, changed)] {
+    for (input, question) in [(0, "about a"), (1, "about b"), (1, "about b again")] {
         let task = rig.next_task();
         let own = GetOptions {
             id: Some(inputs[input].message.header.id),
@@ -231,13 +230,7 @@ fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
             assert!(matches!(rig.drive(task.get(options)), Ok(Got::Message(_))));
         }
         let mut asking = Box::pin(task.request(plain("serve", question), 60_000));
-        match rig.poll(&mut asking) {
-            Some(answer) => {
-                let error = answer.unwrap_err().to_string();
-                assert!(question == changed && error.contains("a different body"));
-            }
-            None => assert_ne!(question, changed),
-        }
+        assert!(rig.poll(&mut asking).is_none());
         drop(asking);
         rig.end(&task, CallEnd::HostFailed("stopped".to_owned()));
         rig.advance(60_000);

@@ -8,8 +8,8 @@
 //! The key names only one message, but a handler can get several, and may get others when it is
 //! retried. The digest therefore also identifies those messages and the request's content. If both
 //! differ, the stored request may be about another message, so the new request gets its own key.
-//! If only the content differs, the request is refused. The stored request's reply would be wrong,
-//! and a second request could repeat an effect such as a payment.
+//! If only the content differs, the request counts as a retry, because a second request could
+//! repeat an effect such as a payment.
 
 use oncue_store::{KnownKey, StoreError};
 use sha2::{Digest as _, Sha256};

@@ -243,8 +243,10 @@ impl LiveSession {
             true => shared.find_key_on_any_route(&target, key),
             false => shared.store.key(&put.queue, &route.key(key), shared.now()),
         })?;
+        if let Some(known) = known.as_ref().filter(|it| requester.has_changed(it)) {
+            warn_of_changed_request(requester.process, known.id);
+        }
         match &known {
-            Some(known) if requester.has_changed(known) => return Err(changed_request(known.id)),
             Some(known) if has_home => return Ok(PreparedRequest::Known(known.id)),
             // An earlier attempt may have put the request before the queue was altered.
             Some(_) => {}
@@ -353,12 +355,14 @@ impl LiveSession {
     }
 }
 
-fn changed_request(first: MessageId) -> PortError {
-    PortError::Other(format!(
-        "an earlier attempt already sent request {first} with a different body or options, so its \
-         reply would not answer this request; keep timestamps and random values out of requests, \
-         or resend the message to handle it as a new one [duplicate-key]"
-    ))
+/// Logs that a retry gets the reply to a request with other content. Refusing the retry would break
+/// every handler whose requests contain a timestamp.
+fn warn_of_changed_request(process: &str, first: MessageId) {
+    tracing::warn!(
+        process,
+        "a retried handler changed the content of its request, and receives the reply to the \
+         first attempt's request {first}; keep timestamps and random values out of requests"
+    );
 }
 
 /// Begins the send span of a request.
