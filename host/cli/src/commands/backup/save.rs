@@ -14,6 +14,7 @@ use super::partial::Partial;
 use super::source::Source;
 use super::{BackupInfo, Context, bad_file, is_standard_stream, unwritable};
 use crate::args::backup::BackupArgs;
+use crate::commands::durable_output;
 
 const EXCLUDED_NOTE: &str =
     "not included: non-persistent messages, plugins, tokens, secrets, settings, the audit log";
@@ -51,9 +52,9 @@ fn to_stdout(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
     let whole = Transfer::new(&mut source, 0, io::stdout(), Path::new("stdout"))
         .run(io::empty(), &context.screen);
     source.end();
-    context
-        .screen
-        .say(&format!("backed up: {}", whole?.sentence()));
+    let summary = whole?.sentence();
+    durable_output::sync(context)?;
+    context.screen.say(&format!("backed up: {summary}"));
     Ok(())
 }
 
