@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use oncue_access::audit::{DONE, Entry, new_entry};
+use oncue_access::audit::{DONE, Entry, InProgress, new_entry};
 use oncue_core::code::{Class, Code};
 use oncue_manager::ApiError;
 use parking_lot::Mutex;
@@ -14,12 +14,18 @@ use crate::service::Service;
 pub(crate) struct Record {
     pub(crate) entry: Entry,
     pub(crate) failure: Option<Code>,
+    /// Lets the next start write an entry if the host is killed before this record is written.
+    pub(crate) in_progress: Option<InProgress>,
 }
 
 impl Record {
     pub(crate) fn new(action: &str, object: &str, failure: Option<Code>) -> Self {
         let entry = new_entry(action, object, failure.map_or(DONE, Code::as_str));
-        Self { entry, failure }
+        Self {
+            entry,
+            failure,
+            in_progress: None,
+        }
     }
 
     /// Returns the audit record of an operation that was performed. If the operation failed
@@ -58,6 +64,7 @@ impl Record {
             self.entry.unwritten = Some(unwritten).filter(|count| *count > 0);
             audit.note(&self.entry.by(name, address));
         }
+        drop(self.in_progress);
     }
 }
 

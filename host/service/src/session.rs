@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use oncue_access::audit::Entry;
+use oncue_access::audit::{Entry, InProgress};
 use oncue_access::identity::{Identity, LOCAL, Right};
 use oncue_access::quota::{Holder, Share};
 use oncue_access::{Principal, WaitingCaller};
@@ -45,6 +45,22 @@ pub(crate) enum Subject<'a> {
     OnMessage(&'a QueueName, MessageId),
     /// An object other than a queue or message, identified by its name.
     OnObject(&'a str),
+}
+
+impl Subject<'_> {
+    /// Returns the audit record of an action on this subject.
+    fn record(self, action: &str, error: Option<&ApiError>) -> Record {
+        let object = match self {
+            Self::OnHost => "",
+            Self::OnQueue(queue) | Self::OnMessage(queue, _) => queue.as_str(),
+            Self::OnObject(name) => name,
+        };
+        let mut record = Record::of_result(action, &printable(object), error);
+        if let Self::OnMessage(_, id) = self {
+            record.entry.message = Some(id.to_string());
+        }
+        record
+    }
 }
 
 impl Session {
@@ -217,6 +233,12 @@ impl Session {
                 }
                 _ => Ok(()),
             });
+        let in_progress = match operation.action() {
+            Some(action) if admitted.is_ok() && operation.effect() != Effect::Read => {
+                self.mark_in_progress(action, subject)
+            }
+            _ => None,
+        };
         let result = match admitted {
             Ok(()) => {
                 self.note_changing(operation, true);
@@ -226,15 +248,8 @@ impl Session {
         };
         self.note_changing(operation, false);
         if let Some(action) = operation.action() {
-            let object = match subject {
-                Subject::OnHost => "",
-                Subject::OnQueue(queue) | Subject::OnMessage(queue, _) => queue.as_str(),
-                Subject::OnObject(name) => name,
-            };
-            let mut record = Record::of_result(action, &printable(object), result.as_ref().err());
-            if let Subject::OnMessage(_, id) = subject {
-                record.entry.message = Some(id.to_string());
-            }
+            let mut record = subject.record(action, result.as_ref().err());
+            record.in_progress = in_progress;
             if let Ok(value) = &result {
                 describe(value, &mut record.entry);
             }
@@ -244,6 +259,14 @@ impl Session {
             }
         }
         result.map_err(|error| self.redact(error))
+    }
+
+    /// Marks a change as in progress on disk, so that it is audited even if the host is killed.
+    #[cold]
+    fn mark_in_progress(&self, action: &str, subject: Subject<'_>) -> Option<InProgress> {
+        let audit = self.config().audit.as_ref()?;
+        let entry = subject.record(action, None).entry;
+        Some(audit.begin(&entry.by(self.name(), self.address)))
     }
 
     /// Records whether an audited change is in progress, so that it can still be audited if the

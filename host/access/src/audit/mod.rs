@@ -7,6 +7,7 @@
 //! but is not synced, so it survives a crash of the process but not always a power failure.
 
 mod backward;
+mod in_progress;
 mod read;
 mod retention;
 
@@ -19,6 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub use oncue_api_types::AuditEntry as Entry;
 use oncue_manager::{Clock as _, SystemClock};
 
+pub use in_progress::InProgress;
 pub use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read};
 
 /// The name of the audit log's directory within the data directory.
@@ -102,12 +104,15 @@ impl Open {
 }
 
 impl Audit {
-    /// Opens the audit log of a data directory, creating it if necessary.
+    /// Opens the audit log of a data directory, creating it if necessary, and records the changes
+    /// that a crash interrupted. The caller must hold the data directory's lock.
     ///
     /// # Errors
     /// Fails if the directory or the file cannot be created.
     pub fn open(data: &Path) -> io::Result<Self> {
-        Self::with(data.join(DIRECTORY), FILE_BYTES)
+        let audit = Self::with(data.join(DIRECTORY), FILE_BYTES)?;
+        audit.note_interrupted();
+        Ok(audit)
     }
 
     fn with(directory: PathBuf, file_bytes: u64) -> io::Result<Self> {

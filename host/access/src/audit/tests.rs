@@ -335,3 +335,18 @@ fn the_number_of_entries_that_could_not_be_written_is_recorded() {
     assert_eq!(page.entries[0]["action"], "entries-missed");
     assert_eq!(objects(&page), ["2", "q-3", "q-4"]);
 }
+
+#[test]
+fn a_change_that_a_crash_interrupted_is_recorded_once_at_the_next_start() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let audit = Audit::open(folder.path()).expect("opened");
+    drop(audit.begin(&entry(1)));
+    let _interrupted = audit.begin(&entry(2).by(Some("ops"), None));
+    for _ in 0..2 {
+        let restarted = Audit::open(folder.path()).expect("opened");
+        let page = read(restarted.directory(), &query(9)).expect("readable");
+        assert_eq!(objects(&page), ["q-2"]);
+        assert_eq!(page.entries[0]["identity"], "ops");
+        assert_eq!(page.entries[0]["result"], "commit-unknown");
+    }
+}
