@@ -13,6 +13,7 @@ use super::import::IMPORTED_FROM;
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
 use crate::contract::amqp::resent;
 use crate::contract::error::ApiError;
+use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
 
 /// The property of a resent copy that holds the id of the original message.
@@ -52,7 +53,8 @@ pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a Queu
 }
 
 /// Returns the put options of a resent copy. The original's expiry and delay are not inherited.
-fn edited(original: Header, options: PutOptions, unset: &[String]) -> PutOptions {
+fn edited(original: Header, mut options: PutOptions, unset: &[String]) -> PutOptions {
+    scope_to_original(&mut options, original.id);
     let amqp = original.amqp.map(|it| resent(&it, &options, unset));
     let mut properties = original.properties;
     properties.retain(|(name, _)| {

@@ -1,12 +1,13 @@
 //! Decides whether two puts with the same idempotency key are the same put.
 
 use oncue_core::exchange::ExchangeName;
+use oncue_core::message::MessageId;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::IdempotencyKey;
 use sha2::{Digest, Sha256};
 
 use super::port::{PutOptions, PutRequest};
-use super::put::COPY_KEY_PREFIX;
+use super::put::{COPY_KEY_PREFIX, MAX_TEXT, valid_key};
 
 /// Returns a digest of the queue, body and content type, which a retried put must match. Properties
 /// are excluded because clients add new timestamps and trace ids on each attempt.
@@ -41,6 +42,21 @@ pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Opti
             body_digest: Some(body_digest(request)),
             until: now.after(window),
         })
+}
+
+/// Makes the idempotency key of a resend match only earlier resends of `original`. If it matched
+/// another put, such as the original's own, the original would be removed without a copy.
+pub(crate) fn scope_to_original(options: &mut PutOptions, original: MessageId) {
+    let Some(key) = valid_key(options) else {
+        return;
+    };
+    let mut scoped = format!("resend:{original}:{key}");
+    if scoped.len() > MAX_TEXT {
+        let digest: [u8; 32] = Sha256::digest(key.as_bytes()).into();
+        let digits = digest.map(|byte| format!("{byte:02x}")).concat();
+        scoped = format!("resend:{original}:{digits}");
+    }
+    options.idempotency_key = Some(scoped);
 }
 
 /// Replaces a publisher's idempotency key with the key of its copies, which no direct put and no

@@ -282,6 +282,22 @@ async fn resend_and_remove_does_both_or_neither() {
     assert_eq!(server.ids("q").await.len(), 1);
 }
 
+#[tokio::test]
+async fn a_resend_with_the_key_of_another_put_still_puts_its_copy() {
+    let server = started().await;
+    let mut id = server.put("q", &[("idempotency-key", "k")], "pay").await;
+    // The second round reuses the key of the first round's resend.
+    for _round in 0..2 {
+        let path = format!("/v1/queues/q/messages/{id}/resend?remove=true");
+        let edit = json!({"idempotency-key": "k"});
+        server.json("POST", &path, edit).await.is(201);
+        let mut left = server.ids("q").await;
+        assert_eq!(left.len(), 1);
+        assert_ne!(left[0], id);
+        id = left.remove(0);
+    }
+}
+
 /// A host with one imported dead letter from `b`, its id, the token of a team that has every right
 /// on `a`, and that of an operator of the dead-letter queue who may not browse.
 async fn with_a_secret_dead_letter() -> (Guarded, Value, Vec<String>) {
@@ -365,15 +381,14 @@ async fn the_counts_of_an_import_confirm_no_guess_at_a_body_that_may_not_be_read
 async fn resends_count_against_the_limit_on_guesses_at_a_body() {
     let reader = grants(&["a", "b"], &[], &["a"]);
     let (host, admin, made) = Guarded::with(&[("reader", Role::Application, reader)]).await;
-    let puts = json!({"puts": [
-        {"queue": "a", "body": "own"},
-        {"queue": "b", "body": "pin 7", "idempotency-key": "k"},
-    ]});
+    let puts = json!({"puts": [{"queue": "a", "body": "own"}]});
     host.json(&admin, "POST", "/v1/units", puts).await.is(201);
     let page = host.call(&admin, "GET", "/v1/queues/a/messages").await;
     let id = page.json()["messages"][0]["id"].take();
     let id = id.as_str().expect("an id");
     let resend = format!("/v1/queues/a/messages/{id}/resend");
+    let secret = json!({"to": "b", "body": "pin 7", "idempotency-key": "k"});
+    host.json(&admin, "POST", &resend, secret).await.is(201);
     for (pin, status) in [(1, 409), (2, 409), (3, 409), (4, 403), (7, 403)] {
         let edit = json!({"to": "b", "body": format!("pin {pin}"), "idempotency-key": "k"});
         host.json(&made[0], "POST", &resend, edit).await.is(status);
