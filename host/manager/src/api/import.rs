@@ -90,6 +90,8 @@ impl DeadLetters<'_> {
                 counts.expired += 1;
             } else if self.has_original(queue, &letter, browsable)? {
                 counts.present += 1;
+            } else if self.was_imported_elsewhere(queue, &letter, label, browsable)? {
+                counts.repeated += 1;
             } else {
                 let mut options = std::mem::take(&mut letter.options);
                 options.properties.retain(|(name, _)| name != IMPORTED_FROM);
@@ -109,8 +111,9 @@ impl DeadLetters<'_> {
             }
         };
         let answers = self.handle.put_amended(puts, putter, restore).await?;
-        counts.repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
-        counts.imported = answers.len() as u64 - counts.repeated;
+        let repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
+        counts.repeated += repeated;
+        counts.imported = answers.len() as u64 - repeated;
         Ok(counts)
     }
 
@@ -154,6 +157,27 @@ impl DeadLetters<'_> {
         let body = &found.message.body;
         Ok(body.len() == letter.body.len() as u64
             && self.handle.messages().body(body)? == letter.body)
+    }
+
+    /// Returns whether the dead letter was imported to another queue that may hold it. The store
+    /// compares idempotency keys only within one queue.
+    fn was_imported_elsewhere(
+        self,
+        queue: &QueueName,
+        letter: &ExportedLetter,
+        label: &str,
+        browsable: &VisibleQueues,
+    ) -> Result<bool, ApiError> {
+        let (key, now) = (letter.key(label), self.shared.now());
+        for place in self.handle.messages().places_after(&letter.record.queue) {
+            if place != *queue
+                && browsable.has(&place)
+                && self.shared.store.key(&place, &key, now)?.is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Restores the fields of an imported dead letter that a normal put cannot set.

@@ -139,6 +139,9 @@ async fn an_import_restores_the_record_and_doubles_nothing_even_after_a_redrive(
     server.post("/v1/queues/q/clear").await.is(200);
     server.clock.advance(3_600_000);
     assert_eq!(import(&exported, "").await["repeated"], 1);
+    let direct = json!({"messages": [exported]});
+    let counts = server.json("POST", "/v1/queues/q/import", direct).await;
+    assert_eq!(counts.is(200).json()["repeated"], 1);
     assert_eq!(import(&exported, "again").await["imported"], 1);
     exported["expires"] = json!(1);
     assert_eq!(import(&exported, "late").await["expired"], 1);
