@@ -27,7 +27,15 @@ pub(super) fn run(context: &Context, args: &AuditArgs) -> Result<(), Failure> {
     let screen = &context.screen;
     if !args.follow {
         let none = "the audit log has no entries to show";
-        return context.show(request, |page| screen.table(&table(&page), none));
+        return context.show(request, |page: AuditPage| {
+            screen.table(&table(&page), none)?;
+            if page.more {
+                screen.say(
+                    "newer entries are not shown; raise --max, shorten --since, or add --follow",
+                );
+            }
+            Ok(())
+        });
     }
     let mut page = context.client.ask(request)?;
     loop {
