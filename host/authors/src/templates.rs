@@ -239,6 +239,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             python!("oncue/state.py"),
             python!("oncue_entry/__init__.py"),
             python!("oncue_entry/archive.py"),
+            python!("oncue_entry/build_pydantic.py"),
             python!("oncue_entry/dateutil_zones.py"),
             python!("oncue_entry/event_loop.py"),
             python!("oncue_entry/files.py"),

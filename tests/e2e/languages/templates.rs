@@ -1,12 +1,13 @@
 //! Takes each template of `oncue new` through creation, build, test, deployment and a first
 //! message.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::json;
 
 use super::cases::{MOST_FUEL, MOST_MEMORY};
-use super::project::{build_from, large_plugin, new_project, require};
+use super::project::{build_from, copy_into, large_plugin, new_project, require};
 use crate::host::Dirs;
 use crate::work::outcome_of;
 
@@ -68,6 +69,20 @@ fn the_typescript_template_greets() {
 #[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_python_template_greets() {
     check("python", &["componentize-py"]);
+}
+
+/// CI does not run this test, because compiling pydantic-core takes five minutes of CPU time.
+#[test]
+#[ignore = "needs guest toolchains and the filter pydantic: run .ci/tool-tests"]
+fn the_python_template_builds_pydantic() {
+    require(&["cargo", "componentize-py"]);
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let folder = new_project(place.path(), "greeter", "python");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/pydantic");
+    copy_into(&fixture, &folder);
+    std::fs::rename(folder.join("greeter.py"), folder.join("app.py")).expect("the handler moves");
+    let project = build_from(&folder, "template-pydantic");
+    project.passes(&project.folder.join("cases"));
 }
 
 #[test]

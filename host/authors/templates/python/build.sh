@@ -12,6 +12,7 @@ install() {
 command -v componentize-py >/dev/null || install build-requirements.txt
 if grep -q '^[[:space:]]*[^#[:space:]]' requirements.txt; then
     install requirements.txt
+    python3 oncue_entry/build_pydantic.py
 fi
 if [ -d .venv ]; then
     export VIRTUAL_ENV="$PWD/.venv"

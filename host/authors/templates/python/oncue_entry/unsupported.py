@@ -21,7 +21,7 @@ ALTERNATIVES = {
     "psycopg": SQL,
     "psycopg2": SQL,
     "psycopg_binary": SQL,
-    "pydantic_core": 'use marshmallow, or require "pydantic<2"',
+    "pydantic_core": "list pydantic in requirements.txt, so that build.sh compiles it",
     "rpds": 'use fastjsonschema, or require "jsonschema<4.18"',
     "ujson": "use json",
 }
