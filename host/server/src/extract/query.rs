@@ -5,6 +5,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
+use percent_encoding::percent_decode_str;
 
 use crate::error::Problem;
 use crate::wire::fields::{Faults, known_fields};
@@ -20,8 +21,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Problem> {
-        if parts.uri.query().is_none() {
+        let Some(query) = parts.uri.query() else {
             return Ok(Self(Raw::Table(Vec::new())));
+        };
+        // axum replaces invalid UTF-8 with U+FFFD, which would make different values equal.
+        if query.contains('%') && percent_decode_str(query).decode_utf8().is_err() {
+            let detail = "the query is not valid UTF-8; encode each value as UTF-8 before you \
+                          percent-encode it";
+            return Err(Problem::new(Code::InvalidParameter, detail));
         }
         let pairs = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(&parts.uri);
         let axum::extract::Query(pairs) = pairs
@@ -96,5 +103,21 @@ impl Query {
     /// Returns `invalid-parameter` if the query string has a parameter.
     pub(crate) fn nothing(&self) -> Result<(), Problem> {
         self.read(&[], |_, _| Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::Request;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_value_that_is_not_utf_8_is_refused() {
+        for (uri, is_valid) in [("/?a=caf%C3%A9&b=%", true), ("/?a=caf%E9", false)] {
+            let (mut parts, ()) = Request::get(uri).body(()).expect("a request").into_parts();
+            let query = Query::from_request_parts(&mut parts, &()).await;
+            assert_eq!(query.is_ok(), is_valid, "{uri}");
+        }
     }
 }
