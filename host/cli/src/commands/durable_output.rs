@@ -5,6 +5,8 @@ use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 
 use oncue_terminal::exit::Failure;
+use rustix::fs::{OFlags, fcntl_getfl};
+use rustix::io::Errno;
 
 use super::Context;
 
@@ -16,7 +18,13 @@ pub(super) fn sync(context: &Context) -> Result<(), Failure> {
 }
 
 /// Returns whether the output was synced. Pipes and terminals cannot be.
+///
+/// Fails if the output is not open for writing, because `io::Stdout` reports a write that fails
+/// with `EBADF` as successful.
 fn sync_if_regular(output: BorrowedFd<'_>) -> io::Result<bool> {
+    if !fcntl_getfl(output)?.intersects(OFlags::WRONLY | OFlags::RDWR) {
+        return Err(Errno::BADF.into());
+    }
     let file = File::from(output.try_clone_to_owned()?);
     let is_regular = file.metadata()?.is_file();
     if is_regular {
@@ -37,5 +45,12 @@ mod tests {
         assert!(sync_if_regular(file.as_fd()).expect("a sync"));
         let (_reader, pipe) = std::io::pipe().expect("a pipe");
         assert!(!sync_if_regular(pipe.as_fd()).expect("no error"));
+    }
+
+    #[test]
+    fn an_output_that_is_open_only_for_reading_is_an_error() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let read_only = std::fs::File::open(file.path()).expect("it exists");
+        sync_if_regular(read_only.as_fd()).expect_err("nothing can have been written");
     }
 }
