@@ -78,7 +78,7 @@ impl Mismatches {
 impl Session {
     /// Returns whether the caller may read the message bodies on a queue. Such a caller gains
     /// nothing by guessing a body through a reused idempotency key.
-    fn may_read(&self, queue: &QueueName) -> bool {
+    pub(crate) fn may_read(&self, queue: &QueueName) -> bool {
         let identity = self.identity();
         identity.may_on(Right::Browse, queue) || identity.may_on(Right::Get, queue)
     }

@@ -176,6 +176,27 @@ impl Session {
         }
     }
 
+    /// Returns whether the caller may read messages that arrive on a queue, which may be one of its
+    /// private queues.
+    pub(crate) fn may_receive_on(&self, queue: &QueueName) -> bool {
+        self.may_read(queue) || self.require(Right::Get, queue).is_ok()
+    }
+
+    /// Requires the right to read a queue whose dead letters the caller sends to a destination that
+    /// it can read. Otherwise the right `define` would be enough to read the queue's messages.
+    pub(crate) fn require_read_to_divert(&self, queue: &QueueName) -> Result<()> {
+        if self.may_read(queue) {
+            return Ok(());
+        }
+        let text = format!(
+            "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", whose \
+             dead letters it could read at this destination; ask an administrator to make this \
+             change, or for a token that has the right",
+            token = self.identity().name
+        );
+        Err(ApiError::new(Code::NotPermitted, text))
+    }
+
     /// Requires a right on all queues, in addition to the operation's own.
     pub(crate) fn require_everywhere(&self, right: Right) -> Result<()> {
         Need::Everywhere(right).check(self.identity(), Scope::Unnamed)

@@ -316,3 +316,31 @@ async fn an_attribute_needs_the_same_right_on_every_route() {
             .is(200);
     }
 }
+
+#[tokio::test]
+async fn dead_letters_give_a_definer_no_right_to_put_or_read() {
+    let definer = |other: Grants| Grants {
+        define: patterns(&["*"]),
+        publish: patterns(&["amq.topic"]),
+        ..other
+    };
+    let tokens = [
+        ("b-only", Role::Application, definer(grants(&["b"], &["b"], &[]))),
+        ("all", Role::Application, definer(grants(&["*"], &["*"], &[]))),
+    ];
+    let (guarded, _, made) = Guarded::with(&tokens).await;
+    let to_b = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "b"});
+    for set in [
+        json!({"queue": {"a": {"backout-queue": "b"}}}),
+        json!({"queue": {"b": {"backout-queue": "a"}}}),
+        json!({"declared": {"new": to_b}}),
+        json!({"declared": {"new": {"x-dead-letter-exchange": "amq.topic"}}}),
+    ] {
+        for (token, status) in [(&made[0], 403), (&made[1], 200)] {
+            guarded
+                .json(token, "POST", "/v1/definitions/changes", set.clone())
+                .await
+                .is(status);
+        }
+    }
+}

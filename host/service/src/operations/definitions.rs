@@ -220,6 +220,8 @@ impl Definitions<'_> {
             self.require(Right::Define, queue)?;
             self.declared()
                 .check_dead_lettering(&declaration.arguments)?;
+            self.declared()
+                .check_diversion(queue, &declaration.arguments)?;
         }
         let patches = set.queues.iter().filter(|(_, patch)| can_restrict(patch));
         let restricted = BTreeSet::from_iter(patches.map(|(queue, _)| queue));
@@ -258,6 +260,19 @@ impl Definitions<'_> {
         Ok(())
     }
 
+    /// Checks that moving the failed messages of `queue` to `backout` would let the caller neither
+    /// put to `backout` nor read `queue` without the right to do so.
+    fn check_backout(self, queue: &QueueName, backout: &QueueName) -> Result<()> {
+        let identity = self.identity();
+        if identity.may_on(Right::Put, queue) || !identity.may_on(Right::Define, backout) {
+            self.require(Right::Put, backout)?;
+        }
+        if self.may_receive_on(backout) {
+            self.require_read_to_divert(queue)?;
+        }
+        Ok(())
+    }
+
     /// Checks that the caller has any right besides `define` that is needed to set this queue
     /// attribute. A null `value` resets the attribute.
     fn check_attribute(self, queue: &QueueName, attribute: &str, value: &Raw) -> Result<()> {
@@ -277,10 +292,7 @@ impl Definitions<'_> {
             }
             (_, Raw::Null) => Ok(()),
             (_, Raw::Text(text)) if text.is_empty() => Ok(()),
-            ("backout-queue", Raw::Text(other)) => match queue_name(other)? {
-                other if self.identity().may_on(Right::Define, &other) => Ok(()),
-                other => self.require(Right::Put, &other),
-            },
+            ("backout-queue", Raw::Text(other)) => self.check_backout(queue, &queue_name(other)?),
             ("receives-alarms", Raw::Text(text)) if text == "on" => {
                 self.require_everywhere(Right::Observe)
             }
