@@ -195,6 +195,12 @@ pub(crate) async fn explain(
         }
     };
     let mut theirs: Value = serde_json::from_slice(&body).unwrap_or_default();
+    // The home lists consumers according to the rights of the channel's token.
+    if !session.identity().may(Right::Observe)
+        && let Some(fields) = theirs.as_object_mut()
+    {
+        fields.remove("consumers");
+    }
     let reason = theirs["reason"].as_str().map(str::to_owned);
     let Some(Value::String(sentence)) = theirs.get_mut("sentence") else {
         return json(&own);
