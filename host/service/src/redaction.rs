@@ -15,7 +15,7 @@ use oncue_manager::contract::channel::ChannelView;
 use oncue_manager::contract::error::{Advice, ApiError, Suggestion};
 use oncue_manager::contract::failures::FailuresView;
 use oncue_manager::contract::status::{
-    DeadLettersView, Explanation, ProcessView, QueueView, StatusView,
+    DeadLettersView, Explanation, HostEvent, ProcessView, QueueView, StatusView,
 };
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
@@ -42,6 +42,14 @@ pub(crate) fn database_error(identity: &Identity, error: ApiError) -> ApiError {
 pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
     if let Some(text) = &mut view.reason_text {
         handler_text(identity, text);
+    }
+}
+
+/// Redacts an event. An alarm about one queue can name others, such as those that hold its dead
+/// letters.
+pub(crate) fn event(identity: &Identity, event: &mut HostEvent) {
+    if let HostEvent::Alarm { detail, .. } = event {
+        handler_text(identity, detail);
     }
 }
 
@@ -291,6 +299,23 @@ mod tests {
         let mut text = "retry: queue \"c\" is full".to_owned();
         remote_explanation(&reader(), &name("a"), Some("retry-delay"), &mut text);
         assert_eq!(text, "retry: queue (hidden) is full");
+    }
+
+    #[test]
+    fn an_alarm_event_names_no_queue_that_the_reader_does_not_see() {
+        let mut alarm = HostEvent::Alarm {
+            alarm: "queue-dead-letters",
+            queue: Some(name("a")),
+            plugin: None,
+            target: None,
+            since: Timestamp(0),
+            detail: "queue \"a\" has 1 dead letter in queue \"c\"".to_owned(),
+            cleared: false,
+            time: Timestamp(0),
+        };
+        event(&reader(), &mut alarm);
+        let expected = "queue \"a\" has 1 dead letter in queue (hidden)";
+        assert!(matches!(alarm, HostEvent::Alarm { detail, .. } if detail == expected));
     }
 
     #[test]

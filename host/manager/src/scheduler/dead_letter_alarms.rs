@@ -219,7 +219,7 @@ impl DeadLetterAlarms {
                 continue;
             }
             for (origin, count) in origins {
-                let part = format!("{} in \"{holder}\"", number_of(*count, "dead letter"));
+                let part = format!("{} in queue \"{holder}\"", number_of(*count, "dead letter"));
                 texts
                     .entry(origin)
                     .and_modify(|text| text.extend([" and ", part.as_str()]))

@@ -325,8 +325,16 @@ async fn dead_letters_give_a_definer_no_right_to_put_or_read() {
         ..other
     };
     let tokens = [
-        ("b-only", Role::Application, definer(grants(&["b"], &["b"], &[]))),
-        ("all", Role::Application, definer(grants(&["*"], &["*"], &[]))),
+        (
+            "b-only",
+            Role::Application,
+            definer(grants(&["b"], &["b"], &[])),
+        ),
+        (
+            "all",
+            Role::Application,
+            definer(grants(&["*"], &["*"], &[])),
+        ),
     ];
     let (guarded, _, made) = Guarded::with(&tokens).await;
     let to_b = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "b"});

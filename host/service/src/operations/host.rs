@@ -38,8 +38,9 @@ impl Events {
     /// Waits for the next event.
     pub async fn next(&mut self) -> Result<HostEvent, RecvError> {
         loop {
-            let event = self.receiver.recv().await?;
+            let mut event = self.receiver.recv().await?;
             if is_for(&self.identity, &event) {
+                redaction::event(&self.identity, &mut event);
                 return Ok(event);
             }
         }
