@@ -36,6 +36,8 @@ def parse() -> tuple[list[str], Options]:
     add("--record", action="store_true", help="suites: run all cases, and list those that pass")
     add("--seeds", type=int, default=1000, help="differential: the number of sequences")
     add("--first-seed", type=int, default=0, help="differential: the seed of the first sequence")
+    add("--no-minimise", action="store_true", help="differential: print whole sequences")
+    add("--keep-going", action="store_true", help="differential: go on after five differences")
     arguments = vars(parser.parse_args())
     known = ALSO_ON_RABBITMQ if arguments["rabbitmq"] else list(CHECKS)
     names = arguments.pop("checks") or [name for name in DEFAULT if name in known]

@@ -15,6 +15,8 @@ class Options:
     record: bool
     seeds: int
     first_seed: int
+    no_minimise: bool
+    keep_going: bool
 
     def broker(self) -> AbstractContextManager[servers.Broker]:
         """Starts the broker under test with an empty store."""

@@ -16,7 +16,7 @@ from .session import Observation, Session
 # The number of sequences that run at once. Each mostly waits for round trips and disk syncs.
 JOBS = 6
 
-# The run stops after this many sequences with a difference.
+# The run stops after this many sequences with a difference, unless --keep-going is set.
 MAX_DIFFERENCES = 5
 
 # Queues work asynchronously, so a client cannot be sure that an operation has taken full effect.
@@ -102,7 +102,7 @@ def run(options: Options) -> str:
     seen: Counter[str] = Counter()
 
     def check(seed: int) -> Counter[str]:
-        if len(differing) >= MAX_DIFFERENCES:
+        if len(differing) >= MAX_DIFFERENCES and not options.keep_going:
             return Counter()
         comparison = Comparison(ours.port, theirs.port, Names(seed))
         operations = Planner(seed).sequence()
@@ -120,7 +120,10 @@ def run(options: Options) -> str:
         if difference:
             differing.append(seed)
             print(f"seed {seed} differs at step {len(difference.operations)}", flush=True)
-            print(f"seed {seed}, minimised:\n{comparison.minimise(difference)}", flush=True)
+            if options.no_minimise:
+                print(f"seed {seed}:\n{difference}", flush=True)
+            else:
+                print(f"seed {seed}, minimised:\n{comparison.minimise(difference)}", flush=True)
         return notes + Counter(kind for it in observed for kind in kinds_in(it))
 
     seeds = range(options.first_seed, options.first_seed + options.seeds)
