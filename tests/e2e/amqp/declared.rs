@@ -12,6 +12,7 @@ fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
     let (host, address) = start(&dirs, &[]);
     let client = &mut Client::connect(&address);
     a_waiting_consumer_gets_what_could_not_be_queued(client);
+    a_waiting_consumer_comes_before_a_purge_and_a_length_limit(client);
     unacknowledged_messages_do_not_count_towards_the_length(client);
     an_auto_delete_queue_goes_with_its_last_consumer(client);
     a_stopping_follower_deletes_no_queue(client, Client::connect(&address));
@@ -73,6 +74,26 @@ fn a_waiting_consumer_gets_what_could_not_be_queued(client: &mut Client) {
     client.put("now", "heard");
     assert_eq!(client.delivery().body, "heard");
     client.cancel("c");
+}
+
+fn a_waiting_consumer_comes_before_a_purge_and_a_length_limit(client: &mut Client) {
+    let limits = [("x-max-length", Field::Int(1))];
+    client.declare_with("one", Kind::Durable, &limits).unwrap();
+    client.qos(1, false);
+    client.consume("one", "c", [false, false]).unwrap();
+    client.put("one", "awaited");
+    assert_eq!(client.purge("one").unwrap(), 0);
+    let awaited = client.delivery();
+    client.ack(awaited.tag, false);
+
+    client.tx_select().unwrap();
+    for body in ["1", "2", "3", "4"] {
+        client.put("one", body);
+    }
+    client.commit().unwrap();
+    assert_eq!(client.delivery().body, "1");
+    assert_eq!(client.drain("one"), ["4"]);
+    client.reopen();
 }
 
 fn unacknowledged_messages_do_not_count_towards_the_length(client: &mut Client) {

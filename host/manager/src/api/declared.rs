@@ -100,6 +100,8 @@ impl Declared<'_> {
 
     fn summary(self, queue: &Arc<QueueState>) -> QueueSummary {
         self.shared.queue_used(queue);
+        // A message that a consumer is waiting for must not be counted, purged or deleted.
+        self.shared.serve_consumers(&queue.name);
         let consumers = self.shared.consumers.count(&queue.name);
         QueueSummary {
             name: queue.name.clone(),

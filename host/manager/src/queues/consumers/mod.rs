@@ -194,6 +194,14 @@ impl ManagerState {
         *self.consumers.owner.get_or_init(|| self.new_owner())
     }
 
+    /// Gives a queue's waiting consumers their messages now, instead of leaving that to the
+    /// dispatcher. The caller must hold no lock of the queue's consumers.
+    pub(crate) fn serve_consumers(&self, queue: &QueueName) {
+        if let Some(subscribers) = self.consumers.get(queue) {
+            subscribers.dispatch(self);
+        }
+    }
+
     /// Cancels a queue's consumers and takes their unacknowledged messages back, so that the queue
     /// can be deleted. The clients may still settle those messages, which then has no effect.
     ///

@@ -240,7 +240,7 @@ impl ManagerState {
         let _dropping = limit.dropping.lock();
         // The store reports each take before it returns, so the next round sees the new length.
         let mut claimed = Length::default();
-        let owner = self.new_owner();
+        let (owner, mut is_served) = (self.new_owner(), false);
         while !queue.is_deleting() && !queue.is_gone() {
             let (mut demand, now) = (self.demand(queue), self.now());
             demand.unacked.messages += claimed.messages;
@@ -249,6 +249,11 @@ impl ManagerState {
             let excess = arguments.excess(ready, credit);
             if excess == 0 || self.declared.is_backlog_full(DeathReason::MaxLength) {
                 return arguments.excess(ready, 0) > 0;
+            }
+            // Waiting consumers get the oldest messages, even if the dispatcher has not run yet.
+            if !std::mem::replace(&mut is_served, true) {
+                self.serve_consumers(&queue.name);
+                continue;
             }
             let taken = self.store.take(&Take {
                 queue: queue.name.clone(),
