@@ -46,7 +46,8 @@ class Comparison:
     names: Names
 
     def observe_ours(self, operations: list[Operation], quiet_rounds: int) -> list[Observation]:
-        return list(trace(Session(self.our_port, self.names, quiet_rounds), operations))
+        session = Session(self.our_port, self.names, quiet_rounds, awaits_writes=True)
+        return list(trace(session, operations))
 
     def compare(
         self, operations: list[Operation], ours: list[Observation], attempts: Sequence[int]

@@ -38,22 +38,23 @@ def documented(difference: Difference) -> str | None:
 
 
 def is_requeue_beyond_limit(difference: Difference) -> bool:
-    """Returns whether oncue redelivered a message that RabbitMQ dropped from a drop-head queue."""
+    """Returns whether, after a requeue, oncue delivered a head that RabbitMQ dropped."""
     limited = {
-        operation.arguments["queue"]
+        (operation.arguments["queue"], "x-max-priority" in operation.arguments["arguments"])
         for operation in difference.operations
         if operation.kind == "declare_queue"
         and {"x-max-length", "x-max-length-bytes"} & set(operation.arguments["arguments"])
         and operation.arguments["arguments"].get("x-overflow", "drop-head") == "drop-head"
     }
 
-    def redelivered(observation: Observation, queue: str) -> list[bytes]:
+    last = difference.operations[-1]
+    requeues = last.kind == "recover" or bool(last.arguments.get("requeue"))
+
+    def heads(observation: Observation, queue: str, has_priorities: bool) -> Counter[bytes]:
         sources = [it for name, it in observation.items() if name.endswith(f" of {queue}")]
         events = [event for source in sources for event in source if isinstance(event, dict)]
-        return [event["body"] for event in events if event["redelivered"]]
+        # A requeued message returns to the head, unless another has a higher priority.
+        is_any_head = requeues and has_priorities
+        return Counter(event["body"] for event in events if event["redelivered"] or is_any_head)
 
-    return any(
-        Counter(redelivered(difference.ours, queue))
-        - Counter(redelivered(difference.theirs, queue))
-        for queue in limited
-    )
+    return any(heads(difference.ours, *it) - heads(difference.theirs, *it) for it in limited)

@@ -9,6 +9,9 @@ from typing import Any
 
 LENGTH = 100
 
+# A body is "m" and the number of its publish, which is less than LENGTH.
+MAX_BODY_BYTES = 3
+
 # Channels 1 and 2 share a connection, and channel 3 has its own.
 CHANNELS = (1, 2, 3)
 LONE_CHANNEL = 3
@@ -59,6 +62,7 @@ class Names:
     def __init__(self, seed: int) -> None:
         self.queues = (f"p{seed}", f"q{seed}", f"r@{seed}")
         self.exchanges = (f"x{seed}", f"y{seed}", f"z:{seed}")
+        self.barrier = f"barrier{seed}"
 
 
 @dataclass(frozen=True)

@@ -5,6 +5,7 @@ An operation is skipped if AMQP leaves its outcome open, or if the manual lists 
 
 from collections import defaultdict
 from collections.abc import Callable
+from math import inf
 from typing import Any, Self
 
 from pamqp.base import Frame
@@ -12,7 +13,7 @@ from pamqp.commands import Basic, Channel, Confirm, Exchange, Queue, Tx
 
 from ..wire import Confirms, Received, encode
 from .client import ChannelState, Client, Delivery, Events, describe
-from .operations import CHANNELS, LONE_CHANNEL, Names, Operation
+from .operations import CHANNELS, LONE_CHANNEL, MAX_BODY_BYTES, Names, Operation
 
 Observation = dict[str, Any]
 
@@ -63,10 +64,25 @@ def mixes_consumers(deliveries: list[Delivery]) -> bool:
     return len({it.source for it in deliveries}) > len({it.queue for it in deliveries})
 
 
+def priority_of(consumer: Basic.Consume) -> int:
+    arguments: dict[str, Any] = consumer.arguments or {}
+    return int(arguments.get("x-priority", 0))
+
+
+def may_overflow(arguments: dict[str, Any], messages: int) -> bool:
+    """Returns whether this many ready messages can exceed a queue's length limit."""
+    return bool(
+        messages > arguments.get("x-max-length", inf)
+        or messages * MAX_BODY_BYTES > arguments.get("x-max-length-bytes", inf)
+    )
+
+
 class Session:
     """Each method with the name of an operation performs it, and returns the response if any."""
 
-    def __init__(self, port: int, names: Names, quiet_rounds: int) -> None:
+    def __init__(
+        self, port: int, names: Names, quiet_rounds: int, awaits_writes: bool = False
+    ) -> None:
         self.names = names
         # Each queue is watched through its own channel, which closes when the queue is gone.
         self.watchers = {queue: 10 + index for index, queue in enumerate(names.queues)}
@@ -80,7 +96,11 @@ class Session:
         self.client_of = {it: lone if it == LONE_CHANNEL else shared for it in CHANNELS}
         # For each queue that exists, a client that may use it even if it is exclusive.
         self.watching: dict[str, Client] = {}
+        # The arguments and the latest number of ready messages of each queue in `watching`.
+        self.declared: dict[str, dict[str, Any]] = {}
+        self.ready: dict[str, int] = {}
         self.quiet_rounds = quiet_rounds
+        self.barrier = Client(port, self.events) if awaits_writes else None
         self.consumers = 0
         self.channel = CHANNELS[0]
 
@@ -90,11 +110,15 @@ class Session:
     def drop(self) -> None:
         for client in self.clients:
             client.drop()
+        if self.barrier:
+            self.barrier.drop()
 
     def __exit__(self, *_: object) -> None:
         """Leaves the broker as it was before the session."""
         for client in self.clients:
             client.close()
+        if self.barrier:
+            self.barrier.close()
         cleaner = Client(self.clients[0].port, self.events)
         for exchange in self.names.exchanges:
             cleaner.call(1, Exchange.Delete(exchange=exchange))
@@ -152,6 +176,8 @@ class Session:
         """Makes round trips through all queues and channels until nothing changes any more."""
         unchanged, last = -1, None
         while unchanged < self.quiet_rounds:
+            if last is not None:
+                self.await_writes()
             counts = {name: it for client in self.clients for name, it in self.poll(client).items()}
             for client in self.clients:
                 client.call_all(
@@ -161,6 +187,16 @@ class Session:
             unchanged, last = unchanged + 1 if now == last else 0, now
         return counts
 
+    def await_writes(self) -> None:
+        """Waits until oncue has written the discards and deletions that it has already begun.
+
+        No number of round trips is enough for that on a busy machine. The scheduler submits those
+        writes before a later deletion, and the store commits in order.
+        """
+        if self.barrier:
+            self.barrier.call(1, Queue.Declare(queue=self.names.barrier))
+            self.barrier.call(1, Queue.Delete(queue=self.names.barrier))
+
     def poll(self, client: Client) -> Observation:
         queues = [queue for queue, watcher in self.watching.items() if watcher is client]
         responses = client.call_all({self.watchers[it]: self.counts[it] for it in queues})
@@ -169,6 +205,7 @@ class Session:
             count = responses[self.watchers[queue]].method
             if isinstance(count, Queue.DeclareOk):
                 counts[queue] = f"{count.message_count} ready, {count.consumer_count} consumers"
+                self.ready[queue] = count.message_count or 0
             else:
                 del self.watching[queue]
         return counts
@@ -185,6 +222,8 @@ class Session:
         response = self.call(Queue.Declare(**arguments))
         if isinstance(response.method, Queue.DeclareOk):
             self.watching[arguments["queue"]] = self.client
+            if not arguments.get("passive"):
+                self.declared[arguments["queue"]] = arguments["arguments"]
         return response
 
     def delete_queue(self, **arguments: Any) -> Received:
@@ -193,7 +232,31 @@ class Session:
     def purge(self, queue: str) -> Received:
         return self.call(Queue.Purge(queue=queue))
 
-    def publish(self, body: str, properties: dict[str, Any], **arguments: Any) -> Received:
+    def publish(self, body: str, properties: dict[str, Any], **arguments: Any) -> Received | None:
+        has_copies = arguments.get("exchange") or {"CC", "BCC"} & set(properties.get("headers", {}))
+        if has_copies and self.has_race_between_dead_letters():
+            return None
+        return self.send(body, properties, **arguments)
+
+    def has_race_between_dead_letters(self) -> bool:
+        """Returns whether a dead letter could race with another copy of the next publish.
+
+        Each of RabbitMQ's queues is a process. It is therefore open which of two dead letters
+        arrives first, and whether a refused copy or an original gets the last place on a queue.
+        """
+        dead_lettering, has_last_place = [], False
+        for queue in self.watching:
+            arguments, ready = self.declared[queue], self.ready[queue]
+            overflow = arguments.get("x-overflow", "drop-head")
+            has_exchange = arguments.get("x-dead-letter-exchange", "missing") != "missing"
+            if has_exchange and overflow != "reject-publish" and may_overflow(arguments, ready + 1):
+                dead_lettering.append(overflow)
+            elif overflow != "drop-head" and may_overflow(arguments, ready + 2):
+                has_last_place |= ready < arguments.get("x-max-length", inf)
+        refuses = "reject-publish-dlx" in dead_lettering
+        return len(dead_lettering) > 1 or (refuses and has_last_place)
+
+    def send(self, body: str, properties: dict[str, Any], **arguments: Any) -> Received:
         confirms, connection = self.state.confirms, self.client.on(self.channel)
         method = Basic.Publish(**arguments)
         connection.publish(self.channel, method, Basic.Properties(**properties), body.encode())
@@ -214,11 +277,27 @@ class Session:
     def consume(self, **arguments: Any) -> Received | None:
         self.consumers += 1
         tag, state = f"c{self.consumers}", self.state
-        state.consumers[tag] = request = Basic.Consume(consumer_tag=tag, **arguments)
+        request = Basic.Consume(consumer_tag=tag, **arguments)
+        if self.outranks_standby(request):
+            return None
+        state.consumers[tag] = request
         if self.has_race_for_shared_prefetch():
             del state.consumers[tag]
             return None
         return self.call(request)
+
+    def outranks_standby(self, request: Basic.Consume) -> bool:
+        """Returns whether RabbitMQ would make a consumer the single active one before an older one.
+
+        oncue always chooses the oldest.
+        """
+        if "x-single-active-consumer" not in self.declared.get(request.queue, {}):
+            return False
+        states = [state for client in self.clients for state in client.channels.values()]
+        consumers = {tag: it for state in states for tag, it in state.consumers.items()}
+        by_age = [consumers[tag] for tag in sorted(consumers, key=lambda tag: int(tag[1:]))]
+        standbys = [it for it in by_age if it.queue == request.queue][1:]
+        return any(priority_of(request) > priority_of(it) for it in standbys)
 
     def has_race_for_shared_prefetch(self) -> bool:
         """Returns whether a channel with a shared limit has several queues, or shares its queue.
@@ -328,5 +407,5 @@ class Session:
         consumers = list(self.state.consumers.values())
         misuse = (MISUSES + consumers[:1])[position % (len(MISUSES) + len(consumers[:1]))]
         if isinstance(misuse, tuple):
-            return self.publish("bad", misuse[1], immediate=misuse[0].immediate)
+            return self.send("bad", misuse[1], immediate=misuse[0].immediate)
         return self.call(misuse) if misuse.synchronous else self.cast(misuse)
