@@ -62,7 +62,12 @@ impl Death<'_> {
         message: &Publication,
         arguments: &Arguments,
     ) -> Result<Republished, Malformed> {
-        let copies = items(message.header(CC));
+        // On a dead letter, an empty `BCC` records that `x-dead-letter-routing-key` has replaced
+        // all keys. Consumers still see `CC`, as on RabbitMQ, but it no longer routes the message.
+        let no_keys = FieldValue::Array(Vec::new());
+        let is_marked = message.header(BCC).as_ref() == Some(&no_keys);
+        let is_rerouted = is_marked && self.has_history;
+        let copies = items(message.header(CC).filter(|_| !is_rerouted));
         let copies = copies.iter().filter_map(FieldValue::as_str);
         let own_keys = std::iter::once(message.routing_key()).chain(copies);
         let mut keys = Vec::from_iter(own_keys.map(str::to_owned));
@@ -86,7 +91,10 @@ impl Death<'_> {
         let key = arguments.dead_letter_routing_key.as_deref();
         if let Some(key) = key {
             keys = vec![key.to_owned()];
-            changes.extend([(CC, None), (BCC, None)]);
+            changes.push((BCC, message.header(CC).is_some().then_some(no_keys)));
+        } else if is_marked && !is_rerouted {
+            // The publisher's own empty header must not be taken for that record.
+            changes.push((BCC, None));
         }
         let exchange = arguments.dead_letter_exchange.as_deref().unwrap_or("");
         let edited = message.with_headers(&changes);

@@ -170,6 +170,32 @@ fn hidden_keys_route_a_dead_letter_but_stay_out_of_its_history() {
 }
 
 #[test]
+fn a_dead_letter_routing_key_keeps_the_cc_header_but_ends_its_effect() {
+    let copies = Some(FieldValue::Array(vec!["copy".into()]));
+    let hidden = Some(FieldValue::Array(Vec::new()));
+    let message = published().with_headers(&[("CC", copies.clone()), ("BCC", hidden)]);
+    let plain = die(&message, "a", DeathReason::Rejected, false).publication;
+    let again = die(&plain, "b", DeathReason::Rejected, true);
+    assert_eq!(again.keys, ["order.new", "copy"]);
+
+    let declaration = valid(&[
+        ("x-dead-letter-exchange", Text("dlx")),
+        ("x-dead-letter-routing-key", Text("key")),
+    ]);
+    let death = Death {
+        queue: "a",
+        reason: DeathReason::Rejected,
+        time: crate::time::Timestamp(7_000),
+        has_history: false,
+    };
+    let letter = death.republish(&message, &declaration.arguments);
+    let rerouted = letter.expect("short names").publication;
+    assert_eq!(rerouted.header("CC"), copies);
+    let again = die(&rerouted, "b", DeathReason::Rejected, true);
+    assert_eq!(again.keys, ["key"]);
+}
+
+#[test]
 fn only_a_loop_without_a_client_in_it_is_a_cycle() {
     let expired = die(&published(), "a", DeathReason::Expired, false).publication;
     let from_b = |reason, has_history| die(&expired, "b", reason, has_history);
