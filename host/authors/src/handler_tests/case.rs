@@ -290,6 +290,11 @@ pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
             format!("\"{shown}\" has no test case; create a subfolder that contains {INPUT}");
         return Err(Failure::new(Exit::NotFound, message));
     }
+    if found.len() > MAX_CASES {
+        let message =
+            format!("\"{shown}\" has more than {MAX_CASES} test cases; test each subfolder alone");
+        return Err(Failure::new(Exit::Usage, message));
+    }
     found.sort();
     let (mut cases, mut faults) = (Vec::new(), Vec::new());
     for (name, folder) in found {
@@ -311,7 +316,8 @@ fn gather(
     depth: usize,
     found: &mut Vec<(String, PathBuf)>,
 ) -> std::io::Result<()> {
-    if folder.join(INPUT).is_file() {
+    // A case with a misnamed input file must be reported instead of skipped.
+    if folder.join(INPUT).is_file() || folder.join(EXPECTED).is_file() {
         let below = folder.strip_prefix(top).unwrap_or(folder);
         let name = match below.as_os_str().is_empty() {
             true => folder
@@ -330,7 +336,7 @@ fn gather(
     }
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        if found.len() < MAX_CASES && entry.path().is_dir() {
+        if found.len() <= MAX_CASES && entry.path().is_dir() {
             gather(top, &entry.path(), depth - 1, found)?;
         }
     }

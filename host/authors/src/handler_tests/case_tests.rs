@@ -30,6 +30,14 @@ fn one_case_or_a_folder_of_them_is_found() {
 }
 
 #[test]
+fn a_case_without_its_input_is_invalid() {
+    let input = json!({"messages": [{"text": "a"}]});
+    let folder = folder(&[("a/input.json", input), ("b/expected.json", json!({}))]);
+    let failure = find(folder.path()).expect_err("an invalid case");
+    assert_eq!(failure.exit, Exit::Usage);
+}
+
+#[test]
 fn where_no_case_is_that_is_said() {
     let empty = folder(&[]);
     for path in [empty.path(), Path::new("/nowhere")] {

@@ -1,7 +1,5 @@
 //! Writes test results as JUnit XML. Each case becomes a test suite, and each trial a test.
 
-use std::fs::File;
-use std::io::BufWriter;
 use std::path::Path;
 
 use oncue_terminal::exit::{Exit, Failure};
@@ -25,10 +23,9 @@ pub(super) fn write(path: &Path, plugin: &str, reports: &[CaseReport]) -> Result
         }
         report.add_test_suite(suite);
     }
-    let file = File::create(path).map_err(|error| unwritable(path, &error))?;
-    report
-        .serialize(BufWriter::new(file))
-        .map_err(|error| unwritable(path, &error))
+    let xml = report.to_string();
+    let xml = xml.map_err(|error| unwritable(path, &error))?;
+    std::fs::write(path, xml).map_err(|error| unwritable(path, &error))
 }
 
 fn test_case(plugin: &str, case: &CaseReport, trial: &Trial) -> TestCase {

@@ -131,7 +131,11 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
         missing(&got.puts, &rig.golden.puts),
     );
     match (lost.as_slice(), new.as_slice()) {
-        ([], []) if outcomes(&rig.golden) == outcomes(&got) => Ok(None),
+        ([], []) if outcomes(&rig.golden) == outcomes(&got) => {
+            // State may rightly depend on the order of the messages, so only the author can judge.
+            let note = "the final state differs; check that this is only due to message order";
+            Ok((rig.golden.state != got.state).then(|| note.to_owned()))
+        }
         ([], []) => Err(with_heading("the final outcomes differ:", wrong)),
         (lost, []) => Err(lost
             .iter()
