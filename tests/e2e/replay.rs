@@ -137,7 +137,7 @@ fn another_version_cures_ends_otherwise_or_diverges() {
     says(&desk.run(&with("traps"), 1), "same end");
     says(
         &desk.run(&with("drain"), 4),
-        "the recorded \"message\" style",
+        "was recorded with the \"message\" style",
     );
 
     // The host's grants hold until a manifest is named.

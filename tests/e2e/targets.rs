@@ -30,7 +30,7 @@ fn an_open_circuit_is_shown_everywhere_and_obeys_the_command_line() {
     says("target list", 0, "0 failed probes");
     assert!(page("/metrics").contains("oncue_target_circuit_open{target=\"bank\"} 1"));
     says("target probe bnak", 3, "[unknown-target]");
-    says("target probe bank", 0, "probe the target");
+    says("target probe bank", 0, "will be sent as a probe");
     until("the probe", || page("/ledger").contains("1 failed probe"));
     // The six have failed and wait for an hour, so the next probe needs another message.
     host.put("traps", b"m");

@@ -132,7 +132,10 @@ impl Server {
             self.0.is_stopping.send_replace(true);
             let closed = timeout(self.0.options.stop_time, self.0.is_stopping.closed());
             if closed.await.is_err() {
-                tracing::warn!("stopping although some AMQP connections have not closed");
+                tracing::warn!(
+                    "some AMQP connections did not close within the shutdown \
+                    timeout; the host is stopping without waiting for them"
+                );
             }
         })
     }
@@ -160,7 +163,8 @@ impl Server {
                 "the host has reached its limit of AMQP connections; raise amqp-max-connections",
             ),
             refusal_per_address: refusal(
-                "this address has too many connections; raise connections-per-address",
+                "the client's IP address has too many connections to this host; close some, or \
+                 raise connections-per-address",
             ),
         };
         Listener::new(listener, limits, protocol, options.tls.clone())

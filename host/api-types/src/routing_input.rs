@@ -245,7 +245,12 @@ fn arguments(raw: &Raw) -> Result<Arguments, String> {
     for (name, value) in entries {
         let fault = |why: &str| format!("has \"{}\" {why}", cut_text(name));
         let value = argument(value);
-        let value = value.ok_or_else(|| fault("with a nested value; use a string or a number"))?;
+        let value = value.ok_or_else(|| {
+            fault(
+                "with a nested value, which is not supported; \
+            use a string or a number",
+            )
+        })?;
         if read.insert(name.clone(), value).is_some() {
             return Err(fault("twice; remove one"));
         }

@@ -90,7 +90,8 @@ impl DeadLetterQuery {
             .map_err(|_| {
                 Problem::new(
                     Code::InvalidParameter,
-                    "the \"cause\" parameter is invalid; select the group again",
+                    "the \"cause\" parameter is invalid; go back to the dead letters page and \
+                     select the group of messages again",
                 )
             })?;
         Ok(Self {
@@ -335,9 +336,9 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
     let stayed = match done.stayed.saturating_sub(done.held_back) {
         0 => String::new(),
         stayed => format!(
-            " {count} could not be processed, because the source queue is missing or being \
-             cleared, or a task or consumer is using them. A message that may repeat a database \
-             transaction must be redriven by itself.",
+            " {count} could not be processed, for one of these reasons: the source queue is \
+             missing or being cleared; a task or consumer is using the message; or the message may \
+             repeat a database transaction, in which case it must be redriven by itself.",
             count = format::number(stayed)
         ),
     };
@@ -345,7 +346,8 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
         0 => String::new(),
         count => format!(
             " {} stayed, because an older dead letter of the same message group is on another \
-             queue. Redrive that one first, or run \"oncue dlq redrive\", which covers all queues.",
+             queue, and a group must stay in order. Redrive the older dead letter first, or run \
+             \"oncue dlq redrive\", which covers all queues.",
             format::number(count)
         ),
     };
@@ -365,7 +367,10 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
     let skipped = skipped.into_iter().filter(|(count, _)| *count > 0);
     let skipped = skipped.map(|(count, why)| {
         let count = format::number(count);
-        format!(" {count} skipped as {why}; to deliver one anyway, use \"Edit and send again\".")
+        format!(
+            " {count} skipped as {why}; to deliver a skipped message anyway, open it and \
+            use \"Edit and send again\"."
+        )
     });
     let skipped: String = skipped.collect();
     let plugins: String = compiling.chain(quarantined).collect();

@@ -32,8 +32,10 @@ pub(super) fn pairs(text: &str) -> Result<Vec<(String, String)>, PageError> {
     });
     let pairs: Option<Vec<_>> = pairs.collect();
     pairs.filter(|it| it.len() <= MAX_PAIRS).ok_or_else(|| {
-        let detail =
-            format!("a list in the form is invalid; write up to {MAX_PAIRS} lines of name=value");
+        let detail = format!(
+            "a list of names and values in the form has a line without \"=\", or too \
+                many lines; write up to {MAX_PAIRS} lines of name=value"
+        );
         Problem::new(Code::InvalidParameter, detail).into()
     })
 }
@@ -120,7 +122,13 @@ pub(super) async fn bind(viewer: Viewer, form: Form) -> PageResult {
 pub(super) async fn unbind(viewer: Viewer, form: Form) -> PageResult {
     let json = Some(form.text("binding")).filter(|it| it.len() <= MAX_BINDING);
     let raw: Option<Raw> = json.and_then(|json| serde_json::from_str(json).ok());
-    let unreadable = || vec![Fault::new("binding", "cannot be read; reload the page")];
+    let unreadable = || {
+        vec![Fault::new(
+            "binding",
+            "is missing or malformed in the submitted \
+        form, so nothing was removed; reload the page and try again",
+        )]
+    };
     let binding = raw
         .ok_or_else(unreadable)
         .and_then(|raw| parse_binding(&raw));

@@ -189,7 +189,7 @@ pub(super) fn flow(trace: &[u8]) -> Flow {
     edges.sort_by_key(|edge| edge.lit);
     let numbers: Vec<String> = trace.iter().map(ToString::to_string).collect();
     let caption = if trace.is_empty() {
-        "This queue has not triggered since the host started.".to_owned()
+        "This queue has not triggered a task since the host started.".to_owned()
     } else {
         format!("Steps of the last trigger: {}.", numbers.join(", "))
     };

@@ -223,7 +223,8 @@ fn warnings(status: &StatusView) -> Vec<Warning> {
         other => warn(
             true,
             &format!(
-                "The store has stopped writing ({other}). Check the disk, then restart the host."
+                "The store has stopped writing to disk ({other}), so puts fail. Check the disk, \
+                 then restart the host."
             ),
         ),
     }

@@ -48,7 +48,10 @@ pub(super) fn parse(form: &Bytes, boundary: &str) -> Result<Vec<Part>, &'static 
         if parts.len() >= MAX_PARTS {
             return Err("it has too many parts");
         }
-        let (name, file) = names(field.headers()).ok_or("the headers of a part are invalid")?;
+        let (name, file) = names(field.headers()).ok_or(
+            "a field of the submitted form has \
+            invalid multipart headers",
+        )?;
         parts.push(Part {
             name,
             file,

@@ -110,7 +110,9 @@ fn form_page(
     let body = body_of(form);
     let body_fault = fault("body");
     let too_long = (body.len() > MAX_TYPED).then(|| {
-        "is too long to be shown again; go back in the browser, or send a file".to_owned()
+        "is too long to be shown again in this form; use the browser's Back button to recover the \
+         text, or upload it as a file"
+            .to_owned()
     });
     PutPage {
         frame: frame.without_refresh(),

@@ -46,7 +46,7 @@ fn a_client_works_at_any_manager_within_its_own_rights() {
     paris.says(
         "check queue orders",
         3,
-        "run this check against that queue manager",
+        "run this check against the queue manager that stores the queue",
     );
     paris.post("/v1/queues/orders/clear", b"").expect(409);
     paris.get("/queues/orders/messages").expect(409);
@@ -210,8 +210,16 @@ fn a_brake_away_from_the_home_holds_for_clients_or_says_that_it_does_not() {
     let (paris, berlin) = pair();
     berlin.put("orders", b"m");
     let got = berlin.post("/v1/queues/orders/get", b"").expect(200);
-    paris.says("pause --queue orders", 0, "applies only to this");
-    paris.says("trigger off orders", 0, "applies only to this");
+    paris.says(
+        "pause --queue orders",
+        0,
+        "affects only the local queue manager",
+    );
+    paris.says(
+        "trigger off orders",
+        0,
+        "affects only the local queue manager",
+    );
     paris.says("queue alter orders put=disabled get=disabled", 0, "");
     paris.says("put orders m", 4, "[put-disabled]");
     paris.says("get orders", 4, "[get-disabled]");

@@ -52,7 +52,10 @@ impl Audit {
         // The write reports a missing directory, and a missing parent must not be created.
         let _ = fs::create_dir(&directory);
         if let Err(error) = write(&path, entry) {
-            tracing::debug!("a change could not be marked as in progress: {error}");
+            tracing::debug!(
+                "cannot write the marker file for a change in progress ({error}); \
+                if the host is killed during the change, the audit log will not record it"
+            );
         }
         InProgress(path.into_boxed_path())
     }

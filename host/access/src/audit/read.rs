@@ -105,7 +105,8 @@ impl std::str::FromStr for Cursor {
                 })
             })
             .ok_or(
-                "the cursor was not issued by the audit log; repeat the request without a cursor",
+                "the paging cursor is not one that the audit log returned; repeat the request \
+                 without a cursor to start from the first page",
             )
     }
 }

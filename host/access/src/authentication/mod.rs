@@ -423,7 +423,8 @@ impl Access {
         }
         let name = &identity.name;
         let detail = format!(
-            "\"{name}\" exceeds {rate} requests per second; slow down, or raise rate-limit"
+            "caller \"{name}\" exceeds {rate} requests per second; slow down, or raise rate-limit \
+             in the host's settings"
         );
         Err(ApiError::new(Code::RateLimited, detail))
     }

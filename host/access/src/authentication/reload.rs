@@ -97,7 +97,7 @@ impl Access {
         let effect = if closes {
             "all requests are rejected"
         } else {
-            "the previous tokens stay in effect"
+            "the tokens file cannot be loaded, so the previous tokens stay in effect"
         };
         self.0
             .fault

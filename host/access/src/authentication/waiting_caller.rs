@@ -90,7 +90,8 @@ impl WaitingCaller {
 
     /// Returns the error for a caller whose credentials became invalid while it waited.
     pub fn error() -> ApiError {
-        let detail = "the token was altered, was revoked or has expired while the request waited";
+        let detail = "while this request was waiting, its access token was changed, was \
+            revoked or expired; repeat the request with a valid token";
         ApiError::new(Code::NotAuthorized, detail)
     }
 }

@@ -264,9 +264,9 @@ impl Local {
             .filter(|it| !has(all, it) && !revoked.contains(&hash_suffix(it)))
         {
             tracing::warn!(
-                "token \"{name}\" of this host is not in effect, because the shared store already \
-                 has a different token of that name, or has reached its limit of tokens; create a \
-                 new token",
+                "token \"{name}\" in this host's tokens file is not in effect. The shared store \
+                 either has a different token of that name or has reached its limit of tokens. \
+                 Create a token with another name, or revoke an unused token first",
                 name = token.name
             );
         }
@@ -274,8 +274,8 @@ impl Local {
         for token in before.filter(|it| has(all, it) && !has(here, it)) {
             let name = &token.name;
             tracing::warn!(
-                "token \"{name}\" was restored from the shared store; to remove it, use \
-                 \"oncue token revoke\""
+                "token \"{name}\" was missing from this host's tokens file and was restored from \
+                 the shared store, so it is still valid; to remove it, use \"oncue token revoke\""
             );
         }
     }

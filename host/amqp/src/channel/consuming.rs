@@ -231,7 +231,8 @@ impl Consuming {
     /// Sends a delivery or the response to a get. `remaining` is only for the latter.
     fn send(&self, delivery: &Delivery, remaining: u64) -> Result {
         let Body::Whole(body) = &delivery.message.body else {
-            let detail = "the message's body was not read from the store";
+            let detail = "internal error: the host cannot deliver the message, because it did \
+                not load the message's body from the store";
             return Err(Exception::new(ReplyCode::InternalError, detail));
         };
         let mut publication =

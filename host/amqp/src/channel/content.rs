@@ -66,7 +66,13 @@ pub(super) fn accept(
     let fields = publication.properties();
     check_user_id(client, fields.user_id)?;
     let publication = if fields.reply_to == Some(names::DIRECT_REPLY_TO.as_bytes()) {
-        let missing = || precondition_failed("fast reply consumer does not exist");
+        let missing = || {
+            precondition_failed(
+                "fast reply consumer does not exist; consume from \
+            amq.rabbitmq.reply-to on this channel before publishing with that reply-to \
+            address",
+            )
+        };
         let address = reply_queue.ok_or_else(missing)?.to_amqp();
         let reply_to = Some(address.as_bytes());
         publication.with_properties(&Properties { reply_to, ..fields })

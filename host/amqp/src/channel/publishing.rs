@@ -21,7 +21,8 @@ use crate::{Exception, ReplyCode};
 pub(super) const STALL: Duration = Duration::from_secs(2);
 
 /// The reason in `connection.blocked`.
-pub(super) const STALL_REASON: &str = "the store is full or cannot keep up";
+pub(super) const STALL_REASON: &str = "the broker's message store is full or cannot keep up \
+    with publishers";
 
 /// The number of stalls after which the publishes of a disconnected client are abandoned. None of
 /// them has been confirmed.
@@ -145,7 +146,8 @@ impl Publishing {
         );
         self.in_flight.clear();
         self.has_failed = true;
-        let detail = "the store did not accept the published messages in time";
+        let detail = "timed out waiting for the store to accept the published messages; \
+            unconfirmed messages may not be stored";
         Err(Exception::new(ReplyCode::ResourceError, detail))
     }
 

@@ -43,11 +43,13 @@ impl From<Disconnect> for Ending {
         let (detail, end) = match reason {
             Disconnect::Operator => ("an operator closed the connection", End::Closed),
             Disconnect::Credentials => (
-                "the token was altered, was revoked or has expired, or the host now requires one",
+                "this connection's access token was changed, was revoked or has expired, or the \
+                 host now requires a token; connect again with a valid token",
                 End::Closed,
             ),
             Disconnect::HostStopping => (
-                "the host is stopping or no longer owns the store; connect again",
+                "the host is stopping, or is no longer the active host for the queues; connect \
+                 again",
                 End::HostStopping,
             ),
         };

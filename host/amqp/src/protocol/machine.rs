@@ -321,8 +321,8 @@ fn check_header(
     }
     if assembling >= max.saturating_mul(INTERLEAVED) {
         let detail = format!(
-            "{assembling} bytes of other messages are unfinished on this connection; finish them \
-             before starting another"
+            "this connection already has {assembling} bytes of partly sent messages on other \
+             channels; finish them before publishing another message"
         );
         return Err(Exception::new(ReplyCode::ResourceError, detail));
     }

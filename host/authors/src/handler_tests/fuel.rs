@@ -70,7 +70,7 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
     }
     rig.job = job;
     trial.note = format!(
-        "needs at least {} fuel; the limit is {}",
+        "the handler needs at least {} fuel; its fuel limit is {}",
         format_number(high),
         format_count(given)
     );

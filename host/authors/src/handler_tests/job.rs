@@ -73,7 +73,9 @@ impl Job {
         let first = served.first().map(|(name, _)| name.clone());
         let Some(queue) = input.queue.clone().or(first) else {
             return Err(vec![
-                "the plugin's manifest names no queue; specify the queue to test".to_owned(),
+                "the plugin's manifest names no queue, so the input messages have no queue to go \
+                 to; add a queue to the manifest, or name one in the test's input"
+                    .to_owned(),
             ]);
         };
         let base = served.iter().find(|(name, _)| *name == queue);

@@ -106,7 +106,7 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(
             Exit::Failed,
-            "cannot call the handler with an empty message:",
+            "cannot set up the trial call, which runs the handler once on an empty message:",
         )
         .with_faults(faults)
     })?;

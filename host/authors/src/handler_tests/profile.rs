@@ -24,7 +24,11 @@ pub(super) fn print(screen: &Screen, profile: &Profile) -> Result<(), Failure> {
         ]);
     }
     screen.headline("fuel by function")?;
-    screen.table(&table, "the handler used too little fuel to profile")?;
+    screen.table(
+        &table,
+        "there is no profile, because the handler used too little fuel (it \
+        ran too briefly) to be measured",
+    )?;
     let count = profile.functions.len();
     if count > MAX_ROWS {
         screen.line(&format!(

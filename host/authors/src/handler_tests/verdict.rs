@@ -19,7 +19,9 @@ pub(super) fn judge(
     let Some(injection) = &fault_run.injection else {
         // This run took another path and never reached the place of the fault.
         return Ok(Some(
-            "some runs ended before the fault could be injected".to_owned(),
+            "some runs ended before the fault could be injected, so those runs did not test the \
+             fault"
+                .to_owned(),
         ));
     };
     if kind == FaultKind::RefusedPut {

@@ -80,8 +80,9 @@ pub(super) fn ask(
 
 fn interruption_note(doing: &str) -> &'static str {
     if doing == REDRIVING {
-        "a redrive first waits for plugins that are being written or compiled. Ctrl-C cancels \
-         the redrive during that wait, but not once messages are being moved"
+        "a redrive first waits for plugins that are being copied in or compiled. Ctrl-C cancels \
+         the redrive during that wait. Once messages are being moved, the host completes the \
+         redrive even if you press Ctrl-C"
     } else {
         "Ctrl-C does not stop this operation; the host completes it anyway"
     }

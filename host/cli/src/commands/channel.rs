@@ -301,8 +301,8 @@ fn release(context: &Context, name: &str) -> Result<(), Failure> {
         .client
         .ask(Request::post(&["senders", name, "release"]))?;
     let sentence = format!(
-        "sender \"{name}\" is no longer bound to its token; the sender name will be bound to the \
-         next token that uses it"
+        "sender \"{name}\" is no longer bound to its token; the next access token that sends \
+         messages under this sender name becomes the only token allowed to use it"
     );
     done(context, &answer, &sentence)
 }

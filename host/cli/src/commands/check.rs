@@ -290,7 +290,10 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
         let why = reason.unwrap_or_default();
         return Verdict {
             state: CheckState::Unknown,
-            text: format!("queue {name}: {why}; run this check against that queue manager"),
+            text: format!(
+                "queue {name}: {why}; run this check against the queue manager that \
+                stores the queue"
+            ),
             data: Vec::new(),
         };
     }

@@ -113,7 +113,10 @@ fn ping(context: &Context, name: &str) -> Result<(), Failure> {
     let ping: DatabasePing = decode(&answer)?;
     let inbox = match ping.inbox {
         true => "its inbox table is usable",
-        false => "no process commits to this database yet, so its inbox table was not checked",
+        false => {
+            "no process definition commits to this database yet, so its inbox table \
+            (which records handled messages) was not checked"
+        }
     };
     let sentence = format!(
         "database \"{name}\" responded in {millis} ms, with server version {version}; {inbox}",

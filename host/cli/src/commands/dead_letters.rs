@@ -134,7 +134,8 @@ fn report_uncounted(context: &Context, view: &DeadLettersView) {
             count => format!("{} were", messages(count)),
         };
         screen.say(&format!(
-            "queue \"{queue}\": only the first {scanned} scanned, so the counts may be too low"
+            "queue \"{queue}\": only the first {scanned} scanned, so the queue may hold more dead \
+             letters than these counts show"
         ));
     }
 }
@@ -366,8 +367,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     for (mark, skipped) in [("expired", expired), ("resent", resent)] {
         if let Some(skipped) = skipped {
             context.screen.say(&format!(
-                "{messages} skipped (marked as {mark}); add --include-{mark} to redrive such \
-                 messages too",
+                "{messages} skipped (marked as {mark}), because a redrive leaves out {mark} \
+                 messages by default; add --include-{mark} to redrive such messages too",
                 messages = messages(skipped)
             ));
         }
@@ -377,10 +378,10 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
         result
             .stayed
             .saturating_sub(result.held_back.unwrap_or_default()),
-        "a dead letter is not redriven if it is in flight, or if its original queue was deleted \
-         or is being cleared. Dead letters with the reason not-permitted are redriven only with \
-         --reason not-permitted. Dead letters that could repeat a database transaction must be \
-         selected by id",
+        "each was skipped for one of these reasons. (1) It is in flight to a client or task. (2) \
+         Its original queue was deleted or is being cleared. (3) Its reason is not-permitted; \
+         redrive it with --reason not-permitted. (4) It could repeat a database transaction; \
+         select it by id",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));
@@ -462,7 +463,11 @@ fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
         },
     )?;
     for queue in spared {
-        let note = format!("backout queue \"{queue}\" was skipped; select it with --queue");
+        let note = format!(
+            "backout queue \"{queue}\" was skipped, because a discard covers \
+            only the backout queues that you select; to discard its dead letters, select it \
+            with --queue"
+        );
         context.screen.say(&note);
     }
     Ok(())

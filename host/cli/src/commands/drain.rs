@@ -21,12 +21,14 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     let view = wait(context, name, Duration::from_millis(args.wait))?;
     if !view.workers.iter().any(|machine| machine.state == "ready") {
         context.screen.say(
-            "no machine is left to run tasks; messages will wait until a drain is undone or \
-                 a worker connects",
+            "no machine is left to run tasks, so messages will wait on their queues; connect a \
+             worker, or put a drained machine back into service with \"oncue drain NAME --undo\"",
         );
     }
     let sentence = match name {
-        HOST => "the host runs no tasks; it continues to serve its queues".to_owned(),
+        HOST => "the host runs no tasks now that it is drained; clients can still put and get \
+            messages"
+            .to_owned(),
         _ => format!("\"{name}\" is drained and can be switched off"),
     };
     done(context, &answer, &sentence)
@@ -81,7 +83,10 @@ fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<
     let can_succeed = |it: &HostView| it.can_take_over && !view.drained_hosts.contains(&it.name);
     let obstacle = match hosts.owner.is_none() || hosts.hosts.iter().any(can_succeed) {
         true => "the host has not yet handed the store over to another host",
-        false => "the host owns the store, and every other host is drained or unable to take over",
+        false => {
+            "the host owns the store, and cannot hand it over because every other host is \
+            drained or unable to take over"
+        }
     };
     Ok(Some(obstacle.to_owned()))
 }

@@ -37,13 +37,13 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
     let (name, to) = (args.queue.as_str(), args.to.as_str());
     if args.force {
         let what = format!(
-            "changing the home of queue \"{name}\" without coordinating with the other queue \
-             managers"
+            "changing the home of queue \"{name}\" (the queue manager that stores it) without \
+             coordinating with the other queue managers"
         );
         context.screen.say(&format!(
-            "run this command with --force on the destination queue manager \"{to}\" first, then \
-             on the other queue managers. A forced move does not keep message order, leases or \
-             idempotency keys"
+            "a forced move changes only this queue manager, so run this command with --force on \
+             the destination queue manager \"{to}\" first, then on the other queue managers. A \
+             forced move does not keep message order, leases or idempotency keys"
         ));
         context.screen.confirm(&what, name, args.yes)?;
     }
@@ -69,7 +69,10 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
         }
         std::thread::sleep(pause);
         pause = (pause * 2).min(POLL_INTERVALS.1);
-        let goes_on = format!("the move continues; see \"oncue queue home {name}\"");
+        let goes_on = format!(
+            "this command cannot read the progress of the move, but the move \
+            continues on the host; see \"oncue queue home {name}\""
+        );
         json = fetch(context, name).inspect_err(|_| context.screen.say(&goes_on))?;
         view = decode(&json)?;
     }

@@ -81,7 +81,7 @@ fn state(host: &HostView) -> (Tone, String) {
         ("follower", None) => (Tone::Good, "can take over".to_owned()),
         ("follower", Some(why)) if why.starts_with(UNFIT) => (
             Tone::Warn,
-            format!("{why}; can take over only as a last resort"),
+            format!("{why}; can take over the store only if no other host can"),
         ),
         ("follower", Some(why)) => (Tone::Warn, format!("cannot take over: {why}")),
         _ => {

@@ -66,7 +66,11 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
     let queue = &args.holder.queue;
     done(context, &json, &format!("queue \"{queue}\": {said}"))?;
     for (skipped, why) in [
-        (present, "the original message is still on the host"),
+        (
+            present,
+            "the original message is still on the host, so importing it would create a \
+            duplicate",
+        ),
         (
             repeated,
             "already imported earlier; use a new --label to import them again",

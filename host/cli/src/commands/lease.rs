@@ -48,7 +48,10 @@ fn nack(context: &Context, args: &NackArgs) -> Result<(), Failure> {
 
 fn give_back(context: &Context, args: &TokenArgs) -> Result<(), Failure> {
     for token in &args.token {
-        let sentence = format!("lease {token}: the message was returned without a failed attempt");
+        let sentence = format!(
+            "lease {token}: the message was returned to its queue, and this \
+            delivery does not count as a failed attempt"
+        );
         context.perform(Request::post(&["leases", token, "return"]), &sentence)?;
     }
     Ok(())

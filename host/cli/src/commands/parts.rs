@@ -54,7 +54,8 @@ impl DefinitionPatch {
         };
         for ((attribute, part), text) in parts {
             if changes.clone().any(|(name, _)| name == attribute) {
-                let fact = "is set both as a whole and field by field; use only one form";
+                let fact = "is set both as a whole (NAME=VALUE) and field by field \
+                    (NAME.FIELD=VALUE); use only one form";
                 return Err(refuse(Fault::new(attribute, fact)));
             }
             let value = values.entry(attribute).or_insert_with(|| {

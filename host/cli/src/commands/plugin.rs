@@ -41,7 +41,8 @@ pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Fail
 
 fn list(context: &Context) -> Result<(), Failure> {
     let answer = context.client.list("plugins", &[], None)?;
-    let none = "no plugin is known yet; copy a component into the plugins directory";
+    let none = "the host has no plugins yet; copy a WebAssembly component (.wasm) into the \
+        plugins directory";
     context.present(&answer, |page| context.screen.table(&table(page), none))
 }
 
@@ -178,7 +179,7 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
         workers::await_loading(context, Some(name), end)?;
         let digest = short_digest(plugin.digest.as_deref().unwrap_or_default());
         let pinned = if has_fact(&plugin, PINNED) {
-            ", pinned by a rollback until its file changes"
+            ", pinned by a rollback until the plugin's file changes"
         } else {
             ""
         };
@@ -220,7 +221,10 @@ fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
         .client
         .ask(Request::post(&["plugins", name, "rollback"]))?;
     let digest = short_digest(&decode::<RolledBack>(&answer)?.digest);
-    let sentence = format!("plugin \"{name}\" uses version {digest} until its file changes");
+    let sentence = format!(
+        "plugin \"{name}\" uses version {digest} until its file changes in \
+        the plugins directory"
+    );
     done(context, &answer, &sentence)
 }
 

@@ -191,8 +191,8 @@ impl Fields {
                  idempotency key \"{key}\" keeps {them} from being put twice"
             ),
             None if queue.contains('@') => {
-                "check the other queue manager before you retry; use --idempotency-key to make \
-                 retries safe"
+                "a retry could create duplicates, so check the queue on the destination queue \
+                 manager before you retry; use --idempotency-key to make retries safe"
                     .to_owned()
             }
             None => format!(

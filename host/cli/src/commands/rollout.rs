@@ -28,7 +28,8 @@ pub(super) fn summary(plugin: &PluginView) -> Option<String> {
     } = plugin.rollout.as_ref()?;
     let (digest, share) = (short_digest(&next.digest), next.share);
     Some(format!(
-        "next version {digest} gets {share} % of the messages; the rollout waits for {waits_for}"
+        "next version {digest} gets {share} % of the messages; before it can end, the rollout \
+         waits for {waits_for}"
     ))
 }
 
@@ -42,7 +43,8 @@ pub(super) fn show(context: &Context, plugin: &PluginView) -> Result<(), Failure
     if let Some(RegressionView { task, outcome }) = &rollout.last_regression {
         let count = rollout.regressions;
         screen.text(&format!(
-            "  regressions: {count}; the latest had outcome {outcome} in task {task}"
+            "  regressions: {count} (messages that the next version failed and the current version \
+             then handled); the latest had outcome {outcome} in task {task}"
         ))?;
     }
     screen.text(&format!(

@@ -53,7 +53,7 @@ pub(super) fn ledger(context: &Context) -> Result<(), Failure> {
         screen.table(&resources(&ledger), "")?;
         let refused = format_number(ledger.refused);
         screen.line(&format!(
-            "\n{refused} task starts refused so far for lack of resources"
+            "\n{refused} task starts refused so far, because the resources above were not available"
         ))?;
         if ledger.waiting.is_empty() {
             return Ok(());

@@ -20,10 +20,13 @@ pub(super) fn run(context: &Context, command: &TargetCommand) -> Result<(), Fail
         .ask(Request::post(&["targets", name, verb]))?;
     let state = match decode::<TargetView>(&answer)?.circuit.as_str() {
         "open" => {
-            "its circuit is open, and the next available message will be used to probe the \
-             target for recovery; see \"oncue target list\""
+            "its circuit is open, so deliveries are suspended; the next available message will be \
+             sent as a probe, to test whether the target has recovered; see \"oncue target list\""
         }
-        "probing" => "a probe is under way; see \"oncue target list\"",
+        "probing" => {
+            "a probe is under way (one message is being sent to test whether the \
+            target has recovered); see \"oncue target list\""
+        }
         "off" => "the target has no circuit breaker; set target.breaker=on for one of its queues",
         _ => "its circuit is closed",
     };

@@ -131,10 +131,10 @@ fn say_where(context: &Context, args: &CreateArgs, path: &Path) {
 fn warn(context: &Context, role: Role) {
     let screen = &context.screen;
     screen.say(&format!(
-        "this is the only token. Within a second, a host that uses this data directory refuses \
-         every request without a token. Commands read the token from {TOKEN_VARIABLE} or \
-         --token-file, the console asks for it at /login, and programs send the header \
-         \"authorization: Bearer TOKEN\". Create a separate token for \
+        "this is the only token, and creating it turns authentication on. Within a second, a host \
+         that uses this data directory refuses every request without a token. Commands read the \
+         token from {TOKEN_VARIABLE} or --token-file, the console asks for it at /login, and \
+         programs send the header \"authorization: Bearer TOKEN\". Create a separate token for \
          each application"
     ));
     if role != Role::Admin {
@@ -224,8 +224,8 @@ fn revoke(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     }
     let then = if left == 0 {
         format!(
-            "; no tokens remain, so the host rejects all requests until you create one, or remove \
-             {file} and restart the host",
+            "; no tokens remain, so the host rejects all requests until you create a token. To run \
+             without authentication instead, remove {file} and restart the host",
             file = path.display()
         )
     } else {

@@ -60,7 +60,7 @@ fn only_here(answer: &Value) -> Result<String, Failure> {
     }
     let home = plain(&queue.attributes["home"]);
     Ok(format!(
-        "; this applies only to this queue manager, but the queue's tasks run at \"{home}\", so \
-         repeat the command there"
+        "; this change affects only the local queue manager, but the queue's tasks run at \
+         \"{home}\" (its home queue manager), so repeat the command there"
     ))
 }

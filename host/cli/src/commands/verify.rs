@@ -79,9 +79,11 @@ fn settings(cli: &Cli, data: &DataArgs) -> Result<Config, Failure> {
 fn find_store(config: &Config) -> Result<PathBuf, Failure> {
     let data = Path::new(config.text("data-dir"));
     check_user(data)?;
-    let cure = "if the local copy may be damaged, stop the host and remove the copy; the host \
-        downloads a new one when it starts. To check every message, run \"oncue backup\" against \
-        any host. If the database is lost, back up the local copy with \"oncue backup --data-dir\"";
+    let cure = "this command cannot check or repair a local copy of a shared store. If you \
+        suspect that the copy is damaged, stop the host and remove the copy; the host \
+        downloads a new one when it starts. To check every message, run \"oncue backup\" \
+        against any host. If the database is lost, back up the local copy with \"oncue backup \
+        --data-dir\"";
     refuse_copy(data, cure)?;
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {

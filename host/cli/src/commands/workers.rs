@@ -43,7 +43,8 @@ pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
         let (fact, cure) = match it.state.as_str() {
             "lost" => (
                 "is lost".to_owned(),
-                "restart the worker, or drain it if it is permanently gone",
+                "restart the worker, or, if it is permanently gone, retire it with \"oncue drain \
+                 NAME\"",
             ),
             // A disconnected, drained worker was retired on purpose, so it is not reported.
             "drained" if it.connected => return Some(drained(&it.name)),
@@ -89,8 +90,8 @@ pub(super) fn await_loading(
         };
         if Instant::now() >= end {
             let fact = format!(
-                "worker \"{late}\" is still loading a plugin; run this command again, or drain the \
-                 worker"
+                "worker \"{late}\" is still loading a plugin, and the wait timed out; run this \
+                 command again to keep waiting, or drain the worker so that it gets no tasks"
             );
             return Err(Failure::new(Exit::Failed, fact));
         }

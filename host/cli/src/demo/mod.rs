@@ -66,7 +66,8 @@ pub(crate) fn run(
     samples: Option<Samples>,
 ) -> Result<(), Failure> {
     let Some(samples) = samples else {
-        let message = "this program was built without the samples; run \"cargo demo\"";
+        let message = "this oncue executable was built without the sample plugins that the \
+            demo needs; run \"cargo demo\" in oncue's source directory";
         return Err(Failure::new(Exit::Refused, message));
     };
     let screen = Screen::standard(Format::Table, globals.quiet);
@@ -93,7 +94,7 @@ pub(crate) fn run(
     // Keep the directory for debugging.
     let kept = home.keep();
     let message = format!(
-        "the demo's totals do not match; see {log_file}",
+        "the demo's totals do not match the orders that it sent; see the host's log, {log_file}",
         log_file = kept.join("host.log").display()
     );
     Err(Failure::new(Exit::Failed, message))

@@ -312,8 +312,9 @@ impl DevLoop<'_> {
         self.chain += 1;
         if self.chain >= MAX_CHAIN {
             self.dirty = false;
-            let line = "files keep changing during the build, so the next build waits for another \
-                 change; add the files that the build writes to the project's ignore list";
+            let line = "files keep changing during the build, so automatic rebuilding is \
+                paused until a file changes again; add the files that the build writes to the \
+                project's ignore list";
             return self.reporter.say("waiting", line, json!({}));
         }
         self.build().await

@@ -114,7 +114,9 @@ async fn unfinished_puts_of_one_token_leave_memory_and_places_for_others() {
             .await
             .problem(503, "too-many-requests");
         assert!(
-            refused.to_string().contains("its maximum share"),
+            refused
+                .to_string()
+                .contains("the most that a single token may use"),
             "{refused}"
         );
         put_largest(&guarded, &admin).await.is(201);

@@ -89,8 +89,9 @@ pub fn run(
         let reason = match new.style.works_the_queue() == old.style.works_the_queue() {
             true => error.0,
             false => format!(
-                "its handler uses the \"{style}\" style; use a component with the recorded \
-                 \"{recorded_style}\" style",
+                "this component's handler uses the \"{style}\" style, but the task was recorded \
+                 with the \"{recorded_style}\" style; replay with a component of the recorded \
+                 style",
                 style = new.style,
                 recorded_style = old.style
             ),
@@ -175,15 +176,15 @@ fn confirm_fix(
     {
         return Err(
             "the plugin version that originally failed also succeeds in this replay, so the \
-             failure was not reproduced"
+             failure was not reproduced and the replay cannot confirm a fix"
                 .to_owned(),
         );
     }
     if recorded.outcome == Outcome::PastDeadline && failed.is_none() {
         return Err(
-            "the original failure was a timeout, which may not happen on this machine with either \
-             version; to compare the two, copy the plugin version that failed into this folder as \
-             PLUGIN.wasm"
+            "the original failure was a timeout, and even the plugin version that failed may \
+             finish in time on this machine; to compare the two versions, copy the plugin version \
+             that failed into this folder as PLUGIN.wasm"
                 .to_owned(),
         );
     }
@@ -193,7 +194,12 @@ fn confirm_fix(
     let started = Instant::now();
     let confirmed = seeds::confirm(
         |seed| {
-            screen.progress(|| format!("replaying with other random numbers: seed {seed}"));
+            screen.progress(|| {
+                format!(
+                    "replaying with random seed {seed}, to check that the \
+                success was not due to chance"
+                )
+            });
             attempt(bench, seeds::reseeded(tried, seed))
         },
         failed.map(|it| move |seed| ends_in(it, seeds::reseeded(recorded, seed), recorded.outcome)),

@@ -66,11 +66,11 @@ impl BackupInfo {
 fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
     if reader.databases() > 0 {
         screen.say(&format!(
-            "the backup has the definition of {databases} but no database contents. After a \
-             restore, a message whose transaction was already committed is skipped only while \
-             the database's inbox table still lists it (see inbox-retention); after that, the \
-             transaction is repeated. A message that an application puts again is handled as a \
-             new message",
+            "the backup has the definition of {databases} but no database contents. A restore can \
+             bring back messages whose database transactions were already committed. The host \
+             skips such a message while the database's inbox table (its list of handled messages) \
+             still lists it; once inbox-retention has passed, the transaction is repeated. A \
+             message that an application puts again is handled as a new message",
             databases = number_of(reader.databases(), "database")
         ));
     }

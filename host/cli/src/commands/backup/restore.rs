@@ -53,9 +53,8 @@ pub(in crate::commands) fn run(
     refuse_other_host(context, &config, "restore", Effect::Keeps)?;
     refuse_copy(
         data,
-        "to restore as a local store, stop the host and remove its copy of the shared store; to \
-         restore \
-         into a database, use --store",
+        "to restore into this data directory, stop the host and remove its copy of the shared \
+         store first; to restore into a PostgreSQL database instead, use --store",
     )?;
     let _locks = claim(data)?;
     let staging = data.join(RESTORING);

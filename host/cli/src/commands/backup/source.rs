@@ -160,9 +160,10 @@ impl<'a> Source<'a> {
             None => "no use of --accept-loss".to_owned(),
         };
         let history = format!(
-            "this copy of the store records {known}. If a host has been started with \
-             --accept-loss more recently, this copy is out of date. In that case, back up the \
-             host whose copy records the most recent loss, even if its log is shorter"
+            "this copy of the store records {known}. If another host has been started with \
+             --accept-loss more recently, this copy is out of date. In that case, run this command \
+             on each host and keep the backup that reports the latest --accept-loss time, even if \
+             that host's store log is shorter"
         );
         for warning in copy.warnings().iter().chain([&history]) {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.

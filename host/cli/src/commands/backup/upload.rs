@@ -46,8 +46,8 @@ pub(super) fn run(
     done?;
     BackupInfo::of(reader).report(context, &format!("restored to {database}"))?;
     context.screen.say(
-        "backups do not include plugins, tokens or settings; start a host that still has those \
-         files first, so that it uploads its plugins and tokens to the store",
+        "backups do not include plugins, tokens or settings; the first host that you start should \
+         be one that still has those files, so that it uploads its plugins and tokens to the store",
     );
     super::note_databases(&context.screen, reader);
     Ok(())

@@ -34,7 +34,8 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
     screen.raw(text.as_bytes())?;
     if chosen.is_empty() && topology.count() == 0 {
         screen.say(
-            "no definitions were set by an operator; --all includes definitions from manifests",
+            "the export is empty, because no definitions were set by an operator; add --all to \
+             include the definitions from plugin manifests",
         );
     }
     Ok(())

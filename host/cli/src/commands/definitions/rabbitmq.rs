@@ -50,8 +50,8 @@ const FOREIGN: [(&str, &str, &str); 5] = [
 /// The global parameters that only identify the cluster.
 const IDENTIFIERS: [&str; 3] = ["internal_cluster_id", "cluster_name", "cluster_tags"];
 
-const NOT_DURABLE: &str =
-    "it is not durable, so the client that uses it declares it again on connecting";
+const NOT_DURABLE: &str = "it is not durable, so it needs no import; clients declare non-durable queues and exchanges \
+     each time they connect";
 
 const NOT_EXPORTED: &str = "it is used as a dead-letter or alternate exchange, but the file does \
                             not define it (RabbitMQ does not export internal exchanges); define \
@@ -201,8 +201,9 @@ fn policy_reason(policy: &Raw) -> String {
         .iter()
         .map(|(key, _)| key.as_str());
     format!(
-        "its settings ({settings}) will not apply to the names that match {pattern:?}; have \
-         clients pass these settings as arguments in their declarations",
+        "this policy is not imported, so its settings ({settings}) will not apply to the queues or \
+         exchanges whose names match {pattern:?}; have clients pass these settings as arguments in \
+         their declarations",
         settings = Vec::from_iter(keys).join(", "),
         pattern = text(policy, "pattern").unwrap_or_default()
     )

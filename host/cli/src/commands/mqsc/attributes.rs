@@ -189,12 +189,12 @@ fn nearest(keyword: &str, text: Option<&str>) -> Option<Translation> {
         ("MAXMSGL", 0) => (
             "max-message-length",
             "1".to_owned(),
-            "raised to the lowest value that oncue allows",
+            "MAXMSGL(0) was raised to the lowest value that oncue allows",
         ),
         ("BOTHRESH", count @ ..=999_999_999) if count > MAX_BACKOUT_THRESHOLD => (
             "backout-threshold",
             MAX_BACKOUT_THRESHOLD.to_string(),
-            "lowered to the highest value that oncue allows",
+            "BOTHRESH was too high, so it was lowered to the highest value that oncue allows",
         ),
         _ => return None,
     };
@@ -276,7 +276,8 @@ pub(super) fn name(text: &str) -> Result<(), String> {
     }
     if matches!(text, "." | "..") {
         return Err(format!(
-            "\"{text}\" is not a valid name; choose another name"
+            "\"{text}\" is not a valid name, because oncue does not allow a name of only one or \
+             two dots; choose another name"
         ));
     }
     Ok(())

@@ -431,7 +431,9 @@ fn assume(translated: &mut Translated, command: &MqscCommand) {
         translated.told.push(AttributeReport {
             outcome: Outcome::Assumed,
             attribute: "NOTRIGGER".to_owned(),
-            text: "trigger-control = off, the default in IBM MQ".to_owned(),
+            text: "trigger-control = off, the default in IBM MQ; the queue starts no tasks \
+                until you set TRIGGER"
+                .to_owned(),
         });
     }
 }

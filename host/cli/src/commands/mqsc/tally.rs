@@ -59,7 +59,11 @@ impl Tally {
             ));
         }
         let Some(last) = self.lines.last() else {
-            sentences.push("no local queue or process was refused".to_owned());
+            sentences.push(
+                "no local queue or process was refused; only unsupported object \
+                types were"
+                    .to_owned(),
+            );
             return sentences;
         };
         let lines: Vec<_> = self
