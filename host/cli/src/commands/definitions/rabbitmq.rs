@@ -50,8 +50,8 @@ const FOREIGN: [(&str, &str, &str); 5] = [
 /// The global parameters that only identify the cluster.
 const IDENTIFIERS: [&str; 3] = ["internal_cluster_id", "cluster_name", "cluster_tags"];
 
-const NOT_DURABLE: &str = "it is not durable, so it needs no import; clients declare non-durable queues and exchanges \
-     each time they connect";
+const NOT_DURABLE: &str = "it is not durable, so it needs no import; clients declare non-durable \
+    queues and exchanges each time they connect";
 
 const NOT_EXPORTED: &str = "it is used as a dead-letter or alternate exchange, but the file does \
                             not define it (RabbitMQ does not export internal exchanges); define \
