@@ -274,8 +274,9 @@ impl Pools {
                 Ok(engine) => all.push(InstancePool::new(engine, each, is_worker)?),
                 Err(error) => {
                     tracing::warn!(
-                        "only {} instance pools could be reserved, so executor threads share them: \
-                         {error:#}",
+                        "could reserve address space for only {} pools of WebAssembly instances \
+                         ({error:#}); tasks still run, but the threads that run them share these \
+                         pools",
                         all.len()
                     );
                     break;
@@ -355,7 +356,7 @@ impl Drop for PoolSlot<'_> {
 }
 
 pub(crate) fn host_fault(error: wasmtime::Error) -> PluginError {
-    PluginError::Io(format!("the sandbox cannot be created: {error:#}"))
+    PluginError::Io(format!("the WebAssembly sandbox cannot be created: {error:#}"))
 }
 
 #[cfg(test)]

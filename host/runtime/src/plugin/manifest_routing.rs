@@ -65,7 +65,8 @@ fn exchange(
 ) -> Result<(ExchangeName, ExchangeAttributes), Vec<Fault>> {
     let name = ExchangeName::new(name).ok().filter(|it| !it.is_reserved());
     let name = name.ok_or_else(|| {
-        let message = "is not a valid name; use 1 to 255 bytes that do not start with \"amq.\"";
+        let message = "is not a valid name for an exchange; the name must have 1 to 255 bytes, \
+            and must not start with the reserved prefix \"amq.\"";
         let (path, message) = (Vec::new(), message.to_owned());
         vec![Fault { path, message }]
     })?;

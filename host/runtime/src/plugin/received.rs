@@ -68,7 +68,9 @@ impl ReceivedPlugins {
         let folder = cache.metadata()?;
         if folder.mode() & 0o022 != 0 || folder.uid() != rustix::process::geteuid().as_raw() {
             return Err(io::Error::other(
-                "other users can write to the directory, so its compiled code cannot be trusted",
+                "other users can write to the cache directory, or another user owns it, so the \
+                 compiled plugins in it cannot be trusted; make the worker's user its owner and \
+                 only writer",
             ));
         }
         let engine = bridge::compatibility().map_err(io::Error::other)?;
@@ -107,8 +109,9 @@ impl ReceivedPlugins {
         let (file, digest) = (format!("{}.wasm", version.plugin), Digest::of(bytes));
         if digest.as_str() != version.digest {
             return Err(NotLoaded::ForNow(format!(
-                "\"{file}\" arrived with the wrong digest; if this keeps happening, remove \
-                {}.wasm from plugins-kept in the host's data directory",
+                "\"{file}\" arrived from the host with the wrong digest, so this worker did not \
+                 load it; if this keeps happening, the host's copy may be damaged, so remove \
+                 {}.wasm from the folder plugins-kept in the host's data directory",
                 version.digest
             )));
         }

@@ -144,7 +144,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         if listing.skipped > self.skipped {
             let count = listing.skipped;
             warn!(
-                "{count} files in \"{}\" are ignored because the directory has too many entries",
+                "{count} files in \"{}\" are ignored because the directory has too many entries; \
+                 move files that are not plugins elsewhere",
                 self.directory.display()
             );
         }
@@ -366,7 +367,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
             (Code::StoreFull, text)
         })?;
         if record.pin.is_none() {
-            info!("plugin \"{plugin}\": the next version is promoted");
+            info!("plugin \"{plugin}\": the next version is promoted, so it is now the current \
+                version and the rollout has ended");
         }
         self.catalog.set_record(plugin, record);
         self.reconcile().await;

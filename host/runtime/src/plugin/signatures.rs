@@ -96,8 +96,8 @@ impl PluginKeys {
             Ok(signature) => signature,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(format!(
-                    "is not signed: plugin-keys is set and \"{name}\" does not exist; sign it \
-                    with minisign [{}]",
+                    "is not signed: the setting plugin-keys requires a signature, but the \
+                     signature file \"{name}\" does not exist; sign it with minisign [{}]",
                     Code::SignatureMissing
                 ));
             }

@@ -40,7 +40,7 @@ fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String>
     let (problem, fix) = match (is_known, has_stderr) {
         (true, true) => return None,
         (true, false) => (
-            "has no standard error stream for Python's warnings",
+            "has no standard error stream, which the host needs to see Python's warnings",
             "without --stub-wasi",
         ),
         (false, _) => (

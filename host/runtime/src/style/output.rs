@@ -63,7 +63,8 @@ pub(super) async fn reply_empty(
         Err(error @ (PortError::NotGranted(_) | PortError::UnknownQueue(_))) => {
             guest
                 .log
-                .line(&format!("[the empty reply was not put: {error}]"));
+                .line(&format!("[the handler's reply was empty and could not be put, which does \
+                    not fail the message: {error}]"));
             Ok(Ok(()))
         }
         Err(error) => refused(guest, error),

@@ -187,8 +187,9 @@ impl Handler for EachMessage<'_> {
     }
 
     fn discard_instance(&mut self) {
-        let remark = "[the last calls above ran before the host had confirmed earlier work, and \
-            their results were discarded]";
+        let remark = "[the last handler calls in this log ran ahead, before the host had \
+            confirmed the work on earlier messages; their results were discarded and not \
+            committed]";
         self.run.log.remark(remark);
         self.live = None;
     }

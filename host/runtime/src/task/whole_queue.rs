@@ -45,7 +45,8 @@ async fn invoke(run: &Run, linked: &Linked, store: &mut Store<Guest>) -> CallRes
     let spec = run.session.spec();
     let Some((_, Bound::Queue(handler))) = linked.bound(spec.component.style) else {
         return Err(wasmtime::format_err!(
-            "the component has no trigger-style handler"
+            "the plugin exports no trigger-style handler (a handler that gets its own messages \
+             from the queue)"
         ));
     };
     let instance = linked.instantiate(&mut *store).await?;

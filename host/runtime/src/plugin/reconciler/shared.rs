@@ -38,7 +38,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                     .check_with(file, &bytes, || shared.contents.signature(signature))
                     .and_then(|signature| self.take(file, stem, kind, bytes.to_vec(), signature)),
                 Err(error) => Err(format!(
-                    "has no intact copy on this host ({error}); see the host's log"
+                    "cannot be loaded, because this host's copy of the shared file is missing or \
+                     damaged ({error}); see the host's log"
                 )),
             };
             self.unreadable.remove(file);

@@ -117,7 +117,8 @@ impl Synchronizer {
         if self.term.is_some()
             && let Err(error) = self.store.prune()
         {
-            tracing::debug!(%error, "unused plugin files could not be deleted from the database");
+            tracing::debug!(%error, "could not delete unused plugin files from the database; they \
+                only take up space");
         }
     }
 
@@ -131,13 +132,15 @@ impl Synchronizer {
             }))
             .chain(self.lost.iter().map(|digest| {
                 format!(
-                    "the database has lost plugin file {digest}; remove the file and deploy it \
-                    again"
+                    "the plugin file with digest {digest} is missing from the database, so this \
+                     host cannot download it; remove that plugin's file from the plugins \
+                     directory, then deploy it again"
                 )
             }))
             .chain(error.map(|error| {
                 format!(
-                    "plugin files cannot be synchronised with other hosts at the moment: {error}"
+                    "plugin files cannot be synchronised with other hosts at the moment \
+                     ({error}), so this host's plugins may be out of date"
                 )
             }))
             .collect()
@@ -419,8 +422,8 @@ impl Synchronizer {
                  hosts, rename it back"
             ),
             None if is_done && was_changed => warn!(
-                "\"{name}\" was restored from the shared store; remove it again to remove it \
-                from all hosts"
+                "\"{name}\" was restored from the shared store, which undid a change made on this \
+                 host; if you meant to remove the file from all hosts, remove it again now"
             ),
             _ => {}
         }
