@@ -50,7 +50,7 @@ impl Problem {
             .collect();
         if faults.len() > MAX_QUOTED_FAULTS {
             let more = faults.len() - MAX_QUOTED_FAULTS;
-            told.push(format!("{more} more errors are in the list"));
+            told.push(format!("{more} more errors are in the response's faults field"));
         }
         Self {
             faults,
@@ -318,8 +318,8 @@ mod tests {
         let problem = Problem::with_faults(Code::InvalidParameter, faults);
         assert_eq!(
             problem.detail(),
-            "\"a.0\" is odd; also \"a.1\" is odd; also \"a.2\" is odd; \
-             also 2 more errors are in the list [invalid-parameter]"
+            "\"a.0\" is odd; also \"a.1\" is odd; also \"a.2\" is odd; also 2 more errors are in \
+             the response's faults field [invalid-parameter]"
         );
         assert_eq!(problem.faults.len(), 5);
     }

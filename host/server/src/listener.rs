@@ -154,7 +154,7 @@ where
         )
         .await,
         refusal_per_address: response(
-            "this address has too many connections",
+            "the client's IP address has too many connections to this host",
             "connections-per-address",
         )
         .await,

@@ -208,12 +208,14 @@ impl HostPage {
         page.counters("oncue_trigger_suppressed", help, "reason", counts)?;
         let help = "Number of times that a queue's trigger conditions were checked";
         page.counter("oncue_trigger_evaluations", help, state.status.asked)?;
-        let help = "Queues that have messages but start no task, by reason";
+        let help = "Number of queues that have messages but for which no task is started, by \
+            reason";
         let held = ALL_NAMES.map(|name| (name, state.held.get(name).copied().unwrap_or(0)));
         page.gauges("oncue_queues_held", help, "reason", held)?;
-        let help = "Queues whose trigger has fired and is still being processed";
+        let help = "Number of queues whose trigger has fired and for which the host is still \
+            trying to start a task";
         page.gauge("oncue_triggers_pending", help, state.pending)?;
-        let help = "Messages that count towards their queue's trigger";
+        let help = "Number of messages that are counted when trigger conditions are checked";
         page.gauge("oncue_trigger_messages_counted", help, state.counted)?;
         let help = "Messages that count towards a trigger but have no task starting for them yet";
         page.gauge("oncue_triggers_owed", help, state.owed)
@@ -326,11 +328,12 @@ impl HostPage {
             let all = self.view.state.targets.iter();
             all.map(move |target| (target.name.as_str(), value(target)))
         };
-        let help = "Running tasks for the queues of a target";
+        let help = "Number of running tasks of all queues whose target attribute names this \
+            target";
         page.gauges("oncue_target_tasks", help, "target", of(|it| it.running))?;
         let (name, help) = (
             "oncue_target_waiting_queues",
-            "Queues waiting to start a task for a target",
+            "Number of queues that cannot start a task until this target allows it",
         );
         page.gauges(name, help, "target", of(|it| it.waiting))?;
         let (name, help) = (

@@ -171,7 +171,7 @@ impl QueuesPage {
         let rows: [MetricSpec; 5] = [
             (
                 "messages_counted",
-                "Messages that count towards the queue's trigger",
+                "Number of messages that are counted when the queue's trigger is checked",
                 |q| q.counted,
             ),
             (
@@ -181,7 +181,8 @@ impl QueuesPage {
             ),
             (
                 "trigger_pending",
-                "1 while the queue's trigger has fired and is still being processed",
+                "1 while the queue's trigger has fired and the host is still trying to start a \
+                 task",
                 |q| u64::from(q.pending),
             ),
             ("tasks", "Running tasks", |q| u64::from(q.running)),

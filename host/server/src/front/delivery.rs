@@ -76,8 +76,9 @@ impl Front {
                     if attempts.doubt.is_some() && lacks_lease(&response) =>
                 {
                     return Err(unknown(
-                        "the response of the store's owner was lost, and the message's \
-                         lease has since ended",
+                        "the response from the host that owns the store was lost, and the \
+                         message's lease has since ended, either through this request or by \
+                         expiring",
                     ));
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {
@@ -172,8 +173,8 @@ impl Front {
         };
         let waited = format_millis(millis(self.owner_timeout()));
         let detail = format!(
-            "no owner of the store accepted the request within {waited}: {why}; nothing was \
-             done, so try again, and see \"oncue hosts\""
+            "this host could not pass the request to a host that owns the store within {waited} \
+             ({why}); nothing was done, so try again, and see \"oncue hosts\""
         );
         Problem::new(Code::StoreMoved, detail)
     }

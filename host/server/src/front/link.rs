@@ -120,8 +120,8 @@ impl Links {
         link.state.greeting = greeting
             .and_then(|greeting| self.secret.read_greeting(&challenge, greeting))
             .ok_or(
-                "a program other than the expected host responds at that address; if this \
-                 persists, correct the host's advertise setting",
+                "the program at that address did not identify itself as a host of this store; if \
+                 this persists, correct the advertise setting of the host that should be there",
             )?;
         link.answered = Instant::now();
         self.peer_requires_tokens

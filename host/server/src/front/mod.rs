@@ -326,7 +326,8 @@ impl Front {
                 format!("this host is a follower of \"{}\"", owner.name)
             }
             Role::Owning if self.member.is_confirmed() => "the owner is changing".to_owned(),
-            Role::Owning => "the database has not confirmed this host as the owner".to_owned(),
+            Role::Owning => "the database has not confirmed that this host owns the \
+                store".to_owned(),
         }
     }
 }

@@ -164,7 +164,8 @@ impl<'a> Forward<'a> {
         let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;
         let peers = self
             .peers
-            .ok_or_else(|| self.not_done("this host cannot connect to other queue managers"))?;
+            .ok_or_else(|| self.not_done("this host was started without support for connections \
+                to other queue managers"))?;
         let reach = peers
             .reach(&self.to.manager, channel)
             .await
@@ -191,7 +192,8 @@ impl<'a> Forward<'a> {
             .await
             .unwrap_or_else(|_late| {
                 Err(this.unknown(format!(
-                    "the remote queue manager's response is more than {timeout} overdue",
+                    "the remote queue manager did not respond in time (the channel's timeout is \
+                     {timeout})",
                     timeout = format_millis(channel.timeout)
                 )))
             })

@@ -151,7 +151,8 @@ pub(crate) async fn put_to(
     let answers = session.messages().put_here(puts, repeatable).await?;
     let [answer] = answers.as_slice() else {
         tracing::error!(
-            "a single put returned {} results instead of one",
+            "internal error: a single put returned {} results instead of one; report this as a \
+             bug",
             answers.len()
         );
         return Err(Problem::internal());
@@ -189,7 +190,8 @@ pub(crate) fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
     let content_type = content_type.unwrap_or_default();
     if is_type(content_type, BATCH) {
         let detail =
-            format!("content-type is \"{BATCH}\"; send events one by one, or use POST /v1/units");
+            format!("content-type is \"{BATCH}\", but batches of CloudEvents are not supported; \
+                send events one by one, or use POST /v1/units");
         return Err(Problem::new(Code::UnsupportedMediaType, detail));
     }
     Ok(is_type(content_type, STRUCTURED))
