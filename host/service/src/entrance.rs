@@ -87,15 +87,16 @@ impl Entrance for AuditedEntrance {
         }
         if own > 0 && own >= share_of(MAX_WORKERS.saturating_sub(others)) {
             let detail = format!(
-                "token \"{name}\" has {own} of the host's {MAX_WORKERS} workers, which is its \
-                 maximum share; stop one of them, or give this worker another token"
+                "token \"{name}\" is already used by {own} workers, which is its maximum share of \
+                 the {MAX_WORKERS} workers that the host allows; stop one of those workers, or \
+                 give this worker another token"
             );
             return Err(ApiError::new(Code::TooManyWorkers, detail));
         }
         if self.joins.check(name).is_none() {
             let detail = format!(
-                "workers with token \"{name}\" join too often; wait, and check whether one of \
-                 them keeps restarting"
+                "workers with token \"{name}\" join too often, so the host refuses this worker \
+                 for now; wait, and check whether one of them keeps restarting"
             );
             return Err(ApiError::new(Code::RateLimited, detail));
         }

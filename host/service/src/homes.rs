@@ -129,8 +129,9 @@ impl Session {
         if !has_key && repeatable.is_some_and(|it| it.in_doubt_for.is_some()) {
             let home = home.manager;
             let detail = format!(
-                "the host that previously owned the store may already have forwarded the put to \
-                 queue manager \"{home}\""
+                "it is unknown whether the message was put, because the host that previously \
+                 owned the store may already have forwarded the put to queue manager \"{home}\"; \
+                 check the queue there before you retry"
             );
             return Err(ApiError::new(Code::CommitUnknown, detail));
         }

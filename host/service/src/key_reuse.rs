@@ -107,10 +107,10 @@ impl Session {
             false => "one of the message's queues".to_owned(),
         };
         let text = format!(
-            "an earlier put to {place} has this idempotency key. This token has reused \
-             keys for different messages too often, so the host no longer reveals whether the two \
-             messages match unless the token has the right \"browse\"; give each message its own \
-             key"
+            "the put is refused, because an earlier put to {place} has this idempotency key. This \
+             token has reused keys for different messages too often, so the host no longer \
+             reveals whether the two messages match (that now needs the right \"browse\"); give \
+             each message its own key"
         );
         Err(ApiError::new(Code::NotPermitted, text))
     }

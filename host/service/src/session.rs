@@ -329,7 +329,8 @@ impl Session {
         if !holders.is_empty()
             && let Err(error) = self.blocking(|it| it.dead_letters().count(holders)).await
         {
-            tracing::debug!("dead letters could not be counted: {error}");
+            tracing::debug!("could not count the dead letters ({error}); the previous counts are \
+                shown");
         }
     }
 

@@ -202,9 +202,9 @@ impl Definitions<'_> {
             return Ok(Some(guard));
         }
         let detail = format!(
-            "token \"{token}\" cannot define more queues, because its right \"define\" already \
-             covers {own} existing queues and its quota is {share}; delete some queues, or ask an \
-             operator to define more",
+            "token \"{token}\" cannot define more queues, because its quota is {share} queues and \
+             {own} already count towards it (every queue on which the token has the right \
+             \"define\" counts); delete some queues, or ask an operator to define the new ones",
             token = identity.name
         );
         Err(ApiError::new(Code::TooManyDefinitions, detail))

@@ -286,9 +286,10 @@ impl Session {
         };
         if !may_stall(source) {
             let text = format!(
-                "token \"{}\" lacks the right \"publish\" on exchange \"{source}\", whose \
-                 publishes would fail whenever this destination refuses a message; ask an \
-                 administrator to make this change, or for a token that has the right",
+                "token \"{}\" lacks the right \"publish\" on exchange \"{source}\". The right is \
+                 needed because, after this change, a publish to that exchange would fail \
+                 whenever this destination refuses the message; ask an administrator to make this \
+                 change, or for a token that has the right",
                 identity.name
             );
             return Err(ApiError::new(Code::NotPermitted, text));
@@ -303,8 +304,8 @@ impl Session {
         };
         let text = format!(
             "token \"{}\" lacks the right \"publish\" on {place}, which routes to exchange \
-             \"{source}\" and whose publishes this change could make fail; ask an administrator \
-             for a token that has it",
+             \"{source}\". The right is needed because this change could make publishes to the \
+             first exchange fail; ask an administrator for a token that has it",
             identity.name
         );
         Err(ApiError::new(Code::NotPermitted, text))

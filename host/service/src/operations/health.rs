@@ -78,8 +78,8 @@ async fn dead_letters(handle: &Handle) -> Result<Option<String>> {
     let parked = handle.metrics().totals().await?.state.counts.parked;
     if parked > 0 {
         return Ok(Some(format!(
-            "{} parked, because no queue could accept them; make room in their backout queue \
-             or in the dead-letter queue",
+            "{} parked (set aside after failing), because no backout or dead-letter queue could \
+             accept them; make room in their backout queue or in the dead-letter queue",
             if parked == 1 {
                 "1 message is".to_owned()
             } else {
