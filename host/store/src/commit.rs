@@ -9,7 +9,7 @@ use oncue_core::unit_of_work::{Chain, Receipt, Unit};
 use crate::CommitError;
 
 /// A pending commit. Await it, or call [`Commit::wait`] on a thread that may block.
-#[must_use = "a commit may be refused, so its result must be checked"]
+#[must_use = "the store may refuse this commit; await it or call `wait`, and check the result"]
 #[derive(Debug)]
 pub struct Commit(CommitState);
 

@@ -12,8 +12,8 @@ pub enum StoreError {
     UnknownQueue(QueueName),
     /// No message is leased with this token.
     #[error(
-        "the lease is not known: it was already completed, has expired, or never existed \
-         [unknown-lease]"
+        "the lease is not known: its message was already acknowledged, returned or rejected, or \
+         the lease has expired or never existed [unknown-lease]"
     )]
     UnknownLease,
     /// The message has been removed from the store.
@@ -81,8 +81,8 @@ pub enum CommitError {
     /// The task that submitted the unit of work no longer holds one of the messages that the unit
     /// removes or updates.
     #[error(
-        "this unit of work was not committed, because its messages were released or removed in \
-         the meantime [state-conflict]"
+        "this unit of work was not committed, because the task no longer holds its messages; they \
+         were released or removed in the meantime [state-conflict]"
     )]
     Fenced,
     /// The queue cannot be deleted because it still has messages.
@@ -125,7 +125,7 @@ pub enum CommitError {
     /// A put would make a queue exceed its share of the disk or of memory. Nothing was written.
     #[error(
         "queue \"{queue}\" has used up its share of the {resource}, and the rest is reserved for \
-         other queues; drain the queue [store-full]"
+         other queues, so the put is refused; drain the queue [store-full]"
     )]
     ShareFull {
         queue: QueueName,

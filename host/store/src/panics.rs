@@ -64,7 +64,7 @@ pub fn contain<T>(work: impl FnOnce() -> T) -> thread::Result<T> {
 pub fn run_jobs(jobs: impl FnOnce()) {
     assert!(
         contain(jobs).is_ok(),
-        "a panic has ended the thread's main loop"
+        "a panic has ended the thread's main loop; report this as a bug"
     );
 }
 

@@ -65,7 +65,7 @@ impl Candidate {
         }
         let why = check(lease).err();
         if let Some(why) = why.as_deref().filter(|why| self.objection() != Some(*why)) {
-            tracing::warn!("this host will not try to take over the shared store: {why}");
+            tracing::warn!("this host will not try to take over the shared store, because {why}");
         }
         self.objection = why.map(|why| (why, member.clock.stopwatch() + member.beat()));
         self.objection.is_none()

@@ -331,7 +331,8 @@ impl Member {
                 if is_reached
                     && let Err(error) = member.roster_connection.lock().leave(member.nonce)
                 {
-                    tracing::debug!(%error, "could not remove this host from the list of hosts");
+                    tracing::debug!(%error, "could not remove this stopping host from the \
+                        database's list of hosts, so it may still be listed");
                 }
                 return;
             }
@@ -391,7 +392,8 @@ impl Drop for Presence {
         if let Some((stop, thread)) = self.0.take() {
             drop(stop);
             if thread.join().is_err() {
-                tracing::error!("the thread that publishes this host's status panicked");
+                tracing::error!("the thread that publishes this host's status to the other hosts \
+                    panicked; report this as a bug");
             }
         }
     }

@@ -149,7 +149,8 @@ impl SharedLog {
         }
         if end < known {
             let what = format!(
-                "the database's log ends with entry {end}, but entry {known} was acknowledged"
+                "the database's log ends with entry {end}, but the database had earlier confirmed \
+                 storing entry {known}"
             );
             return Err(Mismatch::Lost(what).into());
         }
@@ -269,7 +270,8 @@ fn agree(known: Position, found: Position) -> Result<(), Mismatch> {
     }
     match known.number == found.number && known != found {
         true => Err(Mismatch::Lost(format!(
-            "entry {} of the database's log differs from the one that was acknowledged",
+            "entry {} of the database's log differs from the entry that the database had earlier \
+             confirmed storing",
             known.number
         ))),
         false => Ok(()),

@@ -87,7 +87,8 @@ impl Term {
             // The epoch may also have been raised by a delayed statement of this host.
             failed => {
                 if let Err(error) = failed {
-                    tracing::warn!(%error, "could not renew this host's lease on the store");
+                    tracing::warn!(%error, "could not renew this host's lease on the store; if \
+                        the lease expires, another host may take over");
                 }
                 self.recover(connection, None);
             }
@@ -113,7 +114,8 @@ impl Term {
                 self.recover(connection, None);
                 Appended::Absent(io::Error::new(
                     WRITE_AGAIN,
-                    "the store's lease changed before the commit was written",
+                    "the commit was not written, because this host's lease on the store had \
+                     changed in the database",
                 ))
             }
             Err(error) => {

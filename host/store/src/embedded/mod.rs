@@ -255,7 +255,7 @@ impl EmbeddedStore {
         self.shared.maintenance.end();
         for thread in others {
             if thread.join().is_err() {
-                tracing::error!("a background thread of the store panicked");
+                tracing::error!("a background thread of the store panicked; report this as a bug");
             }
         }
         progress

@@ -151,7 +151,8 @@ impl Store for EmbeddedStore {
         match first {
             Ok(first) => first.map(|(time, _, _)| Timestamp(time)),
             Err(error) => {
-                tracing::warn!(%error, "could not read the due time of the next delayed message");
+                tracing::warn!(%error, "could not read when the next delayed message is due, so \
+                    delayed messages may be delivered late");
                 None
             }
         }
@@ -246,7 +247,8 @@ impl Store for EmbeddedStore {
             None => Ok(None),
         });
         oldest.unwrap_or_else(|error| {
-            tracing::warn!(%error, "could not read a queue's oldest message to determine its age");
+            tracing::warn!(%error, "could not read a queue's oldest message to determine its age; \
+                treating the age as unknown");
             None
         })
     }
@@ -377,8 +379,8 @@ impl Store for EmbeddedStore {
                 Ok(()) => {}
                 Err(fault @ WriteFault::Sync(_)) => self.shared.stop_permanently(&fault),
                 Err(error) => {
-                    tracing::warn!(%error, "could not record in the store that the host shut \
-                         down cleanly")
+                    tracing::warn!(%error, "could not record in the store that the host shut down \
+                        cleanly; the next start may treat this shutdown as a crash")
                 }
             }
         }

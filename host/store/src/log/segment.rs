@@ -97,7 +97,8 @@ impl Segment {
     /// errors are ignored.
     pub(super) fn mark_continued(self, salt: u32, next: u64) {
         if let Err(error) = self.file.write_at(self.end, &continuation(salt, next)) {
-            tracing::debug!(%error, "could not link a log file to the next one");
+            tracing::debug!(%error, "could not mark a log file with the name of the next one; no \
+                commit is affected");
         }
     }
 

@@ -188,7 +188,8 @@ impl Trees {
         tree.change(write).map_err(|error| named(space, error))?;
         // The change is durable either way, and the disk guard tries again.
         if let Err(error) = self.delete_replaced(tree) {
-            tracing::warn!(%error, "could not delete an obsolete manifest file; retrying");
+            tracing::warn!(%error, "could not delete an obsolete manifest file of the store's \
+                tables; no data is affected, and the deletion will be retried");
         }
         Ok(())
     }
@@ -247,8 +248,8 @@ impl Tables for LsmTables {
     fn ingest(&self, space: Space, rows: &[(Slice, Option<Slice>)]) -> io::Result<()> {
         if self.0.tree(space).rows.l0_run_count() >= UNMERGED_MAX {
             let why = format!(
-                "keyspace \"{}\" has too many table files, and must be compacted \
-                 before more can be written",
+                "the store's table \"{}\" has too many table files, so writes to it must wait \
+                 until compaction has merged them",
                 space.name()
             );
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));

@@ -208,8 +208,8 @@ impl Committer {
         let Err(error) = finished else {
             return Some(prepared);
         };
-        tracing::error!(%error, "could not prepare a batch of commits for writing; the batch is \
-             refused");
+        tracing::error!(%error, "could not prepare a batch of commits for writing, so none of \
+            these commits is stored");
         index.unmark(batch);
         drop(index);
         self.shared.refuse_uncommitted(&prepared.tracked);

@@ -112,7 +112,8 @@ impl DataDir {
                 .take(2)
             {
                 if let Err(error) = sync_folder(parent) {
-                    tracing::debug!(%error, "could not sync a parent folder of the store");
+                    tracing::debug!(%error, "could not flush a parent folder of the data \
+                        directory to disk; continuing anyway");
                 }
             }
         }
@@ -277,8 +278,8 @@ impl DataDir {
             Ok(())
         };
         if let Err(error) = make() {
-            tracing::warn!(%error, "could not create the ballast file, which reserves disk space \
-                for when the disk is full");
+            tracing::warn!(%error, "could not create the ballast file, which reserves disk space; \
+                without that reserve, gets may fail too if the disk fills up");
             self.drop_ballast();
         }
     }
@@ -299,12 +300,14 @@ impl DataDir {
         }
         match std::fs::remove_file(self.ballast()) {
             Ok(()) => tracing::warn!(
-                "the disk is full; released the reserved space so that gets can continue"
+                "the disk is full; released the reserved space (the ballast file) so that \
+                 consumers can still get messages; free some disk space"
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
                 tracing::error!(%error, "could not delete the ballast file to release its \
-                    reserved disk space")
+                    reserved disk space, so gets may fail while the disk is full; free some disk \
+                    space")
             }
         }
     }

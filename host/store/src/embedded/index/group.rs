@@ -353,7 +353,7 @@ impl Index {
             Err(error) => {
                 // The counts stay wrong for this group until the restart that the damage requires.
                 tracing::error!(%error, group = &*group.name, "could not count the messages in a \
-                    message group");
+                    message group, so the queue's counts may be wrong until the host restarts");
                 return;
             }
         };

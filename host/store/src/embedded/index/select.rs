@@ -273,8 +273,8 @@ impl Index {
         if ready != 0 && !self.may_hide_expired(engine) {
             let name = &self.queue(number).name;
             let what = format!(
-                "queue \"{name}\" has a recorded count of {ready} ready messages, but its index \
-                 has none"
+                "queue \"{name}\" has a recorded count of {ready} ready messages, but the queue's \
+                 index lists no ready message"
             );
             engine.note(StoreError::Corrupt(what));
         }

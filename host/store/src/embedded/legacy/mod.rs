@@ -76,7 +76,8 @@ pub(super) fn upgrade(
     let (engine, meta) = open_checked(dir, options, &kept).inspect_err(|_| {
         if let Err(fault) = kept.put_back() {
             tracing::error!(%fault, "the store's upgrade failed, and the original journal files \
-                 (*.kept) could not be put back");
+                (*.kept) could not be put back; do not delete them, because they may hold \
+                committed messages");
         }
     })?;
     kept.forget().map_err(disk)?;

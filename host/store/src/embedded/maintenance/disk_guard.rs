@@ -93,8 +93,8 @@ impl DiskGuard {
             Err(error) if !is_shortage(&error) => self.shared.stop_permanently(&error),
             Err(error) if !self.has_warned => {
                 self.has_warned = true;
-                tracing::warn!(%error, "could not write the high-water file, which records the \
-                    last durable commit");
+                tracing::warn!(%error, "could not write the high-water file, which is used to \
+                    detect lost commits at the next start; free some disk space");
             }
             Err(_) => {}
         }

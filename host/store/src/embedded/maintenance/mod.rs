@@ -149,7 +149,7 @@ impl StoreState {
             .map_or(u64::MAX, |free| free - free / 4);
         let flushed = self.attempt(
             engine,
-            "could not flush the write-ahead log to the store's table files",
+            "could not flush recent commits from the write-ahead log to the store's table files",
             || engine.flush(extent, room),
         );
         self.maintenance.change(|it| {
@@ -180,7 +180,7 @@ impl StoreState {
         drop(requests);
         let tables = &engine.tables;
         if self.is_short_of_room() {
-            self.attempt(engine, "could not delete unused table files", || {
+            self.attempt(engine, "could not delete the store's unused table files", || {
                 Ok(tables.drop_removed(Space::Body)?)
             });
         }

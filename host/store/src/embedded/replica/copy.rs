@@ -191,7 +191,8 @@ impl LocalCopy {
             && engine.end().number < base.position.number
             && base.bytes < engine.disk_used()
         {
-            self.discard("this host's disk is full, and a rebuilt copy would need less space");
+            self.discard("this host's disk is full, and a fresh copy from the database needs less \
+                space than the current copy");
         }
         maintained
     }

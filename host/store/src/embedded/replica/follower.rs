@@ -132,8 +132,8 @@ impl Follower {
         }
         self.flush_all();
         if let Err(error) = self.checkpoint() {
-            tracing::warn!(%error, "could not write the high-water file, which records the last \
-                durable commit");
+            tracing::warn!(%error, "could not write the high-water file, which is used to detect \
+                lost commits at the next start; check this host's disk");
         }
         Ok(None)
     }
@@ -410,7 +410,8 @@ impl Follower {
                                 .map_err(|error| self.copy.dir.disk_error(error))?;
                             return Ok(format!(
                                 "the database has lost acknowledged commits ({what}), and this \
-                                 host could not record the loss there: {error}"
+                                 host could not record the loss in the database to warn the other \
+                                 hosts ({error})"
                             ));
                         }
                         self.accept_loss(what)?;

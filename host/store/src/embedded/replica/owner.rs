@@ -59,7 +59,8 @@ impl EmbeddedStore {
     pub(crate) fn hand_over(&self, log: &SharedLog, engine: &Engine, progress: Progress) {
         let mut is_cut_off = self.shared.stop_reason() == Some(StopReason::Moved);
         if !is_cut_off && let Err(error) = write_last(&self.shared, engine, progress) {
-            tracing::debug!(%error, "could not save the queues' index positions");
+            tracing::debug!(%error, "could not save the queues' index positions before handing \
+                over the store; the handover continues");
             is_cut_off = true;
         }
         log.release();
@@ -69,8 +70,8 @@ impl EmbeddedStore {
             flush_before_closing(&self.shared.dir, engine);
         }
         if let Err(error) = log.checkpoint() {
-            tracing::warn!(%error, "could not write the high-water file, which records the last \
-                durable commit");
+            tracing::warn!(%error, "could not write the high-water file, which is used to detect \
+                lost commits at the next start; check this host's disk");
         }
     }
 }
@@ -126,7 +127,7 @@ fn distrust_copy(dir: &DataDir, log: &SharedLog) {
     log.member.host_state.lock().distrusts_copy = true;
     if let Err(error) = dir.set(Marker::Rebuilding) {
         tracing::warn!(%error, "could not record on disk that this host's copy of the store must \
-             be rebuilt");
+            be rebuilt, so a restart may reuse the faulty copy; check this host's disk");
     }
 }
 

@@ -140,8 +140,9 @@ fn last_accepted_loss(dir: &DataDir) -> io::Result<Option<Timestamp>> {
 pub(crate) fn flush_before_closing(dir: &DataDir, engine: &Engine) {
     let room = dir.free_bytes().map_or(u64::MAX, |free| free / 2);
     if let Err(error) = engine.flush(Extent::All, room) {
-        tracing::warn!(%error, "could not write the newest log entries to this host's copy of \
-             the store");
+        tracing::warn!(%error, "could not write the newest log entries to this host's copy of the \
+            store before closing it; the copy may lack recent commits until it catches up from \
+            the database");
     }
 }
 
