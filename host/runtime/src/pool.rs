@@ -356,7 +356,9 @@ impl Drop for PoolSlot<'_> {
 }
 
 pub(crate) fn host_fault(error: wasmtime::Error) -> PluginError {
-    PluginError::Io(format!("the WebAssembly sandbox cannot be created: {error:#}"))
+    PluginError::Io(format!(
+        "the WebAssembly sandbox cannot be created: {error:#}"
+    ))
 }
 
 #[cfg(test)]

@@ -50,7 +50,9 @@ impl Problem {
             .collect();
         if faults.len() > MAX_QUOTED_FAULTS {
             let more = faults.len() - MAX_QUOTED_FAULTS;
-            told.push(format!("{more} more errors are in the response's faults field"));
+            told.push(format!(
+                "{more} more errors are in the response's faults field"
+            ));
         }
         Self {
             faults,

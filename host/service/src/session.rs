@@ -329,8 +329,10 @@ impl Session {
         if !holders.is_empty()
             && let Err(error) = self.blocking(|it| it.dead_letters().count(holders)).await
         {
-            tracing::debug!("could not count the dead letters ({error}); the previous counts are \
-                shown");
+            tracing::debug!(
+                "could not count the dead letters ({error}); the previous counts are \
+                shown"
+            );
         }
     }
 

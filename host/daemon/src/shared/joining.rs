@@ -95,8 +95,9 @@ fn guard_claims(database: &Postgres, member: &Member, front: &Arc<Front>) {
         match front.and_then(|front| runtime.block_on(front.find_rival(&leases))) {
             None => Ok(()),
             Some(rival) => Err(format!(
-                "host \"{name}\" at {url} still serves the store, probably on another database \
-                 server; stop the old primary, and list the same servers in --store on all hosts",
+                "host \"{name}\" at {url} still serves the store, probably through another \
+                 database server. Stop the old primary database server, and list the same \
+                 database servers in --store on all hosts",
                 name = rival.name,
                 url = rival.url
             )),

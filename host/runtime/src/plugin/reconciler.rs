@@ -367,8 +367,10 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
             (Code::StoreFull, text)
         })?;
         if record.pin.is_none() {
-            info!("plugin \"{plugin}\": the next version is promoted, so it is now the current \
-                version and the rollout has ended");
+            info!(
+                "plugin \"{plugin}\": the next version is promoted, so it is now the current \
+                version and the rollout has ended"
+            );
         }
         self.catalog.set_record(plugin, record);
         self.reconcile().await;

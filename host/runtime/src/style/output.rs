@@ -61,10 +61,10 @@ pub(super) async fn reply_empty(
     {
         Ok(_) => Ok(Ok(())),
         Err(error @ (PortError::NotGranted(_) | PortError::UnknownQueue(_))) => {
-            guest
-                .log
-                .line(&format!("[the handler's reply was empty and could not be put, which does \
-                    not fail the message: {error}]"));
+            guest.log.line(&format!(
+                "[the handler's reply was empty and could not be put, which does \
+                    not fail the message: {error}]"
+            ));
             Ok(Ok(()))
         }
         Err(error) => refused(guest, error),

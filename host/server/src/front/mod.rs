@@ -327,7 +327,8 @@ impl Front {
             }
             Role::Owning if self.member.is_confirmed() => "the owner is changing".to_owned(),
             Role::Owning => "the database has not confirmed that this host owns the \
-                store".to_owned(),
+                store"
+                .to_owned(),
         }
     }
 }

@@ -127,8 +127,10 @@ impl Front {
         term.app.service.drain();
         let answered = async { tokio::join!(term.requests.closed(), term.bulk_requests.closed()) };
         if timeout_at(deadline, answered).await.is_err() {
-            tracing::warn!("some requests did not finish in time; this host is releasing the \
-                store anyway, so those requests may fail");
+            tracing::warn!(
+                "some requests did not finish in time; this host is releasing the \
+                store anyway, so those requests may fail"
+            );
         }
         term.app.service.stop();
         term.upkeep.abort();

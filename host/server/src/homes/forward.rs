@@ -162,10 +162,12 @@ impl<'a> Forward<'a> {
     pub(super) async fn send(mut self, body: &Bytes, wait: Millis) -> RouteResult<Response> {
         self.add_hop()?;
         let channel = self.to.channel.as_ref().map_err(|why| self.not_done(why))?;
-        let peers = self
-            .peers
-            .ok_or_else(|| self.not_done("this host was started without support for connections \
-                to other queue managers"))?;
+        let peers = self.peers.ok_or_else(|| {
+            self.not_done(
+                "this host was started without support for connections \
+                to other queue managers",
+            )
+        })?;
         let reach = peers
             .reach(&self.to.manager, channel)
             .await

@@ -189,9 +189,10 @@ pub(crate) fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let content_type = content_type.unwrap_or_default();
     if is_type(content_type, BATCH) {
-        let detail =
-            format!("content-type is \"{BATCH}\", but batches of CloudEvents are not supported; \
-                send events one by one, or use POST /v1/units");
+        let detail = format!(
+            "content-type is \"{BATCH}\", but batches of CloudEvents are not supported; \
+                send events one by one, or use POST /v1/units"
+        );
         return Err(Problem::new(Code::UnsupportedMediaType, detail));
     }
     Ok(is_type(content_type, STRUCTURED))

@@ -392,8 +392,10 @@ impl Drop for Presence {
         if let Some((stop, thread)) = self.0.take() {
             drop(stop);
             if thread.join().is_err() {
-                tracing::error!("the thread that publishes this host's status to the other hosts \
-                    panicked; report this as a bug");
+                tracing::error!(
+                    "the thread that publishes this host's status to the other hosts \
+                    panicked; report this as a bug"
+                );
             }
         }
     }

@@ -180,9 +180,11 @@ impl StoreState {
         drop(requests);
         let tables = &engine.tables;
         if self.is_short_of_room() {
-            self.attempt(engine, "could not delete the store's unused table files", || {
-                Ok(tables.drop_removed(Space::Body)?)
-            });
+            self.attempt(
+                engine,
+                "could not delete the store's unused table files",
+                || Ok(tables.drop_removed(Space::Body)?),
+            );
         }
         let is_full = self
             .dir

@@ -191,8 +191,10 @@ impl LocalCopy {
             && engine.end().number < base.position.number
             && base.bytes < engine.disk_used()
         {
-            self.discard("this host's disk is full, and a fresh copy from the database needs less \
-                space than the current copy");
+            self.discard(
+                "this host's disk is full, and a fresh copy from the database needs less \
+                space than the current copy",
+            );
         }
         maintained
     }
