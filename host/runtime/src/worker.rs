@@ -390,7 +390,10 @@ fn poll(work: Arc<WorkerTask>) -> Option<Arc<WorkerTask>> {
                  out; report this as a bug"
             );
             if catch_unwind(AssertUnwindSafe(|| drop(future))).is_err() {
-                tracing::error!("cleaning up after a task's panic caused another panic");
+                tracing::error!(
+                    "cleaning up after a task's panic caused another panic; report \
+                    this as a bug"
+                );
             }
         }
     }

@@ -115,5 +115,5 @@ impl Future for Commit {
 }
 
 fn lost() -> CommitError {
-    CommitError::Unknown("the store stopped before it reported the result".to_owned())
+    CommitError::Unknown("the store stopped before it reported the commit's result".to_owned())
 }

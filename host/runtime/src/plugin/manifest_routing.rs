@@ -92,7 +92,11 @@ fn binding(raw: &Raw, queues: &[(QueueName, QueuePatch)]) -> Result<Binding, Vec
             return Ok(binding);
         }
         Destination::Queue(_) => ("queue", "is not a queue of this manifest; add [queue.NAME]"),
-        Destination::Exchange(_) => ("to-exchange", "is not allowed in a manifest; bind a queue"),
+        Destination::Exchange(_) => (
+            "to-exchange",
+            "is not allowed, because a manifest can bind \
+            only its own queues; use \"queue\" instead",
+        ),
     };
     Err(vec![Fault::new(field, message)])
 }

@@ -67,7 +67,10 @@ async fn pass_on(mut events: Events, sender: &mpsc::Sender<Result<Event, Infalli
             Err(RecvError::Closed) => return,
         };
         let Some(event) = event else {
-            tracing::error!("an event could not be written as JSON");
+            tracing::error!(
+                "an event could not be written as JSON, so a client's event stream \
+                omits it; report this as a bug"
+            );
             continue;
         };
         if sender.send(Ok(event)).await.is_err() {

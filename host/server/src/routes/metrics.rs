@@ -159,7 +159,10 @@ pub(crate) fn write(headers: &HeaderMap, page: impl Collector) -> RouteResult<Re
         Format::Prometheus
     };
     let written = format.write(page).map_err(|_unwritten| {
-        tracing::error!("the metrics could not be encoded");
+        tracing::error!(
+            "the metrics could not be encoded, so the request for them failed; report \
+            this as a bug"
+        );
         Problem::internal()
     })?;
     Ok(([(header::CONTENT_TYPE, format.content_type())], written).into_response())
