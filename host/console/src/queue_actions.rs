@@ -89,8 +89,8 @@ async fn alter(viewer: &Viewer, queue: &QueueName, form: &Form) -> Result<String
         .into_iter()
         .find_map(|what| Some((what, form.get(what)?)));
     let Some((what, on)) = named else {
-        let detail = "nothing was done: the form does not say whether to change get or put; \
-             reload the page and try again";
+        let detail = "nothing was done: the submitted form does not say whether to enable or \
+            disable gets or puts on the queue; reload the page and try again";
         return Err(Problem::new(Code::InvalidParameter, detail).into());
     };
     let word = if on == "true" { "enabled" } else { "disabled" };

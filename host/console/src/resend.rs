@@ -116,7 +116,7 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
         Ok((to, copy)) => {
             let put = format!("The copy {} was put to \"{}\"", copy.id, to);
             let notice = if copy.repeated {
-                format!("No new copy was sent. {put} earlier. {SENT_BEFORE}.")
+                format!("No new copy was sent. {SENT_BEFORE}. {put} by the first submission.")
             } else {
                 format!("{put}. This page shows the original.")
             };
