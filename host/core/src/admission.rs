@@ -25,7 +25,7 @@ pub const STARVED_AFTER: Millis = 1_000;
 /// A reservation of resources for one task. Release it with [`Ledger::give_back`]; dropping it is a
 /// bug.
 #[derive(Debug)]
-#[must_use = "a grant must be returned to the ledger, or its resources stay reserved"]
+#[must_use = "pass this reservation to `Ledger::give_back`, or its resources stay reserved"]
 pub struct Grant {
     id: u64,
     demand: Demand,
@@ -53,7 +53,8 @@ impl Drop for Grant {
         // Do not panic again while unwinding from another panic.
         debug_assert!(
             self.returned || std::thread::panicking(),
-            "grant {} was dropped, not given back",
+            "resource reservation {} was dropped without `Ledger::give_back`, so it is never \
+             released",
             self.id
         );
     }

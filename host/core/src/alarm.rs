@@ -444,8 +444,8 @@ fn parked(seen: &AlarmInput<'_>) -> Option<String> {
     let parked = unsigned(seen.facts.counts.parked);
     (parked > 0).then(|| {
         format!(
-            "queue \"{}\": {} parked, because neither a backout queue nor the dead-letter queue \
-             can take {}",
+            "queue \"{}\": {} parked (failed, and kept on the queue without being delivered), \
+             because neither a backout queue nor the dead-letter queue can take {}",
             seen.queue,
             if parked == 1 {
                 "1 message is".to_owned()

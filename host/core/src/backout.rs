@@ -198,7 +198,8 @@ pub fn after_failure(case: &Case<'_>, trouble: &Trouble) -> Decision {
                 return Decision::Settle(Disposition::Requeue(attempts));
             }
             let reason = DeadLetterReason::Backout(Outcome::Interrupted);
-            let detail = "the host crashed again while this message was in flight";
+            let detail = "the host crashed more than once while this message was in flight, so the \
+                crash counts as a failed attempt";
             // A delay would let later messages overtake this one, although its handler has not
             // failed.
             charge(case, attempts, reason, (detail, None), Delay::AtOnce)

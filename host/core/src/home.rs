@@ -285,8 +285,8 @@ impl HomeChange<'_> {
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
                 "cannot change yet, because new puts would overtake earlier messages that are \
-                 still on their way to queue manager \"{before}\"; try again after those \
-                 messages are delivered, while no handler that can put to this queue is running"
+                 still on their way to queue manager \"{before}\"; wait until those messages are \
+                 delivered and no handler that can put to this queue is running, then try again"
             ),
             _ => return None,
         })

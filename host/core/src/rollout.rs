@@ -198,7 +198,7 @@ impl Tally {
     pub fn verdict(&self, policy: &Policy) -> Verdict {
         let regressions = || {
             let messages = number_of(self.regressions, "message");
-            format!("it failed on {messages} that the current version then handled")
+            format!("it failed on {messages} that the current version then handled successfully")
         };
         if self.regressions >= u64::from(policy.failures) && self.is_clearly_worse() {
             return Verdict::TakeBack(format!("{} ({})", regressions(), self.evidence()));
@@ -239,8 +239,8 @@ impl Tally {
             format!(", the last {} in task {task}", outcome.as_str())
         });
         format!(
-            "{new_failures} calls failed{last_failure}; on the current version, {current_failures} \
-             failed",
+            "on the new version, {new_failures} calls failed{last_failure}; on the current \
+             version, {current_failures} failed",
             new_failures = failed(&self.next),
             last_failure = last.unwrap_or_default(),
             current_failures = failed(&self.current)

@@ -50,11 +50,13 @@ alarms! {
         "drain the queue or raise max-depth; puts are being refused";
     /// An error that needs an operator prevents tasks from starting.
     HeldByError = "held-by-error",
-        "run oncue explain {name}; bind a process to the queue, or fix its plugin";
+        "to see why no task can start, run oncue explain {name}; then set the queue's process \
+         attribute to a defined process, or install or fix the plugin that provides the process";
     /// Failed messages are parked (held on their queue without being delivered), because no backout
     /// or dead-letter queue could accept them.
     ParkedMessage = "parked-message",
-        "make room in the dead-letter queue, or name a backout queue";
+        "make room in the dead-letter queue, or name a backout queue in the queue's backout-queue \
+         attribute";
     /// The dead-letter queue is not empty.
     DeadLetter = "dead-letter",
         "inspect the dead letters (oncue dlq list, oncue dlq show), then redrive or discard them";
@@ -108,8 +110,8 @@ alarms! {
          clears after an hour";
     /// A schedule puts messages on a queue, but no handler can be started to process them.
     ScheduleUnserved = "schedule-unserved",
-        "run oncue explain {name}; bind a process to the queue, or set its trigger to none if \
-         applications read the queue directly";
+        "run oncue explain {name} to see why no handler takes the messages; then set the queue's \
+         process attribute, or set its trigger to none if applications read the queue directly";
     /// Most calls to a target (an external service that handlers call) are failing, so its circuit
     /// breaker has opened. The queues that use the target are not processed meanwhile.
     CircuitOpen = "circuit-open",
@@ -139,13 +141,16 @@ alarms! {
          dead letters";
     /// Moving a queue to another queue manager has made no progress for a minute.
     MoveStalled = "move-stalled",
-        "run oncue queue home {name} on the source queue manager, then fix the reported cause or \
-         cancel the move; if the source reports no move, end the move here with --force";
+        "run oncue queue home {name} on the queue manager that the queue is moving from, then fix \
+         the reported cause or cancel the move; if that queue manager reports no move, end the \
+         move on this one by running oncue queue move {name} --force with --to naming the queue \
+         manager that should store the queue";
     /// Two queue managers disagree about which of them stores a queue's messages. Either both claim
     /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
         "choose which queue manager should store the queue, then run oncue queue move {name} \
-         --force with that destination on every queue manager, starting with the chosen one";
+         --force with --to naming the chosen queue manager; run it there first, and then on every \
+         other queue manager";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when the database \
@@ -178,15 +183,17 @@ alarms! {
     /// A host has a problem that would keep it from serving properly if it took over the shared
     /// store.
     HostUnfit = "host-unfit",
-        "fix the cause on that host; until you do, that host is the last choice in a failover, and \
-         it hands the store over as soon as another host is ready";
+        "fix the reported problem on the host that this alarm names; until you do, that host takes \
+         over the shared store only as a last resort, and hands the store over as soon as another \
+         host is ready";
     /// The database of a shared store rejects commits.
     DatabaseRefusing = "database-refusing",
         "fix the cause in the database; the host that owns the store retries every second and \
          resumes automatically";
     /// More than one of the listed database servers accepts writes.
     DatabaseSplit = "database-split",
-        "stop the old primary, or make it a standby";
+        "more than one PostgreSQL server accepts writes; stop the server that was the primary \
+         before the database failover, or make it a standby";
     /// PostgreSQL's vacuum cannot reclaim the space of deleted rows in a shared store's database.
     DatabaseBloat = "database-bloat",
         "find what blocks vacuum (the oldest xmin in pg_stat_activity or pg_replication_slots), \
@@ -207,13 +214,16 @@ alarms! {
         "drain queue {name} or add disk space; this alarm clears a minute after the last refusal";
     /// Consumers have returned one message many times, the last time within five minutes.
     RepeatedReturns = "repeated-returns",
-        "fix the queue's consumers, or remove the message (oncue browse {name}); this alarm clears \
-         after five minutes";
+        "find out why consumers keep returning the message to the queue and fix them, or find the \
+         message (oncue browse {name}) and remove it; this alarm clears five minutes after the \
+         last return";
     /// A declared queue has dropped a message within the last hour, although no client asked for
     /// that.
     MessagesDropped = "messages-dropped",
-        "declare and bind the dead-letter exchange of queue {name}, or drain the private queues \
-         of the token that owns it; this alarm clears an hour after the last dropped message";
+        "if the dead-letter exchange of queue {name} is missing or has no binding, declare and \
+         bind it; if the queue is private (exclusive and server-named), drain the private queues \
+         of its token, which share one size limit; this alarm clears an hour after the last \
+         dropped message";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.

@@ -146,7 +146,7 @@ impl Stall {
         let counts = seen.facts.counts;
         Some(format!(
             "queue \"{queue}\": no message has been completed for at least {duration} ({ready} \
-             ready, {in_tasks} in tasks, {leased} leased)",
+             ready for delivery, {in_tasks} being handled by tasks, {leased} leased to consumers)",
             queue = seen.queue,
             duration = coarse(lasted),
             ready = counts.counted(0),

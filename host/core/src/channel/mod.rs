@@ -250,8 +250,8 @@ impl Progress {
         };
         let lost = match there < here {
             true => format!(
-                "the receiver may have lost batches {first_lost} to {here} (everything sent \
-                 after the time that \"oncue channel list\" shows on the receiver), and ",
+                "the receiver may have lost batches {first_lost} to {here}, which are those sent \
+                 after the time that \"oncue channel list\" shows on the receiver. In addition, ",
                 first_lost = there + 1
             ),
             false => String::new(),
@@ -261,9 +261,10 @@ impl Progress {
             false => "the messages of an unconfirmed batch",
         };
         format!(
-            "because {fact} (the last batch is number {here} here and number {there} at \
-             \"{peer}\"); {lost}{doubled} may arrive twice if they are sent again. To resend them \
-             or set them aside, run \"oncue channel reset {peer}\""
+            "because {fact} (the last batch is number {here} on this queue manager, but number \
+             {there} on the receiver \"{peer}\"). This means that {lost}{doubled} may arrive twice \
+             if they are sent again. To choose whether to resend those messages or set them aside, \
+             run \"oncue channel reset {peer}\""
         )
     }
 }

@@ -242,8 +242,8 @@ impl ProcessAttributes {
             && self.grants.databases_at_least_once.contains(database)
         {
             let message = format!(
-                "lists \"{database}\", which grants.database also names; remove it from one of the \
-                 two grants"
+                "lists \"{database}\", but grants.database already grants that database with \
+                 exactly-once commits; remove the database from one of the two attributes"
             );
             faults.push(Fault::new("grants.databases-at-least-once", message));
         }

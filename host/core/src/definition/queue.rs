@@ -203,8 +203,8 @@ impl QueueAttributes {
             && matches!(self.trigger, TriggerType::First | TriggerType::Every)
         {
             let message = format!(
-                "is {}, but it applies only to trigger \"depth\", and the trigger is \"{}\"; set \
-                 it to \"never\"",
+                "is {}, but it applies only to trigger \"depth\", and this queue's trigger is \
+                 \"{}\"; set trigger-max-wait to \"never\", or trigger to \"depth\"",
                 format_millis(wait),
                 self.trigger
             );

@@ -53,8 +53,9 @@ pub enum RoutingError {
     #[error("the binding's x-match is not valid; use all, any, all-with-x or any-with-x")]
     InvalidMode,
     #[error(
-        "the caller's exchanges and bindings take {used} bytes, but its quota is {limit} bytes; \
-         delete some of them"
+        "the exchanges and bindings that this caller (token, plugin manifest or host) has defined \
+         take {used} bytes, but its quota is {limit} bytes; delete exchanges or bindings that are \
+         no longer needed"
     )]
     Quota { used: usize, limit: usize },
 }

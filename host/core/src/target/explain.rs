@@ -86,8 +86,8 @@ impl Target {
             None => format!("next probe in {}", coarse(outage.next_probe.since(now))),
         };
         format!(
-            "open for {duration}, {failed_probes}; task {task} was the last to fail ({outcome}); \
-             {next}",
+            "open for {duration} with {failed_probes} so far; the most recent failure was task \
+             {task} ({outcome}); {next}",
             duration = coarse(now.since(outage.since)),
             failed_probes = number_of(outage.failed_probes.into(), "failed probe"),
             task = outage.last.task,

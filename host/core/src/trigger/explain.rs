@@ -116,7 +116,7 @@ pub fn conditions(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
         list.push(condition(
             ELSEWHERE,
             false,
-            "another host starts a task",
+            "another host is already starting a task for this queue",
             source,
         ));
     }
@@ -306,7 +306,8 @@ fn pace(facts: &Facts<'_>, now: Timestamp) -> [Condition; 2] {
         |held| {
             let again = format_duration(held.retry_at.since(now));
             format!(
-                "held at step {step}: {reason}; next attempt in {again}",
+                "the task start is blocked at trigger step {step}, because {reason}; next attempt \
+                 in {again}",
                 step = held.step,
                 reason = held.reason
             )
@@ -349,7 +350,8 @@ fn of_type(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
                 None => "no consumer".to_owned(),
                 Some((_, Some(end))) => {
                     format!(
-                        "a consumer has left, but counts as active for another {}",
+                        "a consumer has stopped reading, but still counts as active for another {} \
+                         (input-linger)",
                         format_duration(end.since(now))
                     )
                 }

@@ -136,7 +136,7 @@ impl Gate {
         let before = self.indicator.insert(task, entry);
         assert!(
             before.is_none(),
-            "task {task} is recorded as starting twice"
+            "task {task} is being started, but it is already recorded as starting or running"
         );
         self.starting += 1;
     }
@@ -454,7 +454,7 @@ pub(crate) fn doubled(initial: Millis, times: u32, max: Millis) -> Millis {
 /// A guard that exists from the moment a trigger fires until its task has been started or
 /// abandoned. It dereferences to the queue's trigger state ([`Gate`]). Dropping it lets the trigger
 /// fire again.
-#[must_use = "dropping this guard marks the fired trigger as processed"]
+#[must_use = "keep this guard until the task has started; dropping it lets the trigger fire again"]
 #[derive(Debug)]
 pub struct Pending<'a> {
     gate: &'a mut Gate,

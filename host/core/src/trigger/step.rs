@@ -159,7 +159,7 @@ impl Trace {
     pub fn pass(&mut self, step: Step) {
         debug_assert!(
             self.length < MAX_TRACE,
-            "the trigger trace has too many steps: {self}"
+            "the trigger trace already has the maximum of {MAX_TRACE} steps: {self}"
         );
         if let Some(next) = self.steps.get_mut(self.length) {
             *next = step;

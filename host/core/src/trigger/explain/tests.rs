@@ -96,8 +96,8 @@ fn the_deciding_condition_is_named_with_its_present_value() {
             ))
         },
         "start-not-held",
-        "held at step 60: the queue names no process; set its process attribute; next attempt in \
-         1s",
+        "the task start is blocked at trigger step 60, because the queue has no process definition \
+         to run; set its process attribute; next attempt in 1s",
     );
     check(TriggerType::Depth, |_| (), "depth-reached", "1 of 100");
     check(TriggerType::None, |_| (), "trigger-type", "none");

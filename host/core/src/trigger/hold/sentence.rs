@@ -60,8 +60,8 @@ impl HoldReason {
             Self::HomeElsewhere(home) => write!(f, "its home is queue manager \"{home}\""),
             Self::Moving => f.write_str("the queue is being moved to another queue manager"),
             _ => f.write_str(
-                "the queue's handler may use another queue that is being moved to another queue \
-                 manager; tasks resume after the move",
+                "a queue that this queue's handler is allowed to use is being moved to another \
+                 queue manager; tasks resume after the move",
             ),
         }
     }
@@ -119,8 +119,9 @@ impl HoldReason {
             }
             Self::ParkedMessage(count) => write!(
                 f,
-                "{} parked, because no backout or dead-letter queue had room; make room, then \
-                 release the parked messages",
+                "{} parked after failing, because no backout or dead-letter queue had room; make \
+                 room in one of those queues, or run \"oncue message release\" to retry a parked \
+                 message",
                 messages(*count)
             ),
             _ => f.write_str("no message is on the queue"),
@@ -156,7 +157,7 @@ impl HoldReason {
                 "insufficient resources: all {slots} task slots are taken"
             ),
             Self::NoProcess(None) => {
-                f.write_str("the queue names no process; set its process attribute")
+                f.write_str("the queue has no process definition to run; set its process attribute")
             }
             Self::NoProcess(Some(process)) => write!(
                 f,
@@ -197,6 +198,17 @@ impl HoldReason {
             _ => f.write_str("enough tasks are already starting for the waiting messages"),
         }
     }
+}
+
+/// Formats the reason for a backoff after `failures` consecutive tasks without progress.
+fn fmt_backoff(f: &mut fmt::Formatter<'_>, failures: u32) -> fmt::Result {
+    f.write_str("backing off before the next task, because ")?;
+    if failures == 1 {
+        f.write_str("the last task")?;
+    } else {
+        write!(f, "{failures} tasks in a row")?;
+    }
+    f.write_str(" made no progress on the queue's messages or could not start")
 }
 
 impl fmt::Display for HoldReason {
@@ -251,13 +263,7 @@ impl fmt::Display for HoldReason {
                 let tasks = number_of(u64::from(*running), "task");
                 write!(f, "{tasks} {are} running, max-tasks is {max}")
             }
-            Self::BackingOff { failures: 1 } => {
-                f.write_str("backing off, because the last task made no progress or did not start")
-            }
-            Self::BackingOff { failures } => write!(
-                f,
-                "backing off, because {failures} tasks in a row made no progress or did not start"
-            ),
+            Self::BackingOff { failures } => fmt_backoff(f, *failures),
             Self::WaitingForDepth { counted, depth } => {
                 let messages = messages(*counted);
                 write!(f, "{messages} eligible, trigger-depth is {depth}")
