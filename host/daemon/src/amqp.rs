@@ -102,7 +102,8 @@ impl Bound {
         let (stop, stopping) = oneshot::channel();
         let shutdown = async { stopping.await.unwrap_or_default() };
         let serving = self.server.listen(self.listener, router, shutdown);
-        let serving = serving.context("cannot set up the AMQP listener")?;
+        let serving = serving.context("cannot start accepting AMQP connections on the amqp-listen \
+            address")?;
         let task = tokio::spawn(oncue_manager::panics::essential(serving));
         Ok(Running { stop, task })
     }

@@ -123,7 +123,8 @@ fn capacity(config: &Config, folder: &Path, sandbox: &Sandbox) -> Resources {
     if raised.memory > wanted.memory {
         let memory = format_bytes(raised.memory);
         tracing::warn!(
-            "raising the memory for tasks to {memory}, the minimum for one task with default limits"
+            "the total memory for tasks (setting \"memory\") is too small for one task with \
+             default limits; using {memory} instead"
         );
     }
     raised

@@ -10,7 +10,8 @@ use oncue_terminal::exit::{Exit, Failure};
 pub(super) fn store_result(ended: &Handle) -> Result<(), Failure> {
     let why = match ended.store_status().stopped {
         Some(StopReason::SyncFailed) => {
-            "a disk error had stopped its store; check the disk, then start the host again"
+            "its message store had stopped writing after a disk error; check the disk, then start \
+             the host again"
         }
         Some(StopReason::Missing) => {
             "its store was deleted, moved or replaced while it ran; put the store back or restore \

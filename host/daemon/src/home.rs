@@ -55,8 +55,9 @@ pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     }
     if data.join(COPY).exists() && !store.exists() {
         let message = format!(
-            "data directory \"{directory}\" holds a copy of a shared store; start its host with \
-             --store, or name another --data-dir",
+            "data directory \"{directory}\" holds only a host's local copy of a shared \
+             (PostgreSQL) store; start the host with --store and the database's URL, or name \
+             another --data-dir",
             directory = data.display()
         );
         return Err(Failure::coded(Code::InvalidConfiguration, message));
@@ -136,7 +137,8 @@ pub fn refuse_copy(data: &Path, cure: &str) -> Result<(), Failure> {
     let copy = data.join(COPY);
     if copy.exists() && !data.join(STORE).exists() {
         let message = format!(
-            "\"{directory}\" is only a copy of a shared store; {cure}",
+            "\"{directory}\" is only a copy of a shared store, and may be older than the store in \
+             PostgreSQL; {cure}",
             directory = copy.display()
         );
         return Err(Failure::new(Exit::Refused, message));
@@ -176,7 +178,8 @@ impl Home {
         }
         if let Err(error) = undo_group_write(&data) {
             // Reading the tokens reports what is wrong with their file.
-            tracing::debug!(%error, "cannot change the permissions of the tokens file");
+            tracing::debug!(%error, "cannot remove the group's write permission from the tokens \
+                file");
         }
         let home = Self {
             data,

@@ -151,7 +151,8 @@ pub(super) fn announce(
     if let Err(error) = written
         && error.kind() != io::ErrorKind::BrokenPipe
     {
-        tracing::warn!(%error, "cannot print the \"ready on\" line to stdout");
+        tracing::warn!(%error, "cannot print the \"ready on\" line to stdout; the host is running, \
+            but a script that waits for that line will not see it");
     }
 }
 

@@ -152,8 +152,8 @@ pub(crate) fn fuel_rate(file: &Path, engine: &str, measure: impl FnOnce() -> u64
         return best;
     }
     if let Err(error) = fs::write(file, format!("{engine} {rate}\n")) {
-        tracing::debug!(file = %file.display(), %error, "cannot save this machine's measured speed \
-            (fuel per second) for the next start");
+        tracing::debug!(file = %file.display(), %error, "cannot save this machine's measured CPU \
+            speed (fuel per second), so the next start cannot reuse the measurement");
     }
     rate
 }

@@ -87,6 +87,7 @@ pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
 
 fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "cannot send a status notification to systemd");
+        tracing::warn!(%error, "cannot send a status notification to systemd, so systemd may \
+            consider this service not ready or unresponsive");
     }
 }

@@ -142,13 +142,14 @@ pub const SETTINGS: &[Setting] = &[
         "fuel",
         AUTO,
         SettingKind::SizeOrAuto,
-        "Total fuel that running tasks may reserve. auto is 30 s of work on all cores.",
+        "Total fuel (CPU budget) that running tasks may reserve. auto is the fuel that all cores \
+         can use in 30 seconds.",
     ),
     setting(
         "slots",
         AUTO,
         SettingKind::SizeOrAuto,
-        "The maximum number of concurrent tasks. auto depends on the address space.",
+        "The maximum number of concurrent tasks. auto depends on the available virtual memory.",
     ),
     setting(
         "workers",
@@ -238,7 +239,8 @@ pub const SETTINGS: &[Setting] = &[
         "store-log",
         "128 MiB",
         SettingKind::Size,
-        "The size of recent commits kept in memory and replayed at startup (64 KiB to 4 GiB).",
+        "The size limit of the store's commit log, which is kept in memory and replayed at startup \
+         (64 KiB to 4 GiB).",
     ),
     setting(
         "task-records",

@@ -78,8 +78,8 @@ impl Token {
         (!is_the_folders).then(|| {
             format!(
                 "the token from {source} was not sent, because \"{setting}\" comes from the \
-                 {DEFAULT_FILE} in the working directory; if you trust that file, add --config \
-                 {DEFAULT_FILE}"
+                 {DEFAULT_FILE} in the working directory, which could redirect the token to \
+                 another server; if you trust that file, add --config {DEFAULT_FILE}"
             )
         })
     }

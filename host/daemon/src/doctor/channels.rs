@@ -46,7 +46,8 @@ fn name(setting: &str, in_force: &str) -> Option<Line> {
     }
     let cure = "give each queue manager a unique \"name\" setting";
     (setting == DEFAULT_NAME)
-        .then(|| Line::warn("name", "the queue manager has the default name", cure))
+        .then(|| Line::warn("name", "the queue manager has the default name, which another queue \
+            manager may have too", cure))
 }
 
 fn judge(config: &Config, channel: &ChannelView) -> Option<Line> {

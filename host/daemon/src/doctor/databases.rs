@@ -55,8 +55,9 @@ async fn judge(handle: Handle, view: DatabaseView) -> Line {
         return line(name, FindingState::Ok, fact, "");
     }
     let fact = format!("{fact}, {} in doubt", number_of(view.in_doubt, "message"));
-    let cure = "The host checks the database's inbox table to find out whether the transactions \
-         of these messages were committed. If they stay in doubt, see \"oncue alarms\".";
+    let cure = "The host does not know yet whether the database transactions of these messages \
+        were committed, and is checking the table oncue_inbox to find out. If this warning \
+        persists, see \"oncue alarms\".";
     line(name, FindingState::Warn, fact, cure)
 }
 

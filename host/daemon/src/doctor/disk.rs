@@ -29,7 +29,8 @@ const IMPLAUSIBLE_SYNC: Duration = Duration::from_micros(5);
 /// The number of free inodes below which the store may be unable to create new files.
 const FEW_INODES: u64 = 100;
 
-const NO_INODES: &str = "The file system is out of inodes (df -i): delete files on it.";
+const NO_INODES: &str = "The file system is out of inodes, so no file can be created (see df -i). \
+    Delete files on it.";
 
 /// The magic numbers and names of in-memory file systems, which lose all data on a power failure.
 const IN_MEMORY: &[(u32, &str)] = &[(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
@@ -125,7 +126,7 @@ fn directory(name: &'static str, path: &Path, there: &Path) -> Line {
         return Line::fail(
             name,
             fact,
-            "Move the file that is at this path, or choose another directory.",
+            "A file is in the way of the directory. Move the file, or choose another directory.",
         );
     }
     if let Err(error) = tempfile::NamedTempFile::new_in(there) {
@@ -311,8 +312,8 @@ fn judge_syncs(syncs: &Syncs) -> Line {
                     loss protection), or put several messages in one unit of work.";
         Line::warn(NAME, fact, cure)
     } else if usual < IMPLAUSIBLE_SYNC {
-        let cure = "This is faster than any disk, so the data is in memory or fsync is disabled. \
-                    A power cut may lose acknowledged messages.";
+        let cure = "The measured sync time is too short for a real disk, so the data directory is \
+            in memory or fsync is disabled. A power cut may lose acknowledged messages.";
         Line::warn(NAME, fact, cure)
     } else {
         Line::ok(NAME, fact)

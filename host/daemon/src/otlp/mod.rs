@@ -338,7 +338,8 @@ impl Sender {
             tracing::warn!(
                 endpoint = self.endpoint,
                 why,
-                "spans cannot be sent; they are dropped and counted until the collector recovers"
+                "trace spans cannot be sent to the OTLP collector; they are dropped, and counted \
+                 as lost, until the collector accepts them again"
             );
         }
     }

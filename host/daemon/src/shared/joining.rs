@@ -122,7 +122,8 @@ pub(super) async fn register(
             // The entry usually belongs to this host's previous process, which was killed.
             if *url != me.url && front.reaches(&row.report).await {
                 return Err(invalid(format!(
-                    "a host named \"{name}\" runs at {url}; give this host a different --host-name"
+                    "another host of this shared store, at {url}, is already named \"{name}\"; \
+                     give this host a different --host-name"
                 )));
             }
             continue;

@@ -99,7 +99,8 @@ impl SharedHost<'_> {
             return Err(failure);
         }
         tracing::warn!(
-            "ownership of the store was lost while the queue manager was starting: {failure}"
+            "this host lost ownership of the shared store while starting its queue manager, and \
+             does not serve the store for now: {failure}"
         );
         std::thread::sleep(self.member.beat());
         Ok(None)
@@ -134,7 +135,8 @@ impl SharedHost<'_> {
         let deadline = self.config.duration("shutdown-deadline");
         tracing::info!(
             ?deadline,
-            "giving up ownership of the store once the running tasks have finished"
+            "this host will give up ownership of the shared store once the running tasks have \
+             finished"
         );
         // Tasks still running at the deadline are aborted without counting a failed attempt.
         let _ = tokio::time::timeout(deadline, term.finish_work()).await;
@@ -147,7 +149,8 @@ impl SharedHost<'_> {
                 tracing::info!(to, "handing the store over");
                 self.member.name_successor(&to);
             }
-            Err(why) => tracing::warn!("no other host is taking over the store: {why}"),
+            Err(why) => tracing::warn!("this host is giving up the shared store, but no other host \
+                was chosen to take it over: {why}"),
         }
     }
 }

@@ -52,8 +52,9 @@ pub(super) async fn check(
             )));
         }
         None => tracing::warn!(
-            "setting \"name\" is {name:?}, and the store at {database} is in use without a \
-             recorded name; check that --store points to the right database"
+            "setting \"name\" is {name:?}, but the store at {database} is already in use and has \
+             no queue manager name to compare it with; check that --store points to the right \
+             database"
         ),
     }
     Ok(())
@@ -65,6 +66,7 @@ pub(super) fn record(files: &mut Files, name: &str) {
     if name != DEFAULT_NAME
         && let Err(error) = files.record_fact(FACT, name, true)
     {
-        tracing::warn!(%error, "the queue manager's name cannot be recorded in the database");
+        tracing::warn!(%error, "cannot record the queue manager's name in the shared store's \
+            database, so hosts that join cannot check their \"name\" setting against it");
     }
 }

@@ -101,7 +101,7 @@ async fn log_drains(worker: Worker, name: WorkerName) {
              drain {name} --undo\""
         );
         if orders.wait_for(|it| !it.is_draining).await.is_ok() {
-            tracing::info!("no longer drained; accepting tasks again");
+            tracing::info!("this worker is no longer drained and accepts tasks again");
         }
     }
 }
@@ -143,10 +143,11 @@ impl Parts {
             components.clone(),
             capacity::workers(config),
         )
-        .context("the threads for tasks cannot be started")?
+        .context("the worker cannot start the threads that run tasks")?
         .with_network(network);
         let compiler = CompileCommand::this_binary()
-            .context("cannot locate the oncue executable to run the compiler")?;
+            .context("the worker cannot find its own executable, which it runs to compile \
+                plugins")?;
         let plugins =
             ReceivedPlugins::open(sandbox, components, Compiler::Child(compiler), &cache, keys);
         let threads = u32::try_from(tasks.workers()).unwrap_or(u32::MAX);

@@ -36,7 +36,7 @@ impl SharedFiles {
     ) -> Result<Self, Failure> {
         tokens
             .follow(member.clone(), access.clone())
-            .context("cannot start the token synchronization thread")?;
+            .context("cannot start the thread that synchronizes access tokens between hosts")?;
         let store = plugins::store(database, member.clone());
         let plugins = PluginSharing::start(directory, sandbox, store)
             .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;
@@ -92,6 +92,7 @@ impl SharedFiles {
 
 fn warn_of_sessions(passed: io::Result<()>) {
     if let Err(error) = passed {
-        tracing::warn!("console sessions were lost, so users must log in again: {error}");
+        tracing::warn!("web console sessions could not be passed between hosts, so users must log \
+            in again: {error}");
     }
 }
