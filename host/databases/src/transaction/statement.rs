@@ -77,7 +77,8 @@ impl OpenTransaction {
             return Ok(position);
         }
         let Owner::Named(name) = owner else {
-            let text = "no nested transaction is open; call begin first";
+            let text = "there is no nested transaction to commit or roll back; the handler must \
+                call begin first";
             return Err(SqlError::Refused(text.to_owned()).into());
         };
         let error = server_error("3B001", format!("savepoint \"{name}\" does not exist"));

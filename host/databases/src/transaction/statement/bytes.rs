@@ -70,6 +70,7 @@ impl OpenTransaction {
 fn not_text(number: usize) -> SqlError {
     SqlError::Refused(format!(
         "parameter ${number} has bytes that are not UTF-8 text, but the statement does not expect \
-         bytea there; use a bytea column, or cast the parameter to bytea where its type is open"
+         bytea there; use a bytea column, or write ${number}::bytea if the statement accepts any \
+         type at that position"
     ))
 }
