@@ -95,8 +95,10 @@ fn label(name: &str) -> String {
         "below-max-tasks" => "The queue is below its max-tasks limit",
         "at-home" => "The queue is stored on this queue manager and is not being moved",
         "circuit-closed" => "The target's circuit is closed",
-        "target-has-room" => "The target (the service that the handler calls) is below \
-            target.max-tasks",
+        "target-has-room" => {
+            "The target (the service that the handler calls) is below \
+            target.max-tasks"
+        }
         "within-rate" => "The rate limit allows a message",
         "machine-fits" => "A suitable machine is available",
         "process-serves" => "A process is bound to the queue",

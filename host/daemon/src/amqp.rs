@@ -102,8 +102,10 @@ impl Bound {
         let (stop, stopping) = oneshot::channel();
         let shutdown = async { stopping.await.unwrap_or_default() };
         let serving = self.server.listen(self.listener, router, shutdown);
-        let serving = serving.context("cannot start accepting AMQP connections on the amqp-listen \
-            address")?;
+        let serving = serving.context(
+            "cannot start accepting AMQP connections on the amqp-listen \
+            address",
+        )?;
         let task = tokio::spawn(oncue_manager::panics::essential(serving));
         Ok(Running { stop, task })
     }

@@ -223,8 +223,10 @@ pub async fn end_host(host: Host, deadline: Duration) {
         .await
         .is_err()
     {
-        tracing::error!("the watcher of the plugins directory did not stop cleanly; the shutdown \
-            continues");
+        tracing::error!(
+            "the watcher of the plugins directory did not stop cleanly; the shutdown \
+            continues"
+        );
     }
     if host.manager.shutdown(deadline).await {
         tracing::info!("stopped; all tasks finished");

@@ -14,8 +14,10 @@ pub(crate) const VERSION_MIN: i64 = 14;
 /// A failure of the database, the network or the configuration. It never contains the password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
-    #[error("the database is not defined on this queue manager; define it with \"oncue database \
-        define\"")]
+    #[error(
+        "the database is not defined on this queue manager; define it with \"oncue database \
+        define\""
+    )]
     Undefined,
     #[error("{0}")]
     Url(String),
@@ -48,11 +50,15 @@ pub(crate) enum Fault {
     Server(Box<ServerError>),
     #[error("the inbox table cannot be used ({cause}); ask a database administrator to run: {fix}")]
     Inbox { cause: String, fix: String },
-    #[error("the inbox table (oncue_inbox) was replaced by another table of that name while a \
-        transaction was starting, so the transaction was not started")]
+    #[error(
+        "the inbox table (oncue_inbox) was replaced by another table of that name while a \
+        transaction was starting, so the transaction was not started"
+    )]
     InboxReplaced,
-    #[error("the database server sent a response that the host did not expect; check that the URL \
-        names a PostgreSQL server")]
+    #[error(
+        "the database server sent a response that the host did not expect; check that the URL \
+        names a PostgreSQL server"
+    )]
     Unexpected,
     #[error("the host's database thread cannot run: {0}")]
     Thread(String),

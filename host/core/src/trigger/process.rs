@@ -183,8 +183,11 @@ pub fn finish(
     now: Timestamp,
 ) -> Trace {
     let known = entry.gate.lower(task, end, &entry.attributes, now);
-    debug_assert!(known, "task {task} ended, but its queue's trigger state does not list it as \
-        running");
+    debug_assert!(
+        known,
+        "task {task} ended, but its queue's trigger state does not list it as \
+        running"
+    );
     ledger.give_back(grant);
     std::iter::once(Step::ClearIndicator).collect()
 }

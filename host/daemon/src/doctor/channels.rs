@@ -45,9 +45,14 @@ fn name(setting: &str, in_force: &str) -> Option<Line> {
         return Some(Line::warn("name", fact, "correct the setting \"name\""));
     }
     let cure = "give each queue manager a unique \"name\" setting";
-    (setting == DEFAULT_NAME)
-        .then(|| Line::warn("name", "the queue manager has the default name, which another queue \
-            manager may have too", cure))
+    (setting == DEFAULT_NAME).then(|| {
+        Line::warn(
+            "name",
+            "the queue manager has the default name, which another queue \
+            manager may have too",
+            cure,
+        )
+    })
 }
 
 fn judge(config: &Config, channel: &ChannelView) -> Option<Line> {

@@ -81,8 +81,10 @@ impl Fitness {
             }
             let cause = block_in_place(|| self.cause(&roster));
             if let Some(cause) = cause.as_ref().filter(|_| !self.member.is_unfit()) {
-                tracing::warn!("this host has a problem, and will take over the shared store only \
-                    as a last resort: {cause}");
+                tracing::warn!(
+                    "this host has a problem, and will take over the shared store only \
+                    as a last resort: {cause}"
+                );
             }
             self.member.report_cause(Condition::HostUnfit, cause);
             tokio::time::sleep(self.member.beat().min(MAX_PAUSE)).await;

@@ -140,12 +140,16 @@ impl<'a> SharedHost<'a> {
             ..server_options(config, security.clone())
         };
         let front = Front::new(Arc::clone(&member), secret, roots, options);
-        let front = front.context("cannot set up the TLS client for connections to the other hosts \
-            of the shared store")?;
+        let front = front.context(
+            "cannot set up the TLS client for connections to the other hosts \
+            of the shared store",
+        )?;
         peers::follow_ca_file(config, front.trust());
         joining::register(database, &member, &front).await?;
-        database_watch::start(database, &member).context("cannot start the thread that vacuums the \
-            shared store's database")?;
+        database_watch::start(database, &member).context(
+            "cannot start the thread that vacuums the \
+            shared store's database",
+        )?;
         let directory = plugin_directory(config, home, &runtime)?;
         let tokens = (tokens, &security.access);
         let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);

@@ -149,8 +149,10 @@ impl SharedHost<'_> {
                 tracing::info!(to, "handing the store over");
                 self.member.name_successor(&to);
             }
-            Err(why) => tracing::warn!("this host is giving up the shared store, but no other host \
-                was chosen to take it over: {why}"),
+            Err(why) => tracing::warn!(
+                "this host is giving up the shared store, but no other host \
+                was chosen to take it over: {why}"
+            ),
         }
     }
 }

@@ -145,9 +145,10 @@ impl Parts {
         )
         .context("the worker cannot start the threads that run tasks")?
         .with_network(network);
-        let compiler = CompileCommand::this_binary()
-            .context("the worker cannot find its own executable, which it runs to compile \
-                plugins")?;
+        let compiler = CompileCommand::this_binary().context(
+            "the worker cannot find its own executable, which it runs to compile \
+                plugins",
+        )?;
         let plugins =
             ReceivedPlugins::open(sandbox, components, Compiler::Child(compiler), &cache, keys);
         let threads = u32::try_from(tasks.workers()).unwrap_or(u32::MAX);

@@ -135,8 +135,8 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
         let changed = done.saturating_add(error.changed_messages.into());
         if error.code == Code::StoreMoved {
             // `store-moved` would make the client repeat the whole request.
-            let fact = "the store has moved to another host; repeat the request for the remaining \
-                 messages";
+            let fact = "another host took over the shared store during the operation; repeat the \
+                request for the remaining messages";
             error = ApiError::new(Code::Draining, fact);
         }
         let done = number_of(done, "message");

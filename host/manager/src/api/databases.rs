@@ -82,8 +82,8 @@ impl Databases<'_> {
     pub async fn ping(self, name: DatabaseName) -> Result<DatabasePing, ApiError> {
         let inbox = self.get(name.clone()).await?.needs_inbox;
         let Some(pools) = &self.shared.databases.pools else {
-            let text = "this host was started without database support; use a host \
-                        started by \"oncue serve\"";
+            let text = "this host cannot connect to handler databases, because it was started \
+                without database support; use a host started by \"oncue serve\"";
             return Err(ApiError::new(Code::NotSupported, text));
         };
         let began = self.shared.now();

@@ -139,7 +139,8 @@ impl Declared<'_> {
             Some(current) => (current.check_equivalent(declaration), "delete it first"),
             None => (
                 declaration.check_provided_by(&queue.attributes.load()),
-                "use a passive declaration, because an operator or a manifest defined the queue",
+                "declare it with passive=true (clients cannot change a queue that an operator or a \
+                 plugin defined)",
             ),
         };
         checked.map_err(|difference| {

@@ -231,8 +231,9 @@ impl Exchanges<'_> {
                 let verdict = copies.add(self.handle, routed, putter.as_deref(), &mut unit)?;
                 if let Some(queue) = &verdict.rejected_by {
                     let text = format!(
-                        "queue \"{queue}\" has reached the length limit that it was declared \
-                             with; drain the queue"
+                        "queue \"{queue}\" refused the message, because it has reached the length \
+                         limit that it was declared with (x-max-length or x-max-length-bytes); \
+                         drain the queue"
                     );
                     return Err(refused_by(
                         routed,

@@ -99,9 +99,9 @@ fn nothing_kept(record: &TaskRecord) -> ApiError {
              tasks --failed"
         ),
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" ended with outcome {outcome} but its failure is no longer in memory, \
-             because newer failures replaced it or the host restarted; export the next failure, \
-             or try: oncue replay {id}",
+            "task \"{id}\" ended with outcome {outcome} but cannot be exported. The failed call is \
+             no longer in memory, because newer failures replaced it or the host restarted; export \
+             the next task that fails, or try \"oncue replay {id}\"",
             outcome = outcome.as_str()
         ),
         Some(outcome) => format!(

@@ -92,7 +92,9 @@ impl SharedFiles {
 
 fn warn_of_sessions(passed: io::Result<()>) {
     if let Err(error) = passed {
-        tracing::warn!("web console sessions could not be passed between hosts, so users must log \
-            in again: {error}");
+        tracing::warn!(
+            "web console sessions could not be passed between hosts, so users must log \
+            in again: {error}"
+        );
     }
 }

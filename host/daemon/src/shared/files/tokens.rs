@@ -111,8 +111,10 @@ impl SharedTokens {
                 let is_waiting = matches!(done, Ok(Some(OutOfSync::Unconfirmed(_))));
                 let error = done.map_or_else(Some, |behind| behind.map(io::Error::from));
                 let trouble = error.map(|why| {
-                    format!("access tokens are temporarily not synchronized between hosts, so a \
-                        token change may not apply on every host yet: {why}")
+                    format!(
+                        "access tokens are temporarily not synchronized between hosts, so a \
+                        token change may not apply on every host yet: {why}"
+                    )
                 });
                 match trouble.as_ref().filter(|_| trouble != said) {
                     // A short wait is normal after a revocation, so it is not a warning.
