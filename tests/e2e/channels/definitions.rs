@@ -16,11 +16,13 @@ fn an_export_brings_channels_to_another_host() {
         0,
         "",
     );
+    old.says("exchange bind amq.fanout orders@berlin", 0, "is added");
     let (_, exported, _) = old.oncue("export");
     write(&new, &exported);
     new.says("apply -f file --dry-run", 0, "+ channel berlin batch = 9");
     new.get("/v1/channels/berlin").expect(404);
     new.says("apply -f file", 0, "changed");
+    new.says("exchange bindings", 0, "queue orders@berlin");
     new.says("apply -f file", 0, "nothing to change");
     assert_eq!(new.oncue("export").1, exported);
     write(&new, "[channel.rome]\nbatsh = 1\n");

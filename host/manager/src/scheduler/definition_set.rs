@@ -67,7 +67,8 @@ impl Manager {
         let planned = plan.queues.iter().map(|(name, _)| name);
         let new = BTreeSet::from_iter(planned.filter(|it| catalog.queues.get(it).is_none()));
         let wanted = (&topology, &creator);
-        let changes = plan_routing(&shared, &mut routing, wanted, &new, &mut faults);
+        let channels = &plan.channels;
+        let changes = plan_routing(&shared, &mut routing, wanted, &new, channels, &mut faults);
         plan.changes.extend(changes);
         check_plan(&self.cx, &self.machines, &self.channels, &plan, faults)?;
         match agreed {

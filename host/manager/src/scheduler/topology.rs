@@ -10,6 +10,7 @@ use oncue_core::exchange::{Creator, Destination, Plan};
 use oncue_core::names::QueueName;
 
 use super::catalog::Catalog;
+use super::channels::PlannedChannel;
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
@@ -106,13 +107,14 @@ impl NewDeclarations {
     }
 }
 
-/// Adds a set's exchanges and bindings to `plan`, and returns the changes. `new_queues` has the
-/// queues that the same set creates.
+/// Adds a set's exchanges and bindings to `plan`, and returns the changes. `new_queues` and
+/// `channels` have the queues that the same set creates and the channels that it defines.
 pub(super) fn plan_routing(
     shared: &ManagerState,
     plan: &mut Plan<'_>,
     (topology, creator): (&Topology, &Creator),
     new_queues: &BTreeSet<&QueueName>,
+    channels: &[PlannedChannel],
     faults: &mut Vec<Fault>,
 ) -> Vec<DefinitionChange> {
     let mut changes = Vec::new();
@@ -130,9 +132,14 @@ pub(super) fn plan_routing(
             Err(error) => faults.push(fault("exchange", &name.to_string(), error)),
         }
     }
+    let is_planned = |queue: &QueueName| match queue.manager() {
+        Some(_) if shared.localized(queue) != *queue => false,
+        Some(manager) => channels.iter().any(|(name, _)| *name == manager),
+        None => new_queues.contains(queue),
+    };
     for binding in &topology.bindings {
         let is_durable = match &binding.destination {
-            Destination::Queue(it) if !new_queues.contains(it) => shared.is_durable_target(it),
+            Destination::Queue(it) if !is_planned(it) => shared.is_durable_target(it),
             _ => Ok(true),
         };
         let bind = |is_durable| {

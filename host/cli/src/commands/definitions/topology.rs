@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use oncue_api_types::{Topology, declaration_to_raw};
 use oncue_core::definition::{Pattern, Raw, list_faults};
 use oncue_core::exchange::ExchangeName;
+use oncue_core::names::QueueName;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{items, plain};
 use serde_json::{Map, Value, json};
@@ -65,7 +66,10 @@ pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Top
     let lasting = BTreeSet::from_iter(queues().map(|it| it.name.clone()));
     let mut bindings = list(context, "bindings")?;
     bindings.retain(|it| {
-        let has_queue = it["queue"].is_null() || lasting.contains(&plain(&it["queue"]));
+        // A queue of another queue manager has no definition on this host.
+        let is_remote = |queue: &str| QueueName::new(queue).is_ok_and(|name| name.is_remote());
+        let is_lasting = |queue: &str| lasting.contains(queue) || is_remote(queue);
+        let has_queue = it["queue"].as_str().is_none_or(is_lasting);
         it["durable"] == true && it["plugin"].is_null() && has_queue
     });
     let fields = ["exchange", "queue", "to-exchange", "key", "arguments"];
