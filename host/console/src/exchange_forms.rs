@@ -51,12 +51,16 @@ pub(super) async fn define(viewer: Viewer, form: Form) -> PageResult {
     let name = exchange(&viewer, &form)?;
     let subscribers = form.text("subscribers").split([',', ' ']);
     let subscribers = subscribers.filter(|it| !it.is_empty()).map(Raw::text);
+    let current = viewer.exchanges().show(&name).ok();
+    let exists = current.is_some();
+    // The default exchange has the empty name, so an empty field must not remove that alternate.
+    let kept = current
+        .and_then(|view| view.alternate)
+        .filter(ExchangeName::is_default);
+    let alternate = form.get("alternate").or(kept.map(|_| ""));
     let fields = [
         ("type", Raw::text(form.text("type"))),
-        (
-            "alternate",
-            form.get("alternate").map_or(Raw::Null, Raw::text),
-        ),
+        ("alternate", alternate.map_or(Raw::Null, Raw::text)),
         (
             "subscribers",
             Raw::List(subscribers.take(MAX_PAIRS).collect()),
@@ -65,7 +69,6 @@ pub(super) async fn define(viewer: Viewer, form: Form) -> PageResult {
         ("auto-delete", Raw::Boolean(form.is_on("auto-delete"))),
     ];
     let patch = Raw::Table(fields.map(|(name, raw)| (name.to_owned(), raw)).into());
-    let exists = viewer.exchanges().show(&name).is_ok();
     let done = if exists && form.is_on("new") {
         let detail = format!("exchange \"{name}\" already exists; you can alter it on this page");
         Err(ApiError::new(Code::ExchangeMismatch, detail))
@@ -139,7 +142,10 @@ pub(super) async fn unbind(viewer: Viewer, form: Form) -> PageResult {
         Ok(_) => address_of(&binding.source),
         Err(_) => PATH.to_owned(),
     };
-    let done = done.map(|_| format!("The binding from {binding} is removed."));
+    let done = done.map(|existed| match existed {
+        true => format!("The binding from {binding} is removed."),
+        false => format!("There is no binding from {binding}, so nothing was removed."),
+    });
     Ok(back(&viewer, &path, done.map_err(Into::into)))
 }
 

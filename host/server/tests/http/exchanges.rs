@@ -307,6 +307,24 @@ async fn a_publisher_that_reuses_a_key_does_not_learn_the_bound_queue() {
 }
 
 #[tokio::test]
+async fn the_console_keeps_a_default_alternate_and_reports_a_missing_binding() {
+    let server = server().await;
+    let path = "/v1/exchanges/events";
+    let patch = json!({"alternate": ""});
+    server.json("PUT", path, patch).await.is(200);
+    let form = "name=events&type=topic&subscribers=shipping&alternate=";
+    act(&server, "/exchanges/define", form)
+        .await
+        .has("is altered");
+    assert_eq!(server.get(path).await.is(200).json()["alternate"], "");
+
+    let form = r#"binding={"exchange":"events","queue":"archive"}"#;
+    act(&server, "/exchanges/unbind", form)
+        .await
+        .has("nothing was removed");
+}
+
+#[tokio::test]
 async fn the_console_draws_bindings_and_shows_a_route() {
     let server = server().await;
     let list = get(&server, "/exchanges").await.is(200);
