@@ -180,6 +180,6 @@ attributes! {
         "How long to wait for a response. A second is added for each 256 KiB of a batch.";
     full_retries = full_retries: u32, "full-retries",
         Integer { min: 1, max: MAX_BACKOUT_THRESHOLD }, "10",
-        "How often delivery to a full queue is retried before its messages become dead letters \
-         there.";
+        "How many times the channel retries a delivery to a full queue. After that, the receiver \
+         makes that queue's messages dead letters.";
 }

@@ -243,8 +243,9 @@ attributes! {
         "How long the inbox table remembers a handled message. Set it to more than the age of \
          the oldest backup that you may restore.";
     accept_restore = accept_restore: String, "accept-restore", Text { max: 8 }, "",
-        "The id of a restored or repaired store whose messages may reach the database again \
-         through handlers without a database. A held queue reports the id.";
+        "After a restore or a repair, queues whose messages might be applied to this database \
+         twice are held. Set this to the store id that a held queue reports, to accept that risk \
+         and release them.";
 }
 
 #[cfg(test)]

@@ -406,7 +406,7 @@ attributes! {
     environment_data = environment_data: String, "environment-data", TEXT, "",
         "Free text that is passed to the handler in the trigger message.";
     user_data = user_data: String, "user-data", TEXT, "",
-        "More free text that is passed to the handler in the trigger message.";
+        "Free text that is passed to the handler in the trigger message.";
     runs_on = runs_on: Vec<Label>, "runs-on", Labels, "[]",
         "Tasks run only on machines that have all of these labels. The built-in labels are host, \
          worker and each machine's name. If empty, tasks run on any machine.";
@@ -420,9 +420,9 @@ attributes! {
         "How long a new version must run before it is promoted. With never, only an operator can \
          promote it.";
     rollout_failures = rollout.failures: u32, "rollout.failures", UNIT_COUNT, "3",
-        "A new version is rolled back after it fails on this many messages that the current \
-         version then handles successfully. If the current version also has failures, the new \
-         one must fail significantly more often.";
+        "How many messages a new version may fail on before it is rolled back. A message counts \
+         only if the current version then handles it. If the current version has failures too, \
+         the new version must also fail significantly more often.";
     grants_put = grants.put: Vec<Pattern>, "grants.put", Patterns, "[]",
         "Queues the handler may put to. * matches any characters.";
     grants_get = grants.get: Vec<Pattern>, "grants.get", Patterns, "[]",
@@ -441,7 +441,8 @@ attributes! {
         "The database whose transaction commits together with the message, exactly once.";
     grants_databases_at_least_once = grants.databases_at_least_once: Vec<DatabaseName>,
         "grants.databases-at-least-once", DatabaseNames, "[]",
-        "Databases that the handler uses in plain transactions, which a retry may repeat.";
+        "Databases that the handler may use without the exactly-once guarantee. A retry of a \
+         message may repeat a transaction that has already committed there.";
     grants_sockets = grants.sockets: Vec<SocketGrant>, "grants.sockets", Sockets, "[]",
         "Hosts and ports that the handler may open TCP connections to. What it sends is not part \
          of the unit of work.";

@@ -281,14 +281,15 @@ attributes! {
     trigger_data = trigger_data: String, "trigger-data", TEXT, "",
         "Free text that is passed to the handler in the trigger message.";
     rearm = rearm: Rearm, "rearm", Word, "auto",
-        "For a depth trigger, whether the manager (auto) or an operator (manual) turns it on \
-         again after it fires.";
+        "A depth trigger turns itself off when it fires. With auto, the queue manager turns it on \
+         again. With manual, an operator must.";
     max_tasks = max_tasks: u32, "max-tasks", Integer { min: 1, max: MAX_TASKS }, "1",
         "How many tasks may work on the queue at a time.";
     refire_interval = refire_interval: u64, "refire-interval", DELAY, "1s",
         "How long to wait before retrying a task start that was blocked.";
     backoff_initial = backoff.initial: u64, "backoff.initial", DELAY, "100ms",
-        "The first delay after a task made no progress or could not start. It doubles each time.";
+        "How long to wait before starting another task, after a task made no progress or could \
+         not start. The wait doubles with each further such task.";
     backoff_max = backoff.max: u64, "backoff.max", DELAY, "1m",
         "The longest delay after tasks without progress.";
     retry_initial = retry.initial: u64, "retry.initial", Millis { min: 0, max: MAX_WINDOW }, "1s",
@@ -311,8 +312,8 @@ attributes! {
         "The order of gets: by priority and then arrival, or by arrival alone.";
     hop_limit = hop_limit: u8, "hop-limit", Integer { min: 1, max: MAX_HOP_LIMIT }, "16",
         "How many handlers a message may pass through. A put beyond the limit becomes a dead \
-         letter, which ends a loop. The limit applies only to queues with a process and to puts to \
-         another queue manager. 255 turns it off for handlers.";
+         letter, which ends an endless loop. The limit applies only to queues with a process and \
+         to puts to another queue manager. The value 255 removes the limit for handlers.";
     idempotency_window = idempotency_window: u64, "idempotency-window",
         Millis { min: 0, max: MAX_WINDOW }, "10m",
         "How long an idempotency key is remembered. 0s turns it off.";
@@ -364,17 +365,19 @@ attributes! {
     target_max_pause = target.max_pause: u64, "target.max-pause", DELAY, "5m",
         "The longest time between probes.";
     target_grace = target.grace: u64, "target.grace", Millis { min: 0, max: MAX_WINDOW }, "1h",
-        "With the circuit breaker on, how long a failing message is kept from the backout queue \
-         while it is unclear whether the target is down.";
+        "With the circuit breaker on, how long a failing message keeps being retried while the \
+         cause may be an outage of the target. After this time, the message can move to the \
+         backout queue.";
     get = get: bool, "get", ENABLED, "enabled",
         "Whether gets are allowed. While they are disabled, no task starts.";
     put = put: bool, "put", ENABLED, "enabled",
         "Whether puts are allowed. While they are disabled, tasks still drain the queue.";
     usage = usage: Usage, "usage", Word, "normal",
-        "What the queue is for: normal, or transmission to another manager by a channel.";
+        "Whether this is a normal queue, or a transmission queue, which holds the messages that a \
+         channel sends to another queue manager.";
     home = home: Option<ManagerName>, "home", OptionalName, "",
-        "The queue manager that stores this queue's messages. Other managers forward to it. If \
-         empty, the local manager.";
+        "The queue manager that stores this queue's messages. Other queue managers forward puts \
+         to it. If this is empty, the messages are stored locally.";
     default_priority = default_priority: u8, "default-priority", PRIORITY, "0",
         "The priority of a message that is put without one.";
     default_persistent = default_persistent: bool, "default-persistence",
