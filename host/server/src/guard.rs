@@ -168,13 +168,15 @@ async fn answer(
         Err(problem) => refusal(app, endpoint, &request, problem),
     };
     let problem = response.extensions_mut().remove::<Problem>();
-    let not_done = || response.extensions().get::<NotDone>().map(|it| it.0);
-    call.finish(&Reply {
-        failure: problem.as_ref().map(Problem::code).or_else(not_done),
+    let is_change = call.finish(&Reply {
+        failure: failure_of(problem.as_ref(), &response),
         status: response.status().as_u16(),
         request_id: &id,
         description: description.as_deref().unwrap_or_default(),
     });
+    if is_change {
+        session.sync_audit().await;
+    }
     if let Some(problem) = problem {
         response = write_problem(app, session, &problem, &response, &span.opened(), &id);
     }
@@ -193,6 +195,13 @@ async fn answer(
         }
     }
     response
+}
+
+/// Returns the error code of a failed request.
+#[inline]
+fn failure_of(problem: Option<&Problem>, response: &Response) -> Option<Code> {
+    let not_done = || response.extensions().get::<NotDone>().map(|it| it.0);
+    problem.map(Problem::code).or_else(not_done)
 }
 
 /// Passes a request to the router. A large response to a read request is counted against the

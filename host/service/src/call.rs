@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::error::Result;
 use crate::journal::{Pending, Record, is_refusal};
 use crate::need::{Need, Scope, printable};
-use crate::operation::{Admission, Operation};
+use crate::operation::{Admission, Effect, Operation};
 use crate::service::Service;
 use crate::session::Session;
 
@@ -128,7 +128,11 @@ impl Call {
 
     /// Writes the request's audit entry. The entry has the operation's outcome, or the reason why
     /// the operation was not performed.
-    pub fn finish(&self, reply: &Reply<'_>) {
+    ///
+    /// Returns whether the request made a change. If so, the front end must await
+    /// [`Session::sync_audit`] before it responds.
+    #[must_use]
+    pub fn finish(&self, reply: &Reply<'_>) -> bool {
         let write = |mut record: Record| {
             record.entry.status = Some(reply.status);
             record.entry.request_id = Some(reply.request_id.to_owned());
@@ -139,7 +143,7 @@ impl Call {
             if reply.failure.is_some_and(is_refusal) {
                 write(Record::new(reply.description, "", reply.failure));
             }
-            return;
+            return false;
         };
         let mut pending = journal.lock();
         pending.is_changing = false;
@@ -148,7 +152,10 @@ impl Call {
             record.entry.message = pending.message.take();
             write(record);
         }
+        let took_effect =
+            reply.failure.is_none() || pending.performed.iter().any(Record::took_effect);
         pending.performed.drain(..).for_each(write);
+        took_effect && self.operation.effect() != Effect::Read
     }
 }
 

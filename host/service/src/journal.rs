@@ -43,6 +43,11 @@ impl Record {
         self.failure.filter(|_| self.entry.messages.is_none())
     }
 
+    /// Returns whether the operation succeeded, or changed messages before it failed.
+    pub(crate) fn took_effect(&self) -> bool {
+        self.failure_without_change().is_none()
+    }
+
     /// Writes the record to the audit log, unless the caller has exceeded the rate limit for denied
     /// or failed requests.
     pub(crate) fn write(mut self, service: &Service, name: Option<&str>, address: Option<IpAddr>) {

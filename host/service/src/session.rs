@@ -1,6 +1,7 @@
 //! One principal's access to the service, and the steps that every operation goes through.
 
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use oncue_access::audit::{Entry, InProgress};
@@ -276,7 +277,13 @@ impl Session {
             }
             match &self.journal {
                 Some(journal) => journal.lock().performed.push(record),
-                None => self.write(record),
+                None => {
+                    let is_change = record.took_effect() && operation.effect() != Effect::Read;
+                    self.write(record);
+                    if is_change {
+                        self.sync_audit().await;
+                    }
+                }
             }
         }
         result.map_err(|error| self.redact(error))
@@ -348,6 +355,20 @@ impl Session {
                 Err(ApiError::new(Code::Draining, "this host is stopping; try again"))
             }
         }
+    }
+
+    /// Waits until the audit entries written so far are on disk. A failure is only logged, because
+    /// the change has already been made. The future is boxed to keep those of puts and gets small.
+    #[cold]
+    pub fn sync_audit(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let audit = self.config().audit.clone();
+        Box::pin(async move {
+            if let Some(audit) = audit
+                && let Ok(Err(error)) = run_blocking(move || audit.sync()).await
+            {
+                tracing::error!("the audit log cannot be synced: {error}");
+            }
+        })
     }
 
     pub(crate) fn write(&self, record: Record) {

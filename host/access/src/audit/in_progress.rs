@@ -2,7 +2,7 @@
 //!
 //! An audit entry is written when its change has ended, and a bulk operation commits in many steps.
 //! If the host is killed in between, the next start writes the entry from the file. The files are
-//! not synced, just as the audit log is not.
+//! not synced, so they may not survive a power failure.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

@@ -3,8 +3,8 @@
 //! are dropped.
 //!
 //! The log contains names, but never message bodies, tokens or secrets. Puts and gets are not
-//! logged, because each message records who put it. An entry is written before the response is sent
-//! but is not synced, so it survives a crash of the process but not always a power failure.
+//! logged, because each message records who put it. An entry is written before the response is sent.
+//! The response to a change also waits for [`Audit::sync`], so its entry survives a power failure.
 
 mod backward;
 mod in_progress;
@@ -66,6 +66,8 @@ struct AuditInner {
     directory: PathBuf,
     file_bytes: u64,
     open: Mutex<Open>,
+    /// Held during a sync, so that the callers who wait for it can share the next one.
+    syncing: Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -76,6 +78,10 @@ struct Open {
     may_be_torn: bool,
     /// The number of entries that could not be written and have not been reported in the log yet.
     missed: u64,
+    /// Whether an entry was written since the last sync began.
+    has_unsynced_entries: bool,
+    /// Whether the file's directory entry may not be on disk yet.
+    has_unsynced_name: bool,
 }
 
 impl Open {
@@ -122,6 +128,7 @@ impl Audit {
             directory,
             file_bytes,
             open: Mutex::new(open),
+            syncing: Mutex::new(()),
         })))
     }
 
@@ -159,6 +166,10 @@ impl Audit {
         }
         let length = line.len() as u64;
         if open.length > 0 && open.length + length > self.0.file_bytes {
+            // Later syncs reach only the new file.
+            if let Err(error) = open.file.sync_data() {
+                tracing::error!("the audit file cannot be synced before its rotation: {error}");
+            }
             *open = rotate(&self.0.directory, self.0.file_bytes)?;
         }
         if std::mem::replace(&mut open.may_be_torn, true) {
@@ -166,14 +177,49 @@ impl Audit {
         }
         open.file.write_all(&line)?;
         open.may_be_torn = false;
+        open.has_unsynced_entries = true;
         open.length += length;
         Ok(())
+    }
+
+    /// Blocks until the entries written so far are on disk. Concurrent callers share a sync, and
+    /// new entries can be written meanwhile.
+    ///
+    /// # Errors
+    /// Fails if the file or its directory cannot be synced.
+    pub fn sync(&self) -> io::Result<()> {
+        let syncing = &self.0.syncing;
+        let _syncing = syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if !open.has_unsynced_entries {
+            return Ok(());
+        }
+        let file = open.file.try_clone()?;
+        open.has_unsynced_entries = false;
+        let is_new = std::mem::take(&mut open.has_unsynced_name);
+        drop(open);
+        let synced = file.sync_data().and_then(|()| match is_new {
+            true => sync_directories(&self.0.directory),
+            false => Ok(()),
+        });
+        if synced.is_err() {
+            let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+            open.has_unsynced_entries = true;
+            open.has_unsynced_name |= is_new;
+        }
+        synced
     }
 
     /// Returns the directory that contains the audit files.
     pub fn directory(&self) -> &Path {
         &self.0.directory
     }
+}
+
+/// Syncs the audit directory and its parent, because the directory may be new as well.
+fn sync_directories(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()?;
+    File::open(directory.join(".."))?.sync_all()
 }
 
 fn open(path: &Path) -> io::Result<Open> {
@@ -186,6 +232,8 @@ fn open(path: &Path) -> io::Result<Open> {
         length,
         may_be_torn: true,
         missed: 0,
+        has_unsynced_entries: false,
+        has_unsynced_name: true,
     })
 }
 

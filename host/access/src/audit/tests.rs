@@ -350,3 +350,19 @@ fn a_change_that_a_crash_interrupted_is_recorded_once_at_the_next_start() {
         assert_eq!(page.entries[0]["result"], "commit-unknown");
     }
 }
+
+#[test]
+fn a_sync_covers_earlier_entries_and_the_name_of_a_rotated_file() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let audit = Audit::with(folder.path().join("a"), 1).expect("opened");
+    let unsynced = || {
+        let open = audit.0.open.lock().expect("not poisoned");
+        (open.has_unsynced_entries, open.has_unsynced_name)
+    };
+    for number in 1..=2 {
+        audit.note(&entry(number));
+        assert_eq!(unsynced(), (true, true));
+        audit.sync().expect("synced");
+        assert_eq!(unsynced(), (false, false));
+    }
+}

@@ -137,6 +137,7 @@ impl Declared<'_> {
             if declared.create(queue.clone()).await? {
                 if !queue.declaration.is_temporary() {
                     self.write(Record::new("queue-declare", name.as_str(), None));
+                    self.sync_audit().await;
                 }
                 return Ok(QueueSummary {
                     name: name.clone(),
