@@ -165,13 +165,23 @@ impl Definitions<'_> {
         let changed = changes
             .iter()
             .map(|it| (it.what.as_str(), it.name.as_str()));
+        let mut records = Vec::new();
         for (what, name) in BTreeSet::from_iter(changed) {
             let record = match what {
                 "binding" => Record::new("binding-add", &printable(name), None),
                 "exchange" => Record::new("exchange-define", &printable(name), None),
                 _ => Record::new(&format!("{what}-define"), name, None),
             };
-            record.write(&self.service, Some(&self.identity().name), None);
+            records.push(record);
+        }
+        match &self.journal {
+            // These entries precede the entry of the request as a whole.
+            Some(journal) => {
+                let mut pending = journal.lock();
+                records.append(&mut pending.performed);
+                pending.performed = records;
+            }
+            None => records.into_iter().for_each(|record| self.write(record)),
         }
         Ok(changes)
     }
