@@ -47,9 +47,8 @@ async fn retry_messages(
 /// Puts an edited copy of a message.
 ///
 /// The copy names the original in the property `oncue-resent-from`. An original that is a dead
-/// letter stays on its queue. If the copy goes to the queue where the original failed, or the
-/// caller has the right `operate`, the original is marked as `resent` and a redrive skips it. Also
-/// needs the right `put` on the copy's queue.
+/// letter stays on its queue. If the caller has the right `operate`, the original is marked as
+/// `resent` and a redrive skips it. Also needs the right `put` on the copy's queue.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/messages/{id}/resend", tag = "messages",
     params(

@@ -326,12 +326,12 @@ async fn with_a_secret_dead_letter() -> (Guarded, Value, Vec<String>) {
 }
 
 #[tokio::test]
-async fn a_reader_who_copies_a_dead_letter_elsewhere_does_not_keep_it_from_redrives() {
+async fn a_reader_who_copies_a_dead_letter_does_not_keep_it_from_redrives() {
     let reader = grants(&["a", "b"], &[], &["oncue.dead-letter"]);
     let (host, admin, made) = Guarded::with(&[("reader", Role::Application, reader)]).await;
     for (number, token, to, is_marked) in [
         ("1", &made[0], "a", false),
-        ("2", &made[0], "b", true),
+        ("2", &made[0], "b", false),
         ("3", &admin, "a", true),
     ] {
         let exported = letter(&json!(number.repeat(24)), "b", "payment");

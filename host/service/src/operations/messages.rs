@@ -286,12 +286,10 @@ impl Messages<'_> {
             self.check_key_reuse_here(&copy, key)?;
         }
         let to = copy.queue.clone();
-        // A caller that may only browse must not make redrives skip a message by copying it
-        // to a queue of its own.
-        let is_redelivery = to == *resend_target(queue, &original);
+        // The mark makes redrives skip the original, so it needs the same right as a redrive.
         let action = if remove {
             OriginalAction::Remove
-        } else if is_redelivery || self.identity().may_on(Right::Operate, queue) {
+        } else if self.identity().may_on(Right::Operate, queue) {
             OriginalAction::Mark
         } else {
             OriginalAction::Keep
