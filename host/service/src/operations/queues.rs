@@ -1,5 +1,6 @@
 //! Lists, explains and operates queues.
 
+use oncue_access::identity::Right;
 use oncue_access::audit::Entry;
 use oncue_api_types::HomeView;
 use oncue_core::message::MessageId;
@@ -19,6 +20,16 @@ use crate::session::Subject::*;
 
 /// The maximum number of consumers in an explanation.
 const EXPLAINED_CONSUMERS: usize = 100;
+
+/// The start of the note about consumers that ends an explanation's sentence.
+const CONSUMERS_NOTE: &str = " (AMQP consumers: ";
+
+/// Removes the note about consumers from an explanation's sentence.
+fn remove_consumers_note(sentence: &mut String) {
+    if let Some(start) = sentence.rfind(CONSUMERS_NOTE) {
+        sentence.truncate(start);
+    }
+}
 
 facet!(Queues, queues, "queues");
 
@@ -91,7 +102,7 @@ impl Queues<'_> {
         if !consumers.is_empty() {
             let unacked: u64 = consumers.iter().map(|it| u64::from(it.unacked)).sum();
             let count = consumers.len();
-            let note = format!(" (AMQP consumers: {count}, unacknowledged messages: {unacked})");
+            let note = format!("{CONSUMERS_NOTE}{count}, unacknowledged messages: {unacked})");
             view.sentence.push_str(&note);
         }
         view.consumers = consumers
@@ -106,6 +117,9 @@ impl Queues<'_> {
     /// Removes what the caller may not see from another queue manager's explanation of why a queue
     /// does or does not start a task.
     pub fn redact_verdict(self, queue: &QueueName, reason: Option<&str>, sentence: &mut String) {
+        if !self.identity().may(Right::Observe) {
+            remove_consumers_note(sentence);
+        }
         redaction::remote_explanation(self.identity(), queue, reason, sentence);
     }
 
@@ -169,5 +183,19 @@ impl Queues<'_> {
         let describe = |_: &HomeView, entry: &mut Entry| entry.object = destination;
         self.perform_with(MoveQueue, OnQueue(queue), work, describe)
             .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::remove_consumers_note;
+
+    #[test]
+    fn only_the_note_about_consumers_is_removed() {
+        for note in ["", " (AMQP consumers: 2, unacknowledged messages: 7)"] {
+            let mut sentence = format!("the queue is idle (no trigger){note}");
+            remove_consumers_note(&mut sentence);
+            assert_eq!(sentence, "the queue is idle (no trigger)");
+        }
     }
 }
