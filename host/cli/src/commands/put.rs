@@ -44,6 +44,7 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
         queue: args.queue.as_str(),
         fields,
         put: 0,
+        repeated: 0,
         batch_limit: BatchLimit::default(),
     };
     if args.lines {
@@ -209,6 +210,8 @@ struct Putter<'a> {
     queue: &'a str,
     fields: Fields,
     put: u64,
+    /// How many of those messages an earlier put had already created.
+    repeated: u64,
     batch_limit: BatchLimit,
 }
 
@@ -260,10 +263,12 @@ impl Putter<'_> {
             .ask(request)
             .map_err(|failure| self.after(failure))?;
         self.put += count;
+        let answers = decode::<UnitAnswerJson>(&answer)?.puts;
+        self.repeated += answers.iter().filter(|it| it.repeated).count() as u64;
         if self.context.screen.is_json() {
             self.context.screen.json(&answer)?;
         } else {
-            self.print_ids(&decode::<UnitAnswerJson>(&answer)?.puts)?;
+            self.print_ids(&answers)?;
         }
         // Flush so that a reader of the ids learns immediately which messages are durable.
         self.context.screen.flush()?;
@@ -323,11 +328,18 @@ impl Putter<'_> {
 
     fn finish(&self) -> Result<(), Failure> {
         self.context.screen.end_progress();
-        let (put, queue) = (number_of(self.put, "message"), self.queue);
-        self.context
-            .screen
-            .say(&format!("queue \"{queue}\": {put} put"));
+        let (put, queue) = (summary(self.put, self.repeated), self.queue);
+        self.context.screen.say(&format!("queue \"{queue}\": {put}"));
         Ok(())
+    }
+}
+
+/// Describes the result of sending `sent` messages, of which `repeated` were duplicates.
+fn summary(sent: u64, repeated: u64) -> String {
+    let put = number_of(sent.saturating_sub(repeated), "message");
+    match repeated {
+        0 => format!("{put} put"),
+        _ => format!("{put} put, {} skipped", number_of(repeated, "duplicate")),
     }
 }
 
@@ -515,5 +527,11 @@ mod tests {
             lines.push(line);
         }
         assert_eq!(lines, [&b"one"[..], b" two ", b"\xff", b"last"]);
+    }
+
+    #[test]
+    fn duplicates_are_not_reported_as_put() {
+        assert_eq!(summary(2, 0), "2 messages put");
+        assert_eq!(summary(3, 2), "1 message put, 2 duplicates skipped");
     }
 }
