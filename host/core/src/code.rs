@@ -277,6 +277,8 @@ codes! {
     InvalidJson = "invalid-json", Invalid;
     /// A parameter or header of the request is malformed or out of range.
     InvalidParameter = "invalid-parameter", Invalid;
+    /// An HTTP/1.0 request that carries a message has no `content-length`.
+    LengthRequired = "length-required", Invalid;
     /// The content type is not supported for this request.
     UnsupportedMediaType = "unsupported-media-type", Invalid;
     /// The event is not a well-formed CloudEvent.

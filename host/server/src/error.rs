@@ -143,6 +143,7 @@ pub(crate) fn status_of(code: Code) -> StatusCode {
         Code::NotAuthorized => StatusCode::UNAUTHORIZED,
         Code::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
         Code::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+        Code::LengthRequired => StatusCode::LENGTH_REQUIRED,
         Code::TimedOut => StatusCode::REQUEST_TIMEOUT,
         Code::InvalidDefinition
         | Code::InvalidManifest
@@ -290,6 +291,7 @@ mod tests {
         check(Code::InvalidMessage, 400, false);
         check(Code::InvalidDefinition, 422, false);
         check(Code::MethodNotAllowed, 405, false);
+        check(Code::LengthRequired, 411, false);
         check(Code::UnsupportedMediaType, 415, false);
         check(Code::StoreStopped, 503, true);
         check(Code::CommitUnknown, 503, false);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Version, header};
 use bytes::Bytes;
 use futures_core::Stream as _;
 use oncue_access::quota::{Holder, Share};
@@ -61,6 +61,20 @@ fn check_transfer_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     let detail =
         "only the transfer-encoding chunked is supported; send the body without other codings";
     Err(Problem::new(Code::UnsupportedMediaType, detail))
+}
+
+/// Rejects an HTTP/1.0 request without `content-length`, whose body would be read as empty.
+///
+/// Only routes whose body is a message use this check, because nginx forwards any POST without a
+/// body in this form.
+#[inline]
+pub(crate) fn require_length(parts: &Parts) -> Result<(), Problem> {
+    if parts.version != Version::HTTP_10 || parts.headers.contains_key(header::CONTENT_LENGTH) {
+        return Ok(());
+    }
+    let detail = "an HTTP/1.0 request must declare the length of its message; add the header \
+                  content-length, with the value 0 for an empty message";
+    Err(Problem::new(Code::LengthRequired, detail))
 }
 
 impl FromRequest<App> for Payload {
@@ -236,4 +250,21 @@ fn timed_out(time: Duration) -> Problem {
     let time = format_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let detail = format!("the body did not arrive within {time}");
     Problem::new(Code::TimedOut, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_http_1_0_must_declare_the_length_of_a_message() {
+        let (mut parts, ()) = Request::new(()).into_parts();
+        assert!(require_length(&parts).is_ok());
+        parts.version = Version::HTTP_10;
+        let refused = require_length(&parts).expect_err("no length");
+        assert_eq!(refused.code(), Code::LengthRequired);
+        let zero = header::HeaderValue::from_static("0");
+        parts.headers.insert(header::CONTENT_LENGTH, zero);
+        assert!(require_length(&parts).is_ok());
+    }
 }

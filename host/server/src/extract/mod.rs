@@ -8,7 +8,7 @@ mod misplaced;
 mod path;
 mod query;
 
-pub(crate) use body::BodyRead;
+pub(crate) use body::{BodyRead, require_length};
 pub use body::Payload;
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use large::{ExchangeBodies, LargeBatches};

@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::messages::{is_structured, read_put};
 use crate::app::App;
-use crate::extract::{ExchangePath, Fields, NoQuery, Payload, Query};
+use crate::extract::{ExchangePath, Fields, NoQuery, Payload, Query, require_length};
 use crate::openapi::{Absent, Common, Conflict, Full, Unprocessable, WithBody};
 use crate::parsing;
 use crate::reply::{RouteResult, defined, json};
@@ -170,6 +170,7 @@ async fn publish_message(
         Ok(())
     })?;
     let (parts, body) = request.into_parts();
+    require_length(&parts)?;
     let payload = Payload::read(&app, session.holder(), &parts, body).await?;
     let (bytes, is_event) = (payload.bytes.clone(), is_structured(&parts.headers)?);
     let read = move || read_put(&parts.headers, bytes, is_event);

@@ -18,7 +18,7 @@ use utoipa_axum::routes;
 
 use crate::app::App;
 use crate::error::Problem;
-use crate::extract::{IdPath, NoQuery, Payload, Query, QueuePath, without_bom};
+use crate::extract::{IdPath, NoQuery, Payload, Query, QueuePath, require_length, without_bom};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -125,6 +125,7 @@ pub(crate) async fn put_to(
     request: Request,
 ) -> RouteResult<Response> {
     let (parts, body) = request.into_parts();
+    require_length(&parts)?;
     let mut payload = Payload::read(app, session.holder(), &parts, body).await?;
     if app.service.has_homes()
         && let Some(answer) =
