@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use oncue_core::definition::Grants;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::CommitError;
@@ -22,11 +23,8 @@ impl LiveSession {
         if let Some(sql) = &self.sql {
             Box::pin(self.submit_rest_with_sql(sql)).await?;
         }
-        self.commit_rest().await.map_err(|error| match error {
-            CommitError::Conflict(_) => PortError::Conflict(error.to_string()),
-            CommitError::QueueFull { .. } => PortError::Full(error.to_string()),
-            _ => PortError::Other(error.to_string()),
-        })
+        let result = self.commit_rest().await;
+        result.map_err(|error| port_error(&error, &self.spec.attributes.grants))
     }
 
     /// Marks the open unit of work as successful, so that it removes its undecided messages.
@@ -74,6 +72,24 @@ impl LiveSession {
     }
 }
 
+/// Converts a failed commit to the handler's error. A grant to publish does not allow a handler to
+/// learn the names, depths or limits of an exchange's queues.
+#[cold]
+fn port_error(error: &CommitError, grants: &Grants) -> PortError {
+    match error {
+        CommitError::Conflict(_) => PortError::Conflict(error.to_string()),
+        CommitError::QueueFull { queue, .. }
+            if grants.may_reach(queue) && !grants.may_put(queue) =>
+        {
+            let text = "a destination queue of this unit of work is full; raise its limit or \
+                        drain it [queue-full]";
+            PortError::Full(text.to_owned())
+        }
+        CommitError::QueueFull { .. } => PortError::Full(error.to_string()),
+        _ => PortError::Other(error.to_string()),
+    }
+}
+
 /// Commits the open unit of work if the call succeeded, and backs it out otherwise.
 pub(super) async fn end(session: &LiveSession, mut report: CallReport) {
     session.report_first_get();
@@ -102,5 +118,27 @@ pub(super) async fn end(session: &LiveSession, mut report: CallReport) {
             .progress
             .lock()
             .fail(None, outcome, error.to_string(), None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_is_named_to_a_publisher_only_if_it_may_put_there() {
+        let grants = serde_json::json!({"put": ["own"], "publish": ["events"]});
+        let grants: Grants = serde_json::from_value(grants).expect("grants");
+        for (name, is_named) in [("own", true), ("bound", false)] {
+            let full = CommitError::QueueFull {
+                queue: oncue_core::names::QueueName::new(name).expect("a name"),
+                depth: 1,
+                max: 1,
+            };
+            let PortError::Full(text) = port_error(&full, &grants) else {
+                panic!("the error is not queue-full");
+            };
+            assert_eq!(text.contains(name), is_named, "{text}");
+        }
     }
 }
