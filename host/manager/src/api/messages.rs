@@ -9,7 +9,7 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
-use oncue_store::{Browse, Browsed, CommitError, MessageState, Page};
+use oncue_store::{Browse, Browsed, Commit, CommitError, MessageState, Page};
 
 use super::handle::{Handle, Messages, stopping};
 use crate::contract::error::ApiError;
@@ -121,9 +121,12 @@ impl Handle {
             queue_states.push(route.queue);
         }
         let began = self.shared.trace_time();
-        let commit = self.shared.store.commit(unit);
-        queue_states.each(QueueState::wake_for_uncommitted);
-        let answer = match commit.await {
+        let mut pending = PendingPuts::new(self, &mut queue_states);
+        let commit = pending.commit.insert(self.shared.store.commit(unit));
+        pending.queue_states.each(QueueState::wake_for_uncommitted);
+        let result = commit.await;
+        pending.disarm();
+        let answer = match result {
             Ok(receipt) => Ok(receipt.puts),
             Err(error) => Err(self.put_error(error, &queue_states)),
         };
@@ -352,6 +355,59 @@ impl QueueStates {
             if !answer.repeated {
                 queue_state.count_puts(1);
             }
+        }
+    }
+}
+
+/// A guard for puts that are being committed. If the request is dropped, a task waits for the
+/// commit instead. It counts the puts, and keeps their room reserved until then.
+struct PendingPuts<'a> {
+    handle: &'a Handle,
+    queue_states: &'a mut QueueStates,
+    commit: Option<Commit>,
+}
+
+impl<'a> PendingPuts<'a> {
+    fn new(handle: &'a Handle, queue_states: &'a mut QueueStates) -> Self {
+        Self {
+            handle,
+            queue_states,
+            commit: None,
+        }
+    }
+
+    /// Ends the guard, because the request has received the commit's result.
+    #[inline]
+    fn disarm(mut self) {
+        self.commit = None;
+    }
+
+    #[cold]
+    fn count_later(&mut self, commit: Commit) {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
+        let (handle, queue_states) = (self.handle.clone(), std::mem::take(self.queue_states));
+        runtime.spawn(async move {
+            match commit.await {
+                Ok(receipt) => {
+                    queue_states.count_puts(&receipt.puts);
+                    let repeated = receipt.puts.iter().filter(|it| it.repeated).count() as u64;
+                    let counts = &handle.shared.metrics.applications;
+                    counts.put.add(receipt.puts.len() as u64 - repeated);
+                    counts.repeated.add(repeated);
+                }
+                Err(error) => handle.shared.note_refusal(&error),
+            }
+        });
+    }
+}
+
+impl Drop for PendingPuts<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(commit) = self.commit.take() {
+            self.count_later(commit);
         }
     }
 }
