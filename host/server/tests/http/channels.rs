@@ -43,7 +43,9 @@ async fn only_an_administrator_says_where_a_secret_is_sent() {
         host.json(&admin, method, path, body).await.is(200);
     }
     let is_noted = |it: &Value| it["action"] == "channel-define" && it["object"] == "rome";
-    assert!(host.audited(&admin).await.iter().any(is_noted));
+    let entries = host.audited(&admin).await;
+    let entry = entries.into_iter().find(is_noted).expect("an entry");
+    assert!(entry["request-id"].is_string(), "{entry}");
 }
 
 #[tokio::test]

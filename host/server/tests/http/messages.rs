@@ -394,3 +394,28 @@ async fn a_put_is_answered_alike_whether_or_not_it_needs_the_router() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_put_is_counted_even_if_its_request_is_dropped() {
+    use oncue_manager::contract::port::{PutOptions, PutRequest};
+
+    let server = Server::start().await;
+    server.queue("q").await;
+    let put = PutRequest {
+        queue: oncue_core::names::QueueName::new("q").expect("a name"),
+        body: bytes::Bytes::from_static(b"payment"),
+        options: PutOptions::default(),
+    };
+    tokio::select! {
+        biased;
+        _ = server.handle.put(vec![put], None) => {}
+        () = std::future::ready(()) => {}
+    }
+    let counted = async {
+        while server.handle.queues().flows().iter().all(|it| it.puts == 0) {
+            tokio::task::yield_now().await;
+        }
+    };
+    let counted = tokio::time::timeout(std::time::Duration::from_secs(30), counted).await;
+    assert!(counted.is_ok(), "the put was never counted");
+}

@@ -127,8 +127,12 @@ mod tests {
 
     #[test]
     fn a_full_queue_is_named_to_a_publisher_only_if_it_may_put_there() {
-        let grants = serde_json::json!({"put": ["own"], "publish": ["events"]});
-        let grants: Grants = serde_json::from_value(grants).expect("grants");
+        let pattern = |text: &str| oncue_core::definition::Pattern::new(text).expect("a pattern");
+        let grants = Grants {
+            put: vec![pattern("own")],
+            publish: vec![pattern("events")],
+            ..Grants::default()
+        };
         for (name, is_named) in [("own", true), ("bound", false)] {
             let full = CommitError::QueueFull {
                 queue: oncue_core::names::QueueName::new(name).expect("a name"),
