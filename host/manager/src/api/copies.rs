@@ -147,6 +147,22 @@ impl Copies {
         commit
     }
 
+    /// Commits the unit of work and counts its copies, even if the returned future is dropped while
+    /// the commit is pending.
+    pub(super) async fn commit(&mut self, handle: &Handle, unit: Unit) -> Result<(), CommitError> {
+        let commit = self.submit(handle, unit);
+        let mut pending = PendingCopies {
+            handle,
+            copies: self,
+            commit: None,
+        };
+        let result = pending.commit.insert(commit).await;
+        pending.commit = None;
+        let receipt = result?;
+        std::mem::take(pending.copies).committed(handle, &receipt);
+        Ok(())
+    }
+
     /// Counts and traces the copies after their commit has succeeded.
     pub(super) fn committed(self, handle: &Handle, receipt: &Receipt) {
         let answer = |place: &usize| receipt.puts.get(*place).copied();
@@ -163,6 +179,30 @@ impl Copies {
         if !self.traced.is_empty() {
             let answers = self.placed.iter().filter_map(|(place, _)| answer(place));
             handle.emit_put_spans(self.traced, self.began, &Ok(answers.collect()));
+        }
+    }
+}
+
+/// A guard for copies that are being committed. If the request is dropped, a task waits for the
+/// commit instead.
+struct PendingCopies<'a> {
+    handle: &'a Handle,
+    copies: &'a mut Copies,
+    commit: Option<Commit>,
+}
+
+impl Drop for PendingCopies<'_> {
+    fn drop(&mut self) {
+        if let Some(commit) = self.commit.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (handle, copies) = (self.handle.clone(), std::mem::take(self.copies));
+            runtime.spawn(async move {
+                match commit.await {
+                    Ok(receipt) => copies.committed(&handle, &receipt),
+                    Err(error) => handle.shared.note_refusal(&error),
+                }
+            });
         }
     }
 }

@@ -243,9 +243,8 @@ impl Exchanges<'_> {
                 }
                 verdicts.push(verdict);
             }
-            match copies.submit(self.handle, unit).await {
-                Ok(receipt) => {
-                    copies.committed(self.handle, &receipt);
+            match copies.commit(self.handle, unit).await {
+                Ok(()) => {
                     let results = all.into_iter().zip(verdicts);
                     return Ok(results
                         .map(|(it, v)| self.handle.published(it, v))
