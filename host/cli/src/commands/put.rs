@@ -329,7 +329,9 @@ impl Putter<'_> {
     fn finish(&self) -> Result<(), Failure> {
         self.context.screen.end_progress();
         let (put, queue) = (summary(self.put, self.repeated), self.queue);
-        self.context.screen.say(&format!("queue \"{queue}\": {put}"));
+        self.context
+            .screen
+            .say(&format!("queue \"{queue}\": {put}"));
         Ok(())
     }
 }

@@ -8,8 +8,8 @@ mod misplaced;
 mod path;
 mod query;
 
-pub(crate) use body::{BodyRead, require_length};
 pub use body::Payload;
+pub(crate) use body::{BodyRead, require_length};
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use large::{ExchangeBodies, LargeBatches};
 pub(crate) use misplaced::{NoBody, refuse_headers};

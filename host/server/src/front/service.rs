@@ -162,6 +162,10 @@ impl FrontService {
         let front = &self.front;
         let kind = operation.effect();
         let occupant = known.filter(|_| kind != Effect::Read);
+        // A forwarded request always has a length, so the owner cannot make this check.
+        if matches!(operation, Operation::PutMessage | Operation::PublishMessage) {
+            crate::extract::require_length(parts)?;
+        }
         let permit = occupant
             .map(|holder| front.permits.take_one(holder))
             .transpose()?;

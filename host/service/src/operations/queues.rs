@@ -1,7 +1,7 @@
 //! Lists, explains and operates queues.
 
-use oncue_access::identity::Right;
 use oncue_access::audit::Entry;
+use oncue_access::identity::Right;
 use oncue_api_types::HomeView;
 use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
