@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use oncue_runtime::plugin::Digest;
 use oncue_terminal::render::text::{from_base64, to_base64};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
+
+use super::numbers::first_rounded;
 
 /// The size in bytes above which an expected body is stored as a digest instead of in full.
 const MAX_INLINE: usize = 64 << 10;
@@ -29,10 +31,16 @@ pub(super) struct InputBody {
     pub(super) base64: Option<String>,
     /// The body as a JSON value, which is serialized on one line.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
     pub(super) json: Option<Value>,
     /// A file that contains the body, relative to the test case's folder.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) file: Option<PathBuf>,
+}
+
+/// Reads a JSON value that is present. By default, `null` would be read as a missing field.
+fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Value>, D::Error> {
+    Value::deserialize(value).map(Some)
 }
 
 impl InputBody {
@@ -120,6 +128,7 @@ pub(super) struct ExpectedBody {
     pub(super) text: Option<String>,
     /// The expected body as a JSON value. Whitespace and the order of keys are ignored.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
     pub(super) json: Option<Value>,
     /// The expected body as base64-encoded bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -156,12 +165,12 @@ impl ExpectedBody {
     }
 
     /// Converts this body from text to a JSON value if `wanted` is a JSON value, so that the two
-    /// can be compared.
+    /// can be compared. A body remains text if the conversion would round one of its numbers.
     pub(super) fn like(self, wanted: &Self) -> Self {
         let value = self
             .text
             .as_deref()
-            .filter(|_| wanted.json.is_some())
+            .filter(|text| wanted.json.is_some() && first_rounded(text).is_none())
             .and_then(|text| serde_json::from_str(text).ok());
         match value {
             Some(value) => Self {
@@ -185,6 +194,7 @@ mod tests {
             assert_eq!(read.as_deref().map_err(String::as_str), bytes);
         };
         check(serde_json::json!({}), Ok(b""));
+        check(serde_json::json!({"json": null}), Ok(b"null"));
         check(serde_json::json!({"text": "a"}), Ok(b"a"));
         check(serde_json::json!({"base64": "/w=="}), Ok(&[0xff]));
         check(
@@ -237,5 +247,7 @@ mod tests {
         let got = ExpectedBody::of(b"{ \"b\": 2, \"a\": 1 }", str::to_owned);
         assert_eq!(got.clone().like(&wanted), wanted);
         assert_eq!(got.clone().like(&ExpectedBody::default()), got);
+        let long = ExpectedBody::of(b"100000000000000000001", str::to_owned);
+        assert_eq!(long.clone().like(&wanted), long);
     }
 }

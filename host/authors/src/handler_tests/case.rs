@@ -19,6 +19,7 @@ use serde_json::{Map, Value};
 
 use super::body::{ExpectedBody, InputBody, whole_file};
 use super::fault_kind::FaultKind;
+use super::numbers::first_rounded;
 use super::responses::{RESPONSES, Responses};
 
 /// The name of the file that holds a test case's input.
@@ -356,6 +357,11 @@ fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<T, Vec<String>> 
     let text = decode(&bytes).map_err(|error| fault(format!("cannot be read: {error}")))?;
     let value: Value =
         serde_json::from_str(&text).map_err(|error| fault(format!("is not JSON: {error}")))?;
+    if let Some(number) = first_rounded(&text) {
+        return Err(fault(format!(
+            "has the number {number}, which would be rounded; give its body as \"text\" instead"
+        )));
+    }
     let read: T = serde_json::from_value(value.clone())
         .map_err(|error| fault(format!("is not a valid test case file: {error}")))?;
     let again = serde_json::to_value(&read).expect("what was read can be written");

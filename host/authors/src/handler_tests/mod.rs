@@ -7,7 +7,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `plugin` | loads the plugin, using the user's compile cache |
-//! | `case`, `body` | read and write golden test cases |
+//! | `case`, `body`, `numbers` | read and write golden test cases |
 //! | `job` | converts a case's input into requests to the queue manager |
 //! | `bench`, `ledger`, `probe` | run the handler, and record its commits and host calls |
 //! | `responses`, `live` | record and play back HTTP and SQL, and connect real databases |
@@ -33,6 +33,7 @@ mod job;
 mod junit;
 mod ledger;
 mod live;
+mod numbers;
 mod observed;
 mod one_shot;
 mod plugin;
