@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
+use oncue_core::amqp::{Properties, Publication, USER_ID};
 use oncue_core::definition::{
     Layered, Patch as _, ProcessPatch, QueueAttributes, QueuePatch, Raw, TriggerType,
 };
@@ -271,6 +272,17 @@ pub(super) fn fuel_patch(fuel: u64) -> ProcessPatch {
     ProcessPatch::parse(&table).expect("fuel within its bounds")
 }
 
+/// Returns the AMQP properties of a test message that names its publisher. A put drops the plain
+/// property, so the message must look like one that was published over AMQP.
+fn publication(properties: &[(String, String)]) -> Option<Publication> {
+    let (_, user) = properties.iter().find(|(name, _)| name == USER_ID)?;
+    let basic = Properties {
+        user_id: Some(user.as_bytes()).filter(|it| u8::try_from(it.len()).is_ok()),
+        ..Properties::default()
+    };
+    Publication::new("", "", &basic.encode()).ok()
+}
+
 /// Validates a test message's header fields and converts them to put options.
 fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
     let mut faults = Vec::new();
@@ -283,6 +295,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         faults.push(text);
         Vec::new()
     });
+    let amqp = publication(&properties);
     let options = PutOptions {
         correlation_id: fields.correlation_id.clone(),
         reply_to,
@@ -298,7 +311,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         restarts_hops: false,
         is_repeat_only: false,
         allows_copy_key: false,
-        amqp: None,
+        amqp,
     };
     let found = put::faults(&options);
     faults.extend(

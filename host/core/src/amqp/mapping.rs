@@ -20,8 +20,10 @@ const CONTENT_ENCODING: &str = "amqp-content-encoding";
 const MESSAGE_ID: &str = "amqp-message-id";
 const TIMESTAMP: &str = "amqp-timestamp";
 const TYPE: &str = "amqp-type";
-const USER_ID: &str = "amqp-user-id";
 const APP_ID: &str = "amqp-app-id";
+
+/// The property that shows the authenticated `user-id` of an AMQP publisher.
+pub const USER_ID: &str = "amqp-user-id";
 
 /// The prefix of a correlation id that is not UTF-8. Its bytes follow in hexadecimal.
 const BINARY: &str = "amqp-hex:";

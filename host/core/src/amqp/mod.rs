@@ -15,7 +15,7 @@ mod tests;
 mod value;
 
 pub use cursor::Malformed;
-pub use mapping::{correlation_bytes, correlation_text, text_properties};
+pub use mapping::{USER_ID, correlation_bytes, correlation_text, text_properties};
 pub use properties::Properties;
 pub use publication::{BCC, CC, MAX_ENCODED_PROPERTIES, Publication};
 pub use table::{RawValue, TableRef};

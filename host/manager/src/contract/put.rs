@@ -2,7 +2,7 @@
 //!
 //! Puts of applications and of handlers both use this module. The caller checks permissions.
 
-use oncue_core::amqp::Publication;
+use oncue_core::amqp::{Publication, USER_ID};
 use oncue_core::channel::envelope::TARGET;
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, QueueAttributes};
@@ -84,7 +84,8 @@ pub(crate) fn is_oversized(publication: &Publication) -> bool {
 pub const MAX_DELAY: u64 = 366 * 24 * 3_600_000;
 
 /// Validates a put request and converts it to a store operation. An invalid trace context is
-/// dropped, because tracing must never make a put fail.
+/// dropped, because tracing must never make a put fail. The property [`USER_ID`] is dropped too,
+/// because readers trust it, and a sender may merely have copied it from another message.
 ///
 /// # Errors
 /// `invalid-message`, listing every invalid option.
@@ -95,7 +96,11 @@ pub fn build(
     id: MessageId,
     put_by: Option<String>,
 ) -> Result<Put, ApiError> {
-    super::trace_headers::clean(&mut request.options.properties);
+    let properties = &mut request.options.properties;
+    if !properties.is_empty() {
+        properties.retain(|(name, _)| name != USER_ID);
+        super::trace_headers::clean(properties);
+    }
     let mut faults = faults(&request.options);
     faults.extend(expires_before_due(&request.options, attributes));
     if !faults.is_empty() {
@@ -290,6 +295,22 @@ mod tests {
             assert_eq!(is_valid_key(key), is_valid, "{key}");
             assert_eq!(faults(&options).is_empty(), is_valid, "{key}");
         }
+    }
+
+    #[test]
+    fn a_sender_cannot_claim_an_amqp_user_id() {
+        let pair = |name: &str| (name.to_owned(), "admin".to_owned());
+        let request = PutRequest {
+            queue: oncue_core::names::QueueName::replies(),
+            body: bytes::Bytes::new(),
+            options: PutOptions {
+                properties: vec![pair(USER_ID), pair("role")],
+                ..PutOptions::default()
+            },
+        };
+        let id = "000000010000000000000002".parse().expect("an id");
+        let put = build(request, &QueueAttributes::default(), Timestamp(0), id, None);
+        assert_eq!(put.expect("valid").header.properties, [pair("role")]);
     }
 
     #[test]

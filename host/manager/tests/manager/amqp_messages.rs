@@ -227,7 +227,7 @@ fn an_import_does_not_store_the_text_of_amqp_headers_again() {
         ..PutOptions::default()
     };
     restore(&mut options, &exported);
-    // The user id is no longer authenticated, so it stays only as text.
+    // The user id is no longer authenticated, so it is only text, which the put drops.
     assert_eq!(
         options.properties,
         [("amqp-user-id".to_owned(), "shop".to_owned())]
