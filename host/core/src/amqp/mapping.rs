@@ -189,10 +189,12 @@ fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {
         .expires
         .map(|end| end.since(header.put_time).to_string());
     let timestamp = named(TIMESTAMP).and_then(|seconds| seconds.parse().ok());
+    // An HTTP put stores the header `content-encoding` as a property of the same name.
+    let encoding = named(CONTENT_ENCODING).or_else(|| named("content-encoding"));
     let mut short = Overflow(&mut table);
     let properties = Properties {
         content_type: short.text("oncue-content-type", header.content_type.as_deref()),
-        content_encoding: short.text(CONTENT_ENCODING, named(CONTENT_ENCODING)),
+        content_encoding: short.text(CONTENT_ENCODING, encoding),
         delivery_mode: Some(1 + u8::from(header.persistent)),
         priority: Some(header.priority).filter(|priority| *priority > 0),
         correlation_id: short.bytes("oncue-correlation-id", correlation_id.as_deref()),

@@ -185,6 +185,17 @@ fn a_message_from_http_gets_amqp_properties() {
 }
 
 #[test]
+fn a_compressed_body_from_http_keeps_its_content_encoding() {
+    let message = Header {
+        properties: vec![("content-encoding".to_owned(), "gzip".to_owned())],
+        ..header(None)
+    };
+    let publication = Publication::of(&message, &QueueName::replies());
+    let encoding = publication.properties().content_encoding;
+    assert_eq!(encoding, Some(&b"gzip"[..]));
+}
+
+#[test]
 fn a_request_without_a_correlation_id_shows_its_id_instead() {
     let correlation_id = |reply_to: Option<QueueName>| {
         let message = Header {
