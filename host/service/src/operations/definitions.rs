@@ -274,7 +274,9 @@ impl Definitions<'_> {
     /// put to `backout` nor read `queue` without the right to do so.
     fn check_backout(self, queue: &QueueName, backout: &QueueName) -> Result<()> {
         let identity = self.identity();
-        if identity.may_on(Right::Put, queue) || !identity.may_on(Right::Define, backout) {
+        // A private queue or a direct reply queue takes puts from callers that have no grant.
+        let may_fill = identity.may_on(Right::Put, queue) || queue.is_server_named();
+        if may_fill || !identity.may_on(Right::Define, backout) {
             self.require(Right::Put, backout)?;
         }
         if self.may_receive_on(backout) {

@@ -53,9 +53,7 @@ impl Session {
             self.require_on_exchange(ExchangeRight::Publish, &publish.exchange)?;
         }
         let routed = self.handle().exchanges().route(publish)?;
-        // The name of a direct reply queue is random, so knowing it proves that a reply is wanted.
-        // A remote name proves nothing, because the transmission queue takes it unchecked.
-        let is_reply = |it: &QueueName| it.as_str().starts_with(DIRECT_REPLY) && !it.is_remote();
+        let is_reply = |it: &QueueName| it.as_str().starts_with(DIRECT_REPLY) && self.is_random(it);
         let named = routed.queues().iter();
         for queue in named.filter(|it| is_default && !is_reply(it)) {
             self.require(Right::Put, queue)?;
@@ -64,6 +62,15 @@ impl Session {
             self.check_key_reuse_of_copies(&routed, key)?;
         }
         Ok(routed)
+    }
+
+    /// Returns whether a direct reply address has a random name, so that knowing the name proves
+    /// that a reply is wanted. That is not so for a defined queue, whose name was chosen, or for a
+    /// remote name, which the transmission queue takes unchecked.
+    fn is_random(&self, address: &QueueName) -> bool {
+        let declared = self.handle().declared();
+        let is_missing = || declared.can_refuse_copies(address).is_none();
+        !address.is_remote() && (declared.declaration(address).is_some() || is_missing())
     }
 
     #[cold]
