@@ -271,7 +271,8 @@ impl Declared<'_> {
     }
 }
 
-fn locked(name: &QueueName) -> ApiError {
+#[cold]
+pub(super) fn locked(name: &QueueName) -> ApiError {
     let text = format!(
         "cannot obtain exclusive access to locked queue \"{name}\": another connection declared \
          it, or the exclusive flag differs from the first declaration; use another name"

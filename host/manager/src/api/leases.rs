@@ -93,8 +93,8 @@ impl<'a> Leases<'a> {
     /// future releases any messages that it took.
     ///
     /// # Errors
-    /// `unknown-queue`, `get-disabled`, `wait-too-long`, an invalid lease duration, or a failed
-    /// write.
+    /// `unknown-queue`, `queue-locked` for an exclusive queue, `get-disabled`, `wait-too-long`, an
+    /// invalid lease duration, or a failed write.
     pub async fn get(self, request: GetRequest) -> Result<Vec<Leased>, ApiError> {
         self.get_within(request, u64::MAX).await
     }
@@ -109,6 +109,9 @@ impl<'a> Leases<'a> {
         max_bytes: u64,
     ) -> Result<Vec<Leased>, ApiError> {
         let queue_state = self.handle.queue_state(&request.queue)?;
+        if (queue_state.declared.as_ref()).is_some_and(|it| it.owner.is_some()) {
+            return Err(super::declared::locked(&request.queue));
+        }
         check(&request)?;
         let selective = request.id.is_some() || request.correlation_id.is_some();
         let _open =

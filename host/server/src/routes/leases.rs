@@ -72,7 +72,7 @@ pub(super) fn routes() -> Routes {
             (GotSchema = "application/json")
         )),
         (status = 204, description = "No message arrived in time"),
-        Common, Absent, Full, WithBody
+        Common, Absent, Conflict, Full, WithBody
     )
 )]
 async fn get_messages(
