@@ -66,3 +66,36 @@ fn a_token_reaches_only_what_it_is_granted() {
     assert_eq!(shop.drain(&own), ["private"]);
     assert_eq!(admin.drain("billing"), ["granted"]);
 }
+
+#[test]
+fn http_gives_no_way_around_the_guards_of_amqp() {
+    let dirs = Dirs::new();
+    let role = ["app", "--role", "application"];
+    let grants = ["--define", "*", "--put", "mine", "--get", "mine"];
+    let app = token(&dirs, &[&role[..], &grants[..]].concat());
+    let (host, address) = start(&dirs, &[]);
+    let bearer = format!("Bearer {app}");
+    let send = |method: &str, path: &str, header: (&str, &str), body: &str| {
+        let headers = [("authorization", bearer.as_str()), header];
+        let path = format!("/v1/queues/{path}");
+        let sent = host.request(method, &path, &headers, body.as_bytes());
+        sent.expect("a response")
+    };
+    let json = ("content-type", "application/json");
+    let chosen = "amq.rabbitmq.reply-to.chosen";
+    for queue in ["mine", "billing", chosen] {
+        send("PUT", queue, json, "{}").expect(201);
+    }
+
+    let user_id = "oncue-property-amqp-user-id";
+    send("POST", "mine/messages", (user_id, "ops"), "x").expect(201);
+    let got = send("POST", "mine/get", json, "").expect(200);
+    assert_eq!(got.header(user_id), None);
+
+    let client = &mut Client::login(&address, "", &app).expect("a login");
+    let own = client.declare("", Kind::Exclusive).expect("a queue").name;
+    send("POST", &format!("{own}/get"), json, "").expect(409);
+    send("PUT", &own, json, r#"{"backout-queue": "billing"}"#).expect(403);
+    client.put(chosen, "forbidden");
+    assert_refused(client.declare("mine", Kind::Passive));
+}
