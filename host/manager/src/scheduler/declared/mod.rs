@@ -141,6 +141,12 @@ impl DeclaredTable {
         if let Some(declaration) = queue.declaration() {
             self.install(shared, queue, shared.now());
             if !declaration.durable {
+                let messages = queue.depth();
+                if messages > 0 && !declaration.exclusive {
+                    tracing::warn!(queue = %queue.name, messages,
+                        "deleting a queue and its messages, because a client declared the queue \
+                         as non-durable; declare it as durable to keep it across restarts");
+                }
                 shared.begin_deletion(queue, None);
             }
         }
