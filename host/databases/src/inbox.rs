@@ -282,6 +282,27 @@ pub(crate) fn read(
     connection.query(&statement, &Vec::from_iter(columns.iter().map(encode)), 0)
 }
 
+/// Queues the query for the positions in `keys` of the rows that are not complete. It returns no
+/// rows on a standby, which may lag, or if the table is not the one that `inbox` describes.
+pub(crate) fn missing(
+    connection: &mut Connection,
+    inbox: &Inbox,
+    keys: &[InboxKey],
+) -> Result<(), Fault> {
+    let table = &inbox.table;
+    let statement = format!(
+        "SELECT number - 1 FROM unnest($1::text[], $2::text[], $3::bigint[])
+         WITH ORDINALITY key (queue, message, put_time, number)
+         LEFT JOIN {table} USING (queue, message, put_time)
+         WHERE value IS NULL AND NOT pg_is_in_recovery() AND {} = $4",
+        identity(table)
+    );
+    let columns = Vec::from_iter(key_columns(keys).into_iter().map(Value::Array));
+    let mut parameters = Vec::from_iter(columns.iter().map(encode));
+    parameters.push(parameter(&inbox.identity));
+    connection.query(&statement, &parameters, 0)
+}
+
 /// Queues the statement that deletes some of the inbox rows whose retention time has ended.
 pub(crate) fn prune(connection: &mut Connection, table: &str) -> Result<(), Fault> {
     let statement = format!(

@@ -6,6 +6,7 @@
 //! | `transaction` | the transaction of one unit of work |
 //! | `guard`, `savepoints` | which statements are sent; the savepoints that a handler may name |
 //! | `inbox`, `maintenance` | the inbox table's SQL; lookups, checks and pruning |
+//! | `recent_commits` | detection of commits that the database has lost |
 //! | `connection`, `reply`, `wire` | pipelined statements with time limits; results; framing |
 //! | `values` | conversion of parameters and fields |
 //! | `fault` | which failures are not the message's fault |
@@ -24,6 +25,7 @@ mod inbox;
 mod maintenance;
 mod pool;
 mod reactor;
+mod recent_commits;
 mod reply;
 mod savepoints;
 mod transaction;
@@ -102,7 +104,11 @@ impl Databases for PostgresDatabases {
             return;
         };
         if pools.get(name).is_none_or(|it| it.attributes != attributes) {
-            let pool = Pool::new(name.clone(), attributes, self.passwords.clone());
+            let mut pool = Pool::new(name.clone(), attributes, self.passwords.clone());
+            // An operator may have changed the URL to that of a promoted standby.
+            if let Some(previous) = pools.get(name) {
+                pool.commits = Arc::clone(&previous.commits);
+            }
             pools.insert(name.clone(), Arc::new(pool));
         }
     }
@@ -129,5 +135,9 @@ impl Databases for PostgresDatabases {
 
     fn pool(&self, name: &DatabaseName) -> PoolStatus {
         self.find(name).map(|it| it.status()).unwrap_or_default()
+    }
+
+    fn lost_commits(&self, name: &DatabaseName) -> Option<String> {
+        self.find(name).ok()?.commits.loss()
     }
 }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::connection::{Connection, HOST_TIMEOUT};
 use crate::connector::{Backend, Connector};
 use crate::fault::Fault;
+use crate::recent_commits::RecentCommits;
 use crate::{Passwords, reactor};
 
 /// How long a connection may be idle and still be reused. Firewalls silently drop idle connections.
@@ -36,6 +37,7 @@ pub(crate) enum Purpose {
 pub(crate) struct Pool {
     pub(crate) name: DatabaseName,
     pub(crate) attributes: Arc<DatabaseAttributes>,
+    pub(crate) commits: Arc<RecentCommits>,
     connector: Connector,
     handlers: Arc<Semaphore>,
     maintenance: Arc<Semaphore>,
@@ -53,6 +55,7 @@ impl Pool {
     ) -> Self {
         Self {
             name,
+            commits: Arc::default(),
             connector: Connector::new(&attributes, passwords),
             handlers: Arc::new(Semaphore::new(attributes.pool_size as usize)),
             maintenance: Arc::new(Semaphore::new(1)),
@@ -87,7 +90,8 @@ impl Pool {
         }
         let pool = self.clone();
         reactor::run(async move {
-            let connection = pool.connector.clone().connect().await?;
+            let mut connection = pool.connector.clone().connect().await?;
+            pool.commits.verify(&pool.name, &mut connection).await?;
             Ok(Lease::new(pool, permit, connection, false))
         })
         .await

@@ -47,6 +47,12 @@ fn failures_of_the_database_cost_no_attempt() {
     a_lookup_waits_for_the_synchronous_standby(&scene);
     a_cancelled_wait_for_the_standby_is_not_a_success(&scene);
 
+    // To the host, this looks as if the first commit were lost in the crash.
+    scene.server.psql(
+        "UPDATE oncue_inbox SET value = NULL
+         WHERE put_time = (SELECT min(put_time) FROM oncue_inbox WHERE queue <> '')",
+    );
+    assert!(!scene.host.log().contains("has lost at least"));
     scene.server.crash();
     scene
         .host
@@ -58,6 +64,9 @@ fn failures_of_the_database_cost_no_attempt() {
     scene.host.wait_for_depth(REPORTS, 1);
     assert_eq!(scene.notes(), "1 2 3 4 5");
     assert_eq!(scene.host.depth(DEAD_LETTERS), 1);
+    until("the lost commit to be reported", || {
+        scene.host.log().contains("has lost at least 1 of")
+    });
 }
 
 fn a_commit_with_an_unknown_outcome_is_looked_up(scene: &Scene) {

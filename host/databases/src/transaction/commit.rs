@@ -3,6 +3,8 @@
 //! The server skips the rest of a group after an error, so the `COMMIT` runs only if everything
 //! before it has succeeded.
 
+use std::sync::Arc;
+
 use oncue_core::sql::SqlError;
 use oncue_manager::contract::database::Completion;
 
@@ -15,6 +17,7 @@ impl OpenTransaction {
     pub(super) async fn commit_with(&mut self, completion: Completion) -> Result<(), Failure> {
         self.refuse_if_aborted()?;
         let timeout = host_timeout(&self.lease.pool.attributes);
+        let commits = Arc::clone(&self.lease.pool.commits);
         let connection = self.lease.connection()?;
         // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
         connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
@@ -34,6 +37,13 @@ impl OpenTransaction {
         let mut reply = Connection::host_reply();
         let sent = connection.send(&mut reply, timeout).await;
         if reply.has_committed {
+            // An unreplicated commit leaves its messages in doubt, so losing it does no harm.
+            if !reply.is_unreplicated
+                && let Some(inbox) = &connection.facts.inbox
+                && let Some((key, _)) = completion.rows.first()
+            {
+                commits.record(inbox, key, completion.keep_for);
+            }
             if sent.is_ok() && reply.error.is_none() {
                 self.lease.backend = None;
             }

@@ -179,6 +179,12 @@ pub trait Databases: Send + Sync + 'static {
 
     /// Returns the current numbers of a database's connections.
     fn pool(&self, name: &DatabaseName) -> PoolStatus;
+
+    /// Returns the description for an alarm if the database has recently been found to have lost
+    /// transactions that it had committed.
+    fn lost_commits(&self, _name: &DatabaseName) -> Option<String> {
+        None
+    }
 }
 
 /// An open transaction. Dropping it, on any thread, rolls it back. If one of its futures is

@@ -128,11 +128,10 @@ impl Health {
         let in_doubt = shared.databases.counts(name).in_doubt;
         let cause = outage.or_else(|| Problem::overdue(self.hindrance.as_ref(), now));
         let messages = number_of(in_doubt, "message");
-        (
-            outage.map(str::to_owned),
-            (cause.filter(|_| in_doubt > 0))
-                .map(|why| format!("database \"{name}\" has {messages} in doubt: {why}")),
-        )
+        let doubts = (cause.filter(|_| in_doubt > 0))
+            .map(|why| format!("database \"{name}\" has {messages} in doubt: {why}"));
+        let lost = (shared.databases.pools.as_ref()).and_then(|it| it.lost_commits(name));
+        (outage.map(str::to_owned), doubts.or(lost))
     }
 
     /// Returns when an attempt is due during an outage.

@@ -1,0 +1,131 @@
+//! Detects that a database has lost commits, for example in a failover to an asynchronous standby.
+//!
+//! A server loses the end of its history, so the host remembers one inbox row of each of its latest
+//! commits, and each new connection checks that those rows still exist. The record is kept only in
+//! memory. This module reports a loss, but cannot repair it, because the messages are gone.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use oncue_core::names::DatabaseName;
+use oncue_core::sql::{Scalar, Value};
+use oncue_core::time::Millis;
+use oncue_manager::contract::database::InboxKey;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::connection::{Connection, HOST_TIMEOUT};
+use crate::fault::Fault;
+use crate::inbox::{self, Inbox};
+
+/// The number of commits that are remembered.
+const REMEMBERED: usize = 256;
+
+/// How long a loss is reported as an alarm.
+const ALARM_TIME: Duration = Duration::from_secs(3_600);
+
+struct Commit {
+    key: InboxKey,
+    time: Instant,
+    /// How long the row is certain to be kept.
+    lifetime: Duration,
+}
+
+#[derive(Default)]
+struct State {
+    /// The table that holds the rows of `commits`.
+    inbox: Option<Inbox>,
+    /// The latest commits, oldest first.
+    commits: VecDeque<Commit>,
+    /// The description of the last loss, and when it was found.
+    loss: Option<(String, Instant)>,
+}
+
+/// The latest commits of handlers to one database.
+#[derive(Default)]
+pub(crate) struct RecentCommits(Mutex<State>);
+
+impl RecentCommits {
+    /// Remembers a commit by one of its inbox rows, which is kept for `keep_for`.
+    pub(crate) fn record(&self, inbox: &Inbox, key: &InboxKey, keep_for: Millis) {
+        let mut state = self.0.lock();
+        if (state.inbox.as_ref()).is_none_or(|it| it.identity != inbox.identity) {
+            state.inbox = Some(inbox.clone());
+            state.commits.clear();
+        }
+        if state.commits.len() == REMEMBERED {
+            state.commits.pop_front();
+        }
+        state.commits.push_back(Commit {
+            key: key.clone(),
+            time: Instant::now(),
+            // The margin allows for a server whose clock runs ahead.
+            lifetime: Duration::from_millis(keep_for / 2),
+        });
+    }
+
+    /// Returns the description of a loss that was found within the last hour.
+    pub(crate) fn loss(&self) -> Option<String> {
+        let state = self.0.lock();
+        let (description, found) = state.loss.as_ref()?;
+        (found.elapsed() < ALARM_TIME).then(|| description.clone())
+    }
+
+    /// Checks that the server of a new connection has the remembered commits.
+    pub(crate) async fn verify(
+        &self,
+        database: &DatabaseName,
+        connection: &mut Connection,
+    ) -> Result<(), Fault> {
+        let Some((inbox, keys)) = self.expected() else {
+            return Ok(());
+        };
+        inbox::missing(connection, &inbox, &keys)?;
+        let results = match connection.run(HOST_TIMEOUT).await {
+            // The URL may now lead to a database without this table.
+            Err(Fault::Server(_)) => return Ok(()),
+            results => results?,
+        };
+        let rows = &results.last().ok_or(Fault::Unexpected)?.rows;
+        let missing = rows.iter().filter_map(|row| match &row[..] {
+            [Value::Single(Scalar::Integer(index))] => keys.get(usize::try_from(*index).ok()?),
+            _ => None,
+        });
+        self.report(database, &Vec::from_iter(missing));
+        Ok(())
+    }
+
+    /// Returns the rows that must exist, or `None` if there are none.
+    fn expected(&self) -> Option<(Inbox, Vec<InboxKey>)> {
+        let mut state = self.0.lock();
+        state.commits.retain(|it| it.time.elapsed() < it.lifetime);
+        let keys = Vec::from_iter(state.commits.iter().map(|it| it.key.clone()));
+        let inbox = state.inbox.clone()?;
+        (!keys.is_empty()).then_some((inbox, keys))
+    }
+
+    /// Logs and forgets the lost commits that another connection has not reported already.
+    fn report(&self, database: &DatabaseName, missing: &[&InboxKey]) {
+        let mut state = self.0.lock();
+        let mut lost = Vec::new();
+        state.commits.retain(|commit| {
+            let is_lost = missing.contains(&&commit.key);
+            if is_lost {
+                lost.push(format!("{}/{}", commit.key.queue, commit.key.message));
+            }
+            !is_lost
+        });
+        if lost.is_empty() {
+            return;
+        }
+        let description = format!(
+            "database \"{database}\" has lost at least {count} of the transactions that it had \
+             committed, probably in a failover or a restore; their messages were already removed \
+             and are not handled again, so reconcile the data using the ids in the host's log",
+            count = lost.len()
+        );
+        let messages = lost.join(" ");
+        tracing::error!(%database, %messages, "{description}");
+        state.loss = Some((description, Instant::now()));
+    }
+}
