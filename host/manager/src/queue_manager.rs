@@ -355,7 +355,8 @@ impl QueueManager {
             );
         }
         if !self.enter_and_wait(Phase::Cancelling, CUT_OFF).await {
-            tracing::error!("a task did not end after it was terminated");
+            tracing::error!("a task did not end after it was terminated; the shutdown continues \
+                 without waiting for that task");
         }
         shared.inbox.close();
         shared.inbox.wake_loop();
@@ -370,7 +371,8 @@ impl QueueManager {
             store.close();
         });
         if closed.await.is_err() {
-            tracing::error!("the store could not be closed");
+            tracing::error!("the store could not be closed cleanly during shutdown, because the \
+                 thread that closes it failed");
         }
         drained
     }

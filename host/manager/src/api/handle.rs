@@ -83,7 +83,8 @@ impl Handle {
             .map_err(|refused| match refused {
                 InboxRefused::Full => ApiError::new(
                     Code::TooManyRequests,
-                    "the queue manager has too many commands waiting; try again",
+                    "the queue manager has too many commands waiting, so this command was not run; \
+                     try again",
                 ),
                 InboxRefused::Closed => self.refusal(stopping()),
             })?;

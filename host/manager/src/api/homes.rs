@@ -166,11 +166,13 @@ impl Homes<'_> {
                 return Err(format!(
                     "this queue is paused, turned off, disabled or pinned to an earlier plugin \
                      version, and queue manager \"{to}\" runs an older release that cannot confirm \
-                     that it would do the same; upgrade \"{to}\", or lift the restriction here"
+                     that it would keep that restriction after the move; upgrade \"{to}\", or \
+                     remove the restriction on this queue manager first"
                 ));
             }
             HomeAnswer::Fits(turn) | HomeAnswer::FitsSafely(turn) => turn,
-            _ => return Err("the other queue manager sent an unexpected response".to_owned()),
+            _ => return Err("the other queue manager sent an unexpected response to the check \
+                 before the move; run the same version of oncue on both queue managers".to_owned()),
         };
         let safeguards = precautions.safeguards;
         Ok(Agreement { turn, safeguards })

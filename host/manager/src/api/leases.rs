@@ -171,7 +171,8 @@ impl<'a> Leases<'a> {
             self.shared.check_no_move(&queue_state.name)?;
         } else {
             let text = format!(
-                "get is disabled for queue \"{queue}\"; enable it",
+                "get is disabled for queue \"{queue}\"; enable it by setting the queue's attribute \
+                 get=enabled",
                 queue = queue_state.name
             );
             return Err(ApiError::new(Code::GetDisabled, text));

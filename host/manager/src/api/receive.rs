@@ -135,7 +135,8 @@ impl Channels<'_> {
         }
         Err(ApiError::new(
             Code::StoreBusy,
-            "the batch was not stored, because its destination queues kept changing; retry",
+            "the batch was not stored, because the queues that it is addressed to were changed \
+             during every attempt to store it; send the batch again",
         ))
     }
 
@@ -236,7 +237,8 @@ impl Channels<'_> {
         if senders.len() >= MAX_CHANNELS {
             let text = format!(
                 "{MAX_CHANNELS} queue managers have already sent messages to this queue manager, \
-                 which is the maximum; reuse the name of an earlier sender"
+                 which is the maximum, so a new sender is refused; give the new sender the name of \
+                 an earlier sender that is no longer in use"
             );
             return Err(ApiError::new(Code::TooManyDefinitions, text));
         }

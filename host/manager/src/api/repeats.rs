@@ -88,7 +88,8 @@ impl Messages<'_> {
 #[cold]
 fn no_repeat(queue: &QueueName) -> ApiError {
     let text = format!(
-        "put is disabled for queue \"{queue}\" on the queue manager that forwarded it; enable it"
+        "put is disabled for queue \"{queue}\" on the queue manager that forwarded this put; set \
+         the queue's attribute put=enabled on that queue manager"
     );
     ApiError::new(Code::PutDisabled, text)
 }

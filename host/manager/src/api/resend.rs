@@ -91,8 +91,9 @@ fn check_not_in_doubt(original: &Message, to: &QueueName) -> Result<(), ApiError
         return Ok(());
     }
     let text = format!(
-        "the database transaction of message {id} may have committed, and a copy would repeat it; \
-         redrive the message instead, so that the inbox table can recognize it",
+        "the database transaction of message {id} may have committed, and resending creates a copy \
+         with a new id, which would run the transaction again; redrive the message instead, which \
+         keeps the id that the database's inbox table uses to detect duplicates",
         id = original.header.id
     );
     Err(ApiError::new(Code::MessageInUse, text))

@@ -125,7 +125,8 @@ impl Workers<'_> {
             }
             earlier
                 .connection
-                .release("the worker lost contact with the host and rejoined");
+                .release("the worker lost contact with the host and rejoined, which ended its \
+                     previous session");
         }
         if self.shared.phase() != Phase::Running {
             return Err(stopping());
@@ -163,11 +164,13 @@ impl Workers<'_> {
         let connection = match self.handle.joined.by_seat.lock().get(&poll.seat) {
             Some(member) if member.identity == rights.identity => Arc::clone(&member.connection),
             Some(_) => {
-                let fact = "the worker's session belongs to a different token identity; join again";
+                let fact = "the worker's session was opened with a different token than the one in \
+                     this request; the worker must join the host again";
                 return Err(ApiError::new(Code::NotPermitted, fact));
             }
             None => {
-                let why = "the host has restarted, or did not hear from the worker in time";
+                let why = "the host no longer knows this worker's session, because the host has \
+                     restarted, or did not hear from the worker in time";
                 return Ok(Response::NoSeat(why.to_owned()));
             }
         };

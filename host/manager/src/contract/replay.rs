@@ -41,8 +41,9 @@ impl std::fmt::Display for AlteredInput {
                  replay may have used different random numbers"
             ),
             Self::SkippedWait => formatter.write_str(
-                "a get or request returned at once in the replay, because its original wait is \
-                 not recorded; the failure may depend on that wait",
+                "the replay did not wait in the handler's get or request call, because the \
+                 recording omits how long the original call waited; a failure that depends on that \
+                 wait may not be reproduced",
             ),
         }
     }

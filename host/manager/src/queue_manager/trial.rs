@@ -34,7 +34,8 @@ struct NoTasks;
 impl TaskHost for NoTasks {
     fn start(&self, _: Arc<TaskSession>) -> Result<(), StartError> {
         Err(StartError(
-            "tasks cannot run during a trial startup".to_owned(),
+            "tasks cannot run, because this queue manager was started only to check that its store \
+             opens".to_owned(),
         ))
     }
 }

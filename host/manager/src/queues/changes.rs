@@ -24,7 +24,8 @@ impl ChangeSink for ManagerState {
             // Notify outside `look_up`, because the woken code may look up queues too.
             Some(Some(queue_state)) => queue_state.arrivals.notify_waiters(),
             None => {
-                tracing::error!(queue = %queue, "the store reported a change to an undefined queue")
+                tracing::error!(queue = %queue, "internal error: the store reported a change to \
+                     the messages of a queue that is not defined; the notification is ignored")
             }
         }
     }

@@ -194,9 +194,9 @@ impl ManagerState {
         let sentence = match (&moving, &other) {
             (Some(moving), _) => progress(&home, moving),
             (None, Some(other)) if queue.depth() > 0 => format!(
-                "the queue is stored at queue manager \"{home}\", but still has {messages} on \
-                 this queue manager, which are forwarded when their leases end and there is disk \
-                 space; {route}",
+                "the queue is stored at queue manager \"{home}\", but still has {messages} on this \
+                 queue manager, which will be forwarded there once no consumer holds a lease on \
+                 them and there is disk space; {route}",
                 messages = number_of(queue.depth(), "message"),
                 route = self.describe_route(other)
             ),

@@ -140,7 +140,8 @@ impl ManagerState {
         }
         if self.localized(queue) != *queue {
             let text = format!(
-                "queue \"{queue}\" is local; bind it without \"@{manager}\"",
+                "queue \"{queue}\" is on this queue manager; bind it without \"@{manager}\" in its \
+                 name",
                 manager = self.name
             );
             return Err(ApiError::new(Code::InvalidDefinition, text));

@@ -26,7 +26,8 @@ impl ShareRefusals {
             let is_recent = now.since(*time) < ALARM_TIME;
             let detail = is_recent.then(|| {
                 format!(
-                    "queue \"{queue}\" has used up its share of the {resource}, and refuses puts"
+                    "queue \"{queue}\" has used up its share of the {resource}, and refuses puts; \
+                     drain the queue to free its share"
                 )
             });
             alarms.push((queue.clone(), detail));

@@ -118,8 +118,8 @@ impl Alarms {
             for (name, since) in std::mem::take(&mut self.before) {
                 if let Some(key) = parse_stored_name(&name) {
                     let detail = format!(
-                        "{name} is cleared, because its cause was not seen again \
-                     after the host restarted"
+                        "alarm {name} is cleared, because its cause was not seen again after the \
+                         host restarted"
                     );
                     let view = alarm_view(&catalog.shared, &key, since, detail);
                     self.receivers.send(catalog, &view, true, now);

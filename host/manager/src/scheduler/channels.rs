@@ -225,9 +225,9 @@ impl ChannelTable {
             let latest = status.progress.last_dead_letter?;
             (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
                 format!(
-                    "queue manager \"{peer}\" could not deliver messages from this manager to \
-                     their destination queues: {dead_letters} in total, most recently within the \
-                     last hour",
+                    "queue manager \"{peer}\" could not deliver messages from this queue manager \
+                     to their destination queues, and has made {dead_letters} in total, the latest \
+                     within the last hour; check the dead letters on \"{peer}\"",
                     peer = channel.name,
                     dead_letters = number_of(status.progress.dead_letters, "dead letter")
                 )

@@ -92,7 +92,8 @@ impl Checkpoints {
             // The store learns the time only from `claim_due`, which is not otherwise called if no
             // message is due.
             if let Err(error) = cx.shared.store.claim_due(OwnerId(0), now, 0) {
-                tracing::debug!(%error, "could not delete expired idempotency keys");
+                tracing::debug!(%error, "could not delete expired idempotency keys from the store; \
+                     the next checkpoint tries again");
             }
             self.write(cx, Vec::new(), now);
         }

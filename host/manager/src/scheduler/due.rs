@@ -92,8 +92,9 @@ impl DueMessages {
                 Ok(None) => return next,
                 Ok(Some(dues)) => dues,
                 Err(error) => {
-                    tracing::error!(%error, "cannot read the messages whose delay, lease or expiry \
-                     time has passed");
+                    tracing::error!(%error, "cannot read from the store the messages whose delay, \
+                         lease or expiry time has passed; they are not delivered or expired until \
+                         the read succeeds");
                     return next;
                 }
             };

@@ -47,8 +47,8 @@ impl HostAlarms {
         let away = (is_away || view.database_error.is_some()).then(|| {
             let (host, why) = (&view.answered_by, view.database_error.as_deref());
             let why = why.unwrap_or(
-                "the database has not confirmed this host's lease on the \
-             store",
+                "the database has not confirmed this host's lease on the store, so the host cannot \
+                 tell whether it still owns the store",
             );
             format!("host \"{host}\" cannot reach the database: {why}")
         });
@@ -158,7 +158,8 @@ fn namesakes(view: &HostsView) -> Option<String> {
     urls.retain(|_, urls| urls.len() > 1);
     listed(urls.iter().map(|(name, urls)| {
         let urls = urls.join(" and ");
-        format!("the hosts at {urls} share the name \"{name}\"")
+        format!("the hosts at {urls} share the name \"{name}\", but each host of a shared store \
+             needs its own name")
     }))
 }
 

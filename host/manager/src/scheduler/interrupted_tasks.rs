@@ -25,8 +25,8 @@ use crate::observe::stored_recordings::{self, StoredRecordings};
 use crate::queues::in_flight::Mark;
 use crate::tasks::progress::MAX_MESSAGE_OUTCOMES;
 
-const DETAIL: &str = "the host ended uncleanly while the task was running, so the task's times are \
- approximate and its counts are incomplete";
+const DETAIL: &str = "the host crashed or was killed while the task was running, so the task's \
+     times are approximate and its counts are incomplete";
 
 type Held<'a> = BTreeSet<(MessageId, &'a QueueName)>;
 

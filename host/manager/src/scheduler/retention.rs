@@ -87,7 +87,8 @@ impl RecordRetention {
                 self.next_check = now.after(AGAIN);
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "could not read old task records to delete them"),
+            Err(error) => tracing::warn!(%error, "could not read old task records from the store, \
+                 so they are kept until the next cleanup"),
         }
     }
 }

@@ -85,7 +85,8 @@ impl StoreState {
                     .to_owned()
             }
             (HoldReason::StoreStopped, Some(StopReason::Moved)) => {
-                "this host has lost the store; work continues on its next owner (oncue hosts)"
+                "this host no longer owns the shared store; work continues on the host that takes \
+                 over (see \"oncue hosts\")"
                     .to_owned()
             }
             _ => reason.to_string(),

@@ -46,8 +46,8 @@ pub(super) fn warn_of_shared_state(catalog: &Catalog, update: &PluginUpdate) {
     if let [first, _, ..] = names[..] {
         tracing::warn!(
             "plugins {plugins} are identical files and shared their state in 0.1.0; the state now \
-             belongs only to \"{first}\", so if another of them needs the state, rename that \
-             plugin to this name",
+             belongs only to \"{first}\", so if one of the other plugins needs the state instead, \
+             rename that plugin to \"{first}\"",
             plugins = names.join(", ")
         );
     }

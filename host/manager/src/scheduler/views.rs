@@ -472,9 +472,9 @@ fn style_warning(entry: &ProcessEntry) -> Option<String> {
     let (wanted, runs) = (entry.attributes.style, version.style);
     (wanted != Style::Auto && wanted != runs).then(|| {
         format!(
-            "style \"{wanted}\" is ignored when an operator sets it, and the component runs in \
-             style \"{runs}\"; set \
-             the style in the plugin's manifest"
+            "style \"{wanted}\" in the process definition is ignored, because only a manifest can \
+             choose the style, and the component runs in style \"{runs}\"; set the style in the \
+             plugin's manifest"
         )
     })
 }

@@ -75,7 +75,7 @@ impl Task {
         let drops = !queue.is_remote() && taken.any(|it| is_caller(&it.delivered.message.header));
         drop(unit);
         if drops {
-            self.refused("reply to an AMQP caller whose queue no longer exists");
+            self.refused("reply to an AMQP caller whose reply queue no longer exists");
         }
         drops
     }
@@ -428,8 +428,8 @@ fn beyond_declared_limit(error: ApiError) -> PortError {
 #[cold]
 fn queue_full(queue: &QueueName, depth: u64, own: u64, max: u64) -> PortError {
     let fix = if own > 0 && own >= max {
-        "this unit of work alone would fill the queue, so put fewer messages at once or raise \
-         max-depth"
+        "the handler's own uncommitted puts would fill the queue, so put fewer messages at once or \
+         raise max-depth"
     } else {
         "raise max-depth or drain it"
     };

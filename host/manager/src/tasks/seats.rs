@@ -59,8 +59,8 @@ impl Seats {
         }
         if list.open.len().max(list.arrivals.len()) >= MAX_WORKERS {
             let fact = format!(
-                "worker \"{name}\" cannot join: the manager has {MAX_WORKERS} workers; stop one, \
-                 or use larger machines"
+                "worker \"{name}\" cannot join: the queue manager already has the maximum of \
+                 {MAX_WORKERS} workers; stop a worker, or use fewer and larger machines"
             );
             return Err(ApiError::new(Code::TooManyWorkers, fact));
         }

@@ -70,9 +70,10 @@ impl Task {
             return Ok(());
         };
         Err(PortError::Other(format!(
-            "process \"{process}\" cannot use key-value state, because database \"{database}\" \
-             commits with its messages; keep the data in the database, or grant the database in \
-             grants.databases-at-least-once instead",
+            "process \"{process}\" cannot use key-value state, because its messages are committed \
+             in a transaction of database \"{database}\", which cannot include that state; keep \
+             the data in the database, or grant the database in grants.databases-at-least-once \
+             instead",
             process = self.spec.process
         )))
     }

@@ -167,7 +167,8 @@ impl Worker {
                     if self.offer.borrow().is_leaving {
                         break;
                     }
-                    tracing::warn!(%why, "the worker's session ended; its tasks were stopped");
+                    tracing::warn!(%why, "the worker's session with the host ended; its tasks were \
+                         stopped, and the worker will join the host again");
                     self.join_state.send_replace(JoinState::Joining);
                     term += 1;
                     if self.shared.clock.ran() > sent + LONGEST_PAUSE {

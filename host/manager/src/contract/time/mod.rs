@@ -118,7 +118,8 @@ impl TimeNote {
             let seconds = steady.since(self.steady) / 1_000;
             tracing::info!(
                 seconds,
-                "the downtime since the last run is estimated from the wall clock"
+                "the time for which this host was down is estimated from the system clock; delays, \
+                 leases and expiries advance by that time"
             );
         }
         steady

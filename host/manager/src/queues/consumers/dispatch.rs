@@ -84,7 +84,8 @@ impl Subscribers {
                 Err(error) => {
                     // The scheduler's sweep wakes the dispatcher to try again.
                     tracing::warn!(queue = %self.queue.name, %error,
-                        "could not read messages to deliver to the queue's consumers");
+                        "could not read messages from the store to deliver them to the queue's \
+                         consumers; the delivery will be retried");
                     return false;
                 }
             }

@@ -137,8 +137,8 @@ fn check_restored(
                 return None;
             }
             (
-                "may have deleted their inbox rows, because the messages are older than its \
-                 current or an earlier inbox-retention",
+                "may no longer have the inbox rows that record which of them were committed (the \
+                 messages are older than the database's current or earlier inbox-retention)",
                 "Remove the messages that were already handled, and run",
             )
         }
@@ -149,8 +149,8 @@ fn check_restored(
         ),
         Ok(None) if completed.contains(key) => return None,
         Ok(None) => (
-            "had not been used when the store was saved, and its inbox table may have been \
-             replaced since",
+            "had not been used when the store was saved, and oncue cannot tell whether its inbox \
+             table has been replaced since then",
             "If oncue_inbox was dropped or truncated, or the URL was changed, remove the messages \
              that were already handled. In any case, then run",
         ),

@@ -97,15 +97,16 @@ pub(super) fn reapplied(
         None
     } else if is_remote || process.is_some_and(|it| inbox_users.relays.contains(it)) {
         Some(format!(
-            "it was probably delivered as {old} before a restore, and no inbox table downstream \
-             of its channel or handler would detect the duplicate. If the message was already \
-             delivered, discard it; otherwise redrive it by its id"
+            "the message was probably delivered under the id {old} before a restore, and its next \
+             recipient (a channel or a handler) would not detect a second delivery. If the message \
+             was already delivered, discard it; otherwise redrive it by its id"
         ))
     } else if !keeps_id && process.is_some_and(|it| inbox_users.direct.contains(it)) {
         Some(format!(
-            "it lost its original id {old} in a restore, so the next handler could commit it a \
-             second time. Look for that id in the table oncue_inbox of the next handler's \
-             database: discard this message if the row has a value, and otherwise redrive it by id"
+            "a restore replaced the message's original id {old} with a new id, so the next handler \
+             could commit it a second time. Look for that id in the table oncue_inbox of the next \
+             handler's database: discard this message if the row has a value, and otherwise \
+             redrive it by id"
         ))
     } else {
         None

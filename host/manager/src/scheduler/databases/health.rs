@@ -165,7 +165,8 @@ impl Health {
             Finished::Pruned(Ok(false)) => {}
             Finished::Pruned(Err(error)) => {
                 let error = error.with_details();
-                tracing::warn!(database = %name, %error, "old inbox rows cannot be deleted");
+                tracing::warn!(database = %name, %error, "could not delete expired rows from the \
+                     database's table oncue_inbox; the table grows until a later cleanup succeeds");
             }
         }
         // The next job starts in the next turn, so that a long backlog cannot block the loop.

@@ -113,7 +113,8 @@ pub(crate) fn store_secret(cx: &mut Context) {
             cx.commits.submit(unit, None);
         }
         Err(error) => tracing::warn!(%error,
-            "could not read the encryption key for database inbox tables from the store"),
+            "could not read the encryption key for database inbox tables from the store; a backup \
+             made now may lack the key that decrypts inbox rows"),
     }
 }
 

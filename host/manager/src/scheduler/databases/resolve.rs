@@ -126,7 +126,8 @@ fn judge(
 ) -> Result<Verdict, String> {
     if let Some(value) = value {
         let cipher = Cipher::of(shared).map_err(|error| error.to_string())?;
-        let altered = "its inbox row was altered, or was written by another queue manager";
+        let altered = "the message's row in the table oncue_inbox cannot be decrypted (the row was \
+             altered, or was written by another queue manager)";
         return Ok(match cipher.open(&intent.key, &value) {
             Some(effects) => Verdict::Committed(effects),
             None => Verdict::Unknowable(altered.to_owned()),
@@ -135,7 +136,7 @@ fn judge(
     if shared.now().since(intent.since) >= intent.keep_for {
         return Ok(Verdict::Unknowable(format!(
             "the database could not be checked before its inbox-retention of {retention} had \
-             passed",
+             passed, so the inbox row that would prove a commit may have been deleted",
             retention = format_duration(intent.keep_for)
         )));
     }

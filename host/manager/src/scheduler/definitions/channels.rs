@@ -39,7 +39,8 @@ impl Manager {
             }
             ChannelOrder::Delete(answer) => answering(self.delete_channel(name, now), answer),
             ChannelOrder::Operate(_, answer) if self.channels.actions.len() >= MAX_ACTIONS => {
-                let text = "too many channel commands are waiting; try again";
+                let text = "too many channel commands are waiting, so this command was not run; \
+                     try again";
                 answering(Err(ApiError::new(Code::TooManyRequests, text)), answer)
             }
             ChannelOrder::Operate(action, answer) => match self.shared.channels.named(&name) {
@@ -88,7 +89,8 @@ impl Manager {
         let mut staged = match self.cx.catalog.queues.get(&queue) {
             Some(entry) if entry.gate.running() > 0 => {
                 let text = format!(
-                    "channel \"{name}\" is waiting for a response; stop it, then try again"
+                    "channel \"{name}\" cannot be deleted while it is waiting for a response from \
+                     the other queue manager; stop the channel, then try again"
                 );
                 return Err(ApiError::new(Code::QueueInUse, text));
             }
@@ -166,8 +168,9 @@ pub(crate) fn check_channels<'a>(
         let queue = queue.filter(|queue| !queue.is_remote() && !queue.is_reserved());
         let fault = match (queue, catalog.shared.channels.get(name)) {
             (None, _) => Some(
-                "names a remote or reserved queue, or its default (to.CHANNEL) is too long; set \
-                 it to a local queue whose name does not start with \"oncue.\""
+                "names a remote or reserved queue, or is not set and the default queue name \
+                 (\"to.\" followed by the channel's name) is too long; set it to a local queue \
+                 whose name does not start with \"oncue.\""
                     .to_owned(),
             ),
             (Some(queue), Some(known)) => (queue != known.queue)

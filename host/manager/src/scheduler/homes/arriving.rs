@@ -140,7 +140,8 @@ impl Manager {
                 }
                 MoveStep::Cancel => HomeAnswer::Taken(row.last),
                 _ => HomeAnswer::Refused(
-                    "there is no record of this move; cancel the move".to_owned(),
+                    "there is no record of this move, so the move cannot continue; cancel the move \
+                     at the source queue manager".to_owned(),
                 ),
             });
         };
@@ -202,8 +203,8 @@ impl Manager {
                 ..mine
             });
             let waits = HomeAnswer::Waits(
-                "the destination queue manager is waiting for its own puts to the queue to \
-                 finish"
+                "the destination queue manager is waiting for the puts that its own clients and \
+                 handlers made to the queue to finish"
                     .to_owned(),
             );
             let staged = self.stage_move(&queue, row, None, now);

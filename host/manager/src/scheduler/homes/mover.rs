@@ -161,7 +161,8 @@ impl Mover {
             HomeAnswer::Done => None,
             HomeAnswer::Waits(why) => return Err(MoveDelay::Wait(why)),
             _ => {
-                let why = "the other queue manager sent an unexpected response";
+                let why = "the other queue manager sent an unexpected response to a step of the \
+                     move; run the same version of oncue on both queue managers";
                 return Err(MoveDelay::Fault(why.to_owned()));
             }
         };

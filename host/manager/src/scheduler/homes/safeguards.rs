@@ -53,9 +53,9 @@ impl HomeTable {
         let present = safeguards_of(&cx.catalog, targets, entry);
         if let Some(brake) = present.difference(&row.safeguards).find(|it| it.is_brake()) {
             let why = format!(
-                "an operator stopped the queue on this queue manager after the move began, and \
-                 the destination would keep running it. To continue the move, {action} at \
-                 \"{destination}\", then undo the stop here",
+                "an operator stopped the queue on this queue manager after the move began, and the \
+                 destination would keep running it. To continue the move, {action} at \
+                 \"{destination}\", then undo the operator's change on this queue manager",
                 action = brake.instruction(),
                 destination = record.other
             );

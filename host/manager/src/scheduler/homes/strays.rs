@@ -58,7 +58,8 @@ pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
     };
     if let Err(error) = gather() {
         tracing::warn!(%queue, %error,
-            "cannot forward a message to the queue manager that stores its queue");
+            "cannot forward a message to the queue manager that now stores its queue; the message \
+             stays on this queue manager for now");
     }
     if !held.is_empty() {
         let mut unit = removal(owner, &held);

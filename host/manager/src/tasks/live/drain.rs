@@ -419,7 +419,8 @@ impl<'a, H: Handler> Drain<'a, H> {
                 progress.conflicts += 1;
                 tracing::debug!(
                     task = %session.spec.id, %what,
-                    "state conflict: retrying the unit of work"
+                    "retrying the unit of work, because key-value state that it read was changed \
+                     before it could commit"
                 );
                 Next::Again
             }

@@ -360,8 +360,9 @@ impl LiveSession {
 fn warn_of_changed_request(process: &str, first: MessageId) {
     tracing::warn!(
         process,
-        "a retried handler changed the content of its request, and receives the reply to the \
-         first attempt's request {first}; keep timestamps and random values out of requests"
+        "a retried handler changed the content of its request; the new request is not sent, and \
+         the handler receives the reply to the first attempt's request {first}; keep timestamps \
+         and random values out of requests"
     );
 }
 

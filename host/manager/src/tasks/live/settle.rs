@@ -240,7 +240,8 @@ impl LiveSession {
         }
         if let Err(error) = self.pipeline.commit(self).await {
             tracing::warn!(task = %self.spec.id, %error,
-                "could not record a message's failed attempt in the store");
+                "could not record a message's failed attempt in the store, so the attempt may not \
+                 count towards the message's retry limit");
         }
     }
 }

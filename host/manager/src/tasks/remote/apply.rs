@@ -50,7 +50,7 @@ impl RemoteTask<'_> {
                 _ if is_void => {}
                 _ if call > self.call => {
                     return self
-                        .evict("the worker made a handler call out of order")
+                        .evict("protocol error: the worker made a handler call out of order")
                         .await;
                 }
                 Step::Ask {

@@ -189,7 +189,8 @@ impl Connection {
                     registration
                         .update(offer, rights.clone())
                         .or(Err(Violation(
-                            "the capacity that the worker announced is invalid",
+                            "the host refused the worker's updated capacity; the worker is told \
+                             the reason when it joins again",
                         )))?;
                     self.changed.notify_waiters();
                 }
