@@ -416,7 +416,7 @@ fn old_protocols_are_not_spoken_and_an_expired_certificate_is_believed_by_nobody
     std::fs::write(&certificate_file, expired.pem()).expect("written");
     host.signal("HUP");
     until("the new certificate", || {
-        host.log().contains("a new certificate is in use")
+        host.log().contains("reloaded the TLS certificate")
     });
     let authority = certificate_file.display().to_string();
     let ask = ["status", "--ca-file", &authority, "--timeout", "60s"];

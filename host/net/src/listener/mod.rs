@@ -103,7 +103,8 @@ impl Listener {
             if self.warnings.is_due() {
                 tracing::warn!(
                     "rejecting connections from {address}, which has reached the limit per \
-                     address; raise connections-per-address if it is a proxy",
+                     address; raise connections-per-address if that address is a proxy that serves \
+                     many clients",
                     address = address.ip()
                 );
             }
