@@ -44,8 +44,8 @@ impl Usage {
     pub(crate) fn bloat(&self) -> Option<String> {
         (self.dead > self.live.max(BLOAT_BYTES)).then(|| {
             format!(
-                "vacuum has not reclaimed about {deleted} MiB of deleted rows (live rows take \
-                 {live} MiB)",
+                "PostgreSQL's vacuum has not reclaimed about {deleted} MiB of deleted rows in the \
+                 store's tables (live rows take {live} MiB)",
                 deleted = self.dead >> 20,
                 live = self.live >> 20
             )
