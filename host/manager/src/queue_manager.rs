@@ -355,8 +355,10 @@ impl QueueManager {
             );
         }
         if !self.enter_and_wait(Phase::Cancelling, CUT_OFF).await {
-            tracing::error!("a task did not end after it was terminated; the shutdown continues \
-                 without waiting for that task");
+            tracing::error!(
+                "a task did not end after it was terminated; the shutdown continues \
+                 without waiting for that task"
+            );
         }
         shared.inbox.close();
         shared.inbox.wake_loop();
@@ -371,8 +373,10 @@ impl QueueManager {
             store.close();
         });
         if closed.await.is_err() {
-            tracing::error!("the store could not be closed cleanly during shutdown, because the \
-                 thread that closes it failed");
+            tracing::error!(
+                "the store could not be closed cleanly during shutdown, because the \
+                 thread that closes it failed"
+            );
         }
         drained
     }

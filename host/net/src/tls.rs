@@ -125,8 +125,10 @@ impl Tls {
         match result {
             Ok(config) => {
                 shared.config.store(Arc::new(config));
-                tracing::info!("reloaded the TLS certificate; new connections use the new \
-                     certificate, and open connections are not affected");
+                tracing::info!(
+                    "reloaded the TLS certificate; new connections use the new \
+                     certificate, and open connections are not affected"
+                );
                 true
             }
             // The first attempt has already logged that a file cannot be read.
@@ -175,9 +177,15 @@ fn read(certificate: &Path, key: &Path) -> Result<ServerConfig, TlsError> {
         })?;
     let bytes = read_file("key", key)?;
     // The parser's error is not reported, because it could quote part of the key.
-    let key_of_pem = PrivateKeyDer::from_pem_slice(&bytes)
-        .map_err(|_error| malformed("key", key, "no private key could be parsed; the file must \
-             contain an unencrypted key in PEM format".to_owned()))?;
+    let key_of_pem = PrivateKeyDer::from_pem_slice(&bytes).map_err(|_error| {
+        malformed(
+            "key",
+            key,
+            "no private key could be parsed; the file must \
+             contain an unencrypted key in PEM format"
+                .to_owned(),
+        )
+    })?;
     let refused = |source| TlsError::Refused {
         certificate: certificate.to_owned(),
         key: key.to_owned(),

@@ -157,7 +157,8 @@ fn vacuum(row: &Row, usage: &Usage) -> Found {
     match (row.get("autovacuum"), row.get::<_, i32>("snapshot_age")) {
         (false, _) => (
             "autovacuum is off: the space of rows that oncue deletes is never reused, so the \
-             database keeps growing".to_owned(),
+             database keeps growing"
+                .to_owned(),
             Some("turn it on in postgresql.conf"),
         ),
         (true, age @ SNAPSHOT_AGE_MAX..) => (

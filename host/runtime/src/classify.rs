@@ -101,7 +101,8 @@ fn host_failure(error: &wasmtime::Error) -> Option<String> {
     }
     if error.is::<PoolConcurrencyLimitError>() {
         return Some(format!(
-            "the instance pool has no free slot: {}",
+            "the instance pool has no free slot, because too many WebAssembly instances are \
+             running at once ({})",
             error.root_cause()
         ));
     }
@@ -203,7 +204,9 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
                 trap.strip_prefix("wasm trap: ").unwrap_or(&trap)
             )
         }
-        (None, _) if text.contains(ENTER) => "was called again after it had trapped".to_owned(),
+        (None, _) if text.contains(ENTER) => "was called again after it had trapped, but a \
+             WebAssembly instance cannot be used after a trap"
+            .to_owned(),
         (None, _) => format!("was terminated by the sandbox: {text}"),
     }
 }

@@ -254,7 +254,8 @@ impl Sandbox {
         let components = self.0.pools.iter().map(load).collect::<Result<Vec<_>, _>>();
         let components = components.map_err(|error| {
             PluginError::Incompatible(format!(
-                "the compiled component is incompatible with this engine: {error:#}"
+                "the compiled component is incompatible with this host's version or settings of \
+                 the WebAssembly engine: {error:#}"
             ))
         })?;
         Loaded::new(&self.0.pools, &components)

@@ -83,7 +83,7 @@ impl Linked {
         let prepared = self.pre.component().initialize_copy_on_write_image();
         prepared.map_err(|error| {
             PluginError::Io(format!(
-                "the component's memory image cannot be created: {error:#}"
+                "the host cannot prepare the component's initial memory: {error:#}"
             ))
         })
     }

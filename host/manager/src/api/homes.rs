@@ -171,8 +171,13 @@ impl Homes<'_> {
                 ));
             }
             HomeAnswer::Fits(turn) | HomeAnswer::FitsSafely(turn) => turn,
-            _ => return Err("the other queue manager sent an unexpected response to the check \
-                 before the move; run the same version of oncue on both queue managers".to_owned()),
+            _ => {
+                return Err(
+                    "the other queue manager sent an unexpected response to the check \
+                 before the move; run the same version of oncue on both queue managers"
+                        .to_owned(),
+                );
+            }
         };
         let safeguards = precautions.safeguards;
         Ok(Agreement { turn, safeguards })

@@ -472,9 +472,10 @@ pub(super) fn check_takes(
 }
 
 fn unknown_message(queue: &QueueName, id: MessageId) -> ApiError {
-    let text =
-        format!("message {id} is not on queue \"{queue}\"; it was already consumed or moved to \
-             another queue, or it was never on this queue");
+    let text = format!(
+        "message {id} is not on queue \"{queue}\"; it was already consumed or moved to \
+             another queue, or it was never on this queue"
+    );
     ApiError::new(Code::UnknownMessage, text)
 }
 

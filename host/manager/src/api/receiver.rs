@@ -80,8 +80,10 @@ impl Receiver {
         }
         let queue_state = self.handle.queue_state(queue)?;
         if !queue_state.attributes.load().get {
-            let text = format!("get is disabled for queue \"{queue}\"; enable it by setting the \
-                 queue's attribute get=enabled");
+            let text = format!(
+                "get is disabled for queue \"{queue}\"; enable it by setting the \
+                 queue's attribute get=enabled"
+            );
             return Err(ApiError::new(Code::GetDisabled, text));
         }
         shared.queue_used(&queue_state);

@@ -50,7 +50,10 @@ pub fn replay(recording: Recording, host: Arc<dyn TaskHost>) -> Result<Replayed,
     // Closing the store breaks its reference cycle with the manager.
     manager.shared.store.close();
     ended?.map_err(|_lost| {
-        StartError("the replay has no result, because the sandbox ended the task without reporting \
-             an outcome".to_owned())
+        StartError(
+            "the replay has no result, because the sandbox ended the task without reporting \
+             an outcome"
+                .to_owned(),
+        )
     })
 }

@@ -254,8 +254,10 @@ impl Channel {
             .or(status.outage.as_ref().map(|it| it.since));
         let own = &shared.name;
         let unused = (self.name.as_str() == own).then(|| {
-            format!("the channel is not used, because its destination \"{own}\" is this queue \
-                 manager's own name; name a channel after the queue manager that it sends to")
+            format!(
+                "the channel is not used, because its destination \"{own}\" is this queue \
+                 manager's own name; name a channel after the queue manager that it sends to"
+            )
         });
         let hold = facts.hold.map(|hold| hold.to_string());
         let is_held = (depth > 0 && !status.may_send).then(|| {

@@ -122,8 +122,11 @@ impl ManagerState {
             } => (outcome.as_str(), detail.as_str()),
             Trouble::Rejected(why) => (Outcome::Rejected.as_str(), why.as_str()),
             Trouble::Nack(why) => (consumer, why.as_str()),
-            Trouble::LeaseExpired => (consumer, "the consumer's lease ended before the consumer \
-                 acknowledged or released the message"),
+            Trouble::LeaseExpired => (
+                consumer,
+                "the consumer's lease ended before the consumer \
+                 acknowledged or released the message",
+            ),
             Trouble::Deferred(_) | Trouble::Interrupted { .. } | Trouble::Released => return,
         };
         queue.note_failure();

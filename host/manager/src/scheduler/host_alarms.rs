@@ -158,8 +158,10 @@ fn namesakes(view: &HostsView) -> Option<String> {
     urls.retain(|_, urls| urls.len() > 1);
     listed(urls.iter().map(|(name, urls)| {
         let urls = urls.join(" and ");
-        format!("the hosts at {urls} share the name \"{name}\", but each host of a shared store \
-             needs its own name")
+        format!(
+            "the hosts at {urls} share the name \"{name}\", but each host of a shared store \
+             needs its own name"
+        )
     }))
 }
 

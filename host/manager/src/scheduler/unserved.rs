@@ -73,7 +73,8 @@ pub(super) fn explain_declared(catalog: &Catalog, entry: &QueueEntry, view: &mut
     for condition in view.conditions.iter_mut().filter(|it| !it.holds) {
         if matches!(condition.name.as_str(), "start-not-held" | "process-serves") {
             "no process is bound to this queue, because clients consume its \
-             messages".clone_into(&mut condition.value);
+             messages"
+                .clone_into(&mut condition.value);
         }
     }
 }

@@ -248,8 +248,10 @@ pub(crate) fn backtrace(end: &CallEnd) -> Option<String> {
 pub(crate) fn backed_out() -> CallEnd {
     CallEnd::Stopped {
         outcome: Outcome::BackedOut,
-        detail: "the handler backed out its unit of work, so its gets, puts and state changes were \
-             rolled back".to_owned(),
+        detail:
+            "the handler backed out its unit of work, so its gets, puts and state changes were \
+             rolled back"
+                .to_owned(),
         backtrace: None,
     }
 }

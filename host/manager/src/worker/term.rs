@@ -209,8 +209,11 @@ impl<'a> Term<'a> {
             }
             Ok(Response::NoSeat(why)) => return Err(why),
             Ok(Response::Joined { .. }) => {
-                return Err("the host sent an unexpected response to the worker's poll; run the \
-                     same version of oncue on both machines".to_owned());
+                return Err(
+                    "the host sent an unexpected response to the worker's poll; run the \
+                     same version of oncue on both machines"
+                        .to_owned(),
+                );
             }
             // The latest request carries the same bytes again.
             Err(_) if !is_latest => return Ok(()),

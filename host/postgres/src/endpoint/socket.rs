@@ -46,8 +46,10 @@ pub(super) async fn open(config: &Config) -> io::Result<(Socket, Peer)> {
         }
         _ => Vec::new(),
     };
-    let mut last = io::Error::other("the database server's host name does not resolve to any IP \
-         address");
+    let mut last = io::Error::other(
+        "the database server's host name does not resolve to any IP \
+         address",
+    );
     for peer in peers {
         match peer.connect(config).await {
             Ok(socket) => return Ok((socket, peer)),

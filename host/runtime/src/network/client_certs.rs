@@ -113,7 +113,11 @@ fn scope(entry: &Entry) -> Result<Scope, String> {
         );
     }
     if entry.origins.is_empty() && entry.socket_hosts.is_empty() {
-        return Err("the entry names no server; add origins or socket-hosts".to_owned());
+        return Err(
+            "the entry names no server to present the client certificate to; add origins or \
+             socket-hosts"
+                .to_owned(),
+        );
     }
     let process = |name: &String| {
         ProcessName::new(name).map_err(|error| format!("a process name {}", error.fact()))

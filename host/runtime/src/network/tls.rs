@@ -109,7 +109,10 @@ impl Tls {
                     return Err(io::Error::other(error));
                 };
                 if !std::mem::replace(&mut kept.has_warned, true) {
-                    tracing::warn!("handlers keep using the previous certificates: {error}");
+                    tracing::warn!(
+                        "the TLS certificates for handlers could not be reloaded, so \
+                         handlers keep using the previous certificates: {error}"
+                    );
                 }
                 kept.read_at = Instant::now();
                 Ok(Arc::clone(&kept.configs))

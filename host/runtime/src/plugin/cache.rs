@@ -106,7 +106,8 @@ impl Cache {
         let used = File::options().append(true).open(&path);
         if let Err(error) = used.and_then(|file| file.set_modified(now())) {
             warn!(
-                "\"{}\" in the compile cache cannot be marked as recently used ({error})",
+                "\"{}\" in the compile cache cannot be marked as recently used ({error}), so it \
+                 may be evicted early and compiled again",
                 path.display()
             );
         }
@@ -137,8 +138,8 @@ impl Cache {
             Err(error) => {
                 let folder = self.folder.display();
                 warn!(
-                    "the compile cache \"{folder}\" cannot be written ({error}); compiling \
-                    without it"
+                    "the compile cache \"{folder}\" cannot be written ({error}); compiling without \
+                     it, so the plugin must be compiled again after a restart"
                 );
                 self.output_outside()
             }
@@ -218,7 +219,8 @@ impl Cache {
         }
         if let Err(error) = replace(&Self::check_file(&path), check.as_str().as_bytes(), false) {
             warn!(
-                "\"{}\" will be rebuilt because its checksum cannot be written ({error})",
+                "the checksum of \"{}\" in the compile cache cannot be written ({error}), so the \
+                 file will be rebuilt when it is next needed",
                 path.display()
             );
         }

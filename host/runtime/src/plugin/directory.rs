@@ -181,7 +181,10 @@ impl CheckError {
         check: impl FnOnce() -> Result<T, Self>,
     ) -> Result<T, Self> {
         contain(check).unwrap_or_else(|_| {
-            let why = format!("\"{file}\": the host panicked while loading it; report this");
+            let why = format!(
+                "\"{file}\": the host panicked while loading it, which is a bug in \
+                 oncue; report this"
+            );
             Err(Self::Host(why))
         })
     }

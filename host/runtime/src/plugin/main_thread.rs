@@ -260,8 +260,8 @@ fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
         match serde_json::from_slice(&bytes) {
             Ok(pin) => drop(pins.insert(plugin, pin)),
             Err(error) => {
-                warn!(%plugin, %error, "a plugin's rollback or rollout record cannot be read \
-                    from the store")
+                warn!(%plugin, %error, "a plugin's rollback or rollout record cannot be read from \
+                     the store, so the stored record is ignored")
             }
         }
     }

@@ -86,8 +86,10 @@ impl Stream {
     pub fn accept(&mut self, segment: &Segment) -> Result<(), Violation> {
         let done = segment.received.saturating_sub(self.acknowledged);
         if done > self.backlog() as u64 || segment.offset > self.received {
-            return Err(Violation("protocol error between host and worker: data arrived out of \
-                 sequence"));
+            return Err(Violation(
+                "protocol error between host and worker: data arrived out of \
+                 sequence",
+            ));
         }
         consume(&mut self.outgoing, done as usize);
         self.acknowledged += done;
@@ -114,8 +116,10 @@ impl Stream {
         };
         let length = u32::from_be_bytes(*length);
         if u64::from(length) > max_bytes {
-            return Err(Violation("protocol error between host and worker: a frame exceeds the size \
-                 limit"));
+            return Err(Violation(
+                "protocol error between host and worker: a frame exceeds the size \
+                 limit",
+            ));
         }
         let Some(encoded) = rest.get(..length as usize) else {
             return Ok(None);

@@ -32,8 +32,10 @@ pub(super) enum Loss {
 impl Loss {
     fn cause(self) -> &'static str {
         match self {
-            Self::OverShare => "the private queues that were declared with the same token have \
-                 reached their combined size limit",
+            Self::OverShare => {
+                "the private queues that were declared with the same token have \
+                 reached their combined size limit"
+            }
             Self::StoreShare => "it has used up its share of the store",
             Self::NoExchange => "its dead-letter exchange does not exist",
             Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",

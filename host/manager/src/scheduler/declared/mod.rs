@@ -65,9 +65,10 @@ pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option
         ..Declaration::default()
     };
     let has_rules = *shared.queue_state(queue)?.declaration()? != plain;
-    has_rules
-        .then_some("a client declared the queue with options (such as exclusive, auto-delete or \
-             x-arguments) that cannot be transferred to another queue manager")
+    has_rules.then_some(
+        "a client declared the queue with options (such as exclusive, auto-delete or \
+             x-arguments) that cannot be transferred to another queue manager",
+    )
 }
 
 /// Returns a validation error if a definition gives a home to a queue that must stay here.

@@ -33,7 +33,8 @@ fn not_awaited<T>(call: SessionCall<'_>) -> Result<T, PortError> {
 fn mismatch<T>() -> Result<T, PortError> {
     Err(PortError::Cancelled(
         "the host sent an unexpected response to a call from this worker; run the same version of \
-         oncue on both machines [internal]".to_owned(),
+         oncue on both machines [internal]"
+            .to_owned(),
     ))
 }
 

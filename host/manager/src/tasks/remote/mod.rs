@@ -205,8 +205,10 @@ impl RemoteTask<'_> {
             }
             if self.step_timeout().is_zero() {
                 return self
-                    .evict("the worker did not end a handler call at its deadline, so the host \
-                         disconnected the worker")
+                    .evict(
+                        "the worker did not end a handler call at its deadline, so the host \
+                         disconnected the worker",
+                    )
                     .await;
             }
         }

@@ -55,7 +55,10 @@ async fn increment(
     delta: u64,
 ) -> DraftResult<u64> {
     let Ok(delta) = i64::try_from(delta) else {
-        return Ok((other("the delta exceeds the maximum of 2^63-1"),));
+        return Ok((other(
+            "the amount by which to increment the counter exceeds the maximum of \
+             2^63-1",
+        ),));
     };
     let again = Resource::new_borrow(bucket.rep());
     let after = match guest.increment(bucket, key.clone(), delta).await? {

@@ -191,7 +191,10 @@ fn is_online(guest: &Guest) -> bool {
         return false;
     };
     if session.is_replay() {
-        session.diverge("socket traffic, which is never recorded; a replay opens no socket");
+        session.diverge(
+            "the handler's socket traffic, because sockets are never recorded and a \
+             replay cannot open them",
+        );
     } else if network.forbids_sockets {
         session.refused("open a socket in a test");
     }
@@ -216,8 +219,9 @@ fn create_tcp(guest: &mut Guest, family: IpAddressFamily) -> Returned<Socket> {
         if !reserved.cover(open + 1) {
             // Other tasks hold the sockets, so this is no fault of the message.
             return Err(Stop::Host(format!(
-                "no socket is free (the limits are {MAX_PROCESS_SOCKETS} per process \
-                 definition and {MAX_HOST_SOCKETS} in total); lower max-tasks"
+                "no socket is free, because running tasks use all that are allowed (the limits are \
+                 {MAX_PROCESS_SOCKETS} per process definition and {MAX_HOST_SOCKETS} in total); \
+                 lower max-tasks"
             ))
             .into());
         }

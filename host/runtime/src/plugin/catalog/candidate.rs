@@ -292,7 +292,8 @@ impl Capacity {
         if attributes.fuel > total.fuel && attributes.must_fit_host() {
             let (asked, all) = (format_count(attributes.fuel), format_count(total.fuel));
             faults.push(format!(
-                "fuel is {asked} but the host has only {all} for all tasks"
+                "fuel is {asked} but the host has only {all} for all tasks together; lower the \
+                 attribute fuel"
             ));
         }
         if attributes.table_elements > *table_elements {

@@ -149,7 +149,10 @@ impl Catalog {
                  see its state"
             }
         };
-        let text = format!("plugin \"{plugin}\" has ended its rollout, but is not ready: {reason}");
+        let text = format!(
+            "plugin \"{plugin}\" has ended its rollout, but cannot handle messages, \
+             because it is not ready: {reason}"
+        );
         Err((Code::PluginRefused, text))
     }
 }
