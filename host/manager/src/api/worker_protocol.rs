@@ -123,10 +123,9 @@ impl Workers<'_> {
                 earlier.connection.release(why);
                 return Ok(Response::NoSeat(why.to_owned()));
             }
-            earlier.connection.release(
-                "the worker lost contact with the host and rejoined, which ended its \
-                     previous session",
-            );
+            earlier
+                .connection
+                .release("the worker lost contact with the host and rejoined");
         }
         if self.shared.phase() != Phase::Running {
             return Err(stopping());

@@ -140,8 +140,7 @@ impl Manager {
                 }
                 MoveStep::Cancel => HomeAnswer::Taken(row.last),
                 _ => HomeAnswer::Refused(
-                    "there is no record of this move, so the move cannot continue; cancel the move \
-                     at the source queue manager".to_owned(),
+                    "there is no record of this move; cancel the move at its source".to_owned(),
                 ),
             });
         };
