@@ -236,7 +236,7 @@ impl Consuming {
             return Err(Exception::new(ReplyCode::InternalError, detail));
         };
         let mut publication =
-            Publication::of(&delivery.message.header, &delivery.queue).without_bcc();
+            Publication::of(&delivery.message.header, &delivery.queue).for_consumer();
         if delivery.delivery_count > 0 {
             let count = FieldValue::Int(delivery.delivery_count.into());
             publication = publication.with_headers(&[("x-delivery-count", Some(count))]);

@@ -17,6 +17,6 @@ mod value;
 pub use cursor::Malformed;
 pub use mapping::{USER_ID, correlation_bytes, correlation_text, text_properties};
 pub use properties::Properties;
-pub use publication::{BCC, CC, MAX_ENCODED_PROPERTIES, Publication};
+pub use publication::{BCC, CC, IDEMPOTENCY_KEY, MAX_ENCODED_PROPERTIES, Publication};
 pub use table::{RawValue, TableRef};
 pub use value::{FieldTable, FieldValue};

@@ -24,6 +24,9 @@ pub const CC: &str = "CC";
 /// because its keys also route the message's dead letters.
 pub const BCC: &str = "BCC";
 
+/// The header that sets the idempotency key of a publish.
+pub const IDEMPOTENCY_KEY: &str = "oncue-idempotency-key";
+
 /// The ASCII characters that are escaped in the text form.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'"').add(b'\\');
 
@@ -168,7 +171,22 @@ impl Publication {
         })
     }
 
-    /// Returns the publication as a consumer may see it, without the header [`BCC`].
+    /// Returns the publication as it is delivered, without [`BCC`] and [`IDEMPOTENCY_KEY`].
+    ///
+    /// Consumers often retry a message by publishing it again with its headers, and then
+    /// acknowledge the original. With the original's key, the copy would be dropped as a duplicate.
+    #[must_use]
+    pub fn for_consumer(self) -> Self {
+        let is_hidden = |name: &[u8]| name == BCC.as_bytes() || name == IDEMPOTENCY_KEY.as_bytes();
+        let headers = self.properties().headers.unwrap_or_default();
+        let has_hidden = headers.entries().any(|(name, _)| is_hidden(name));
+        match has_hidden {
+            true => self.with_headers(&[(BCC, None), (IDEMPOTENCY_KEY, None)]),
+            false => self,
+        }
+    }
+
+    /// Returns the publication without the header [`BCC`].
     #[must_use]
     pub fn without_bcc(self) -> Self {
         match self.header(BCC) {

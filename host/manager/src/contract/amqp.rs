@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::amqp::names::MAX_AMQP_NAME;
-use oncue_core::amqp::{Properties, Publication, RawValue, correlation_bytes, correlation_text};
+use oncue_core::amqp::{
+    IDEMPOTENCY_KEY, Properties, Publication, RawValue, correlation_bytes, correlation_text,
+};
 use oncue_core::code::Code;
 use oncue_core::message::MAX_PRIORITY;
 use oncue_core::names::QueueName;
@@ -79,7 +81,7 @@ fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Re
     let text = || value.text().ok_or_else(|| invalid("a string"));
     match name {
         "oncue-group" => options.group = Some(text()?),
-        "oncue-idempotency-key" => options.idempotency_key = Some(text()?),
+        IDEMPOTENCY_KEY => options.idempotency_key = Some(text()?),
         "oncue-group-sequence" => {
             let number = value.text().and_then(|text| text.parse().ok());
             options.group_sequence = Some(number.ok_or_else(|| invalid("a 32-bit number"))?);

@@ -107,6 +107,14 @@ fn properties_and_special_headers_become_options() {
 }
 
 #[test]
+fn a_consumer_that_publishes_its_delivery_again_does_not_repeat_the_idempotency_key() {
+    let sent = with_headers(&[("a", "b".into()), ("oncue-idempotency-key", "k".into())]);
+    let delivered = sent.unwrap().amqp.unwrap().for_consumer();
+    assert_eq!(delivered.header("a"), Some("b".into()));
+    assert_eq!(options_of(delivered).unwrap().idempotency_key, None);
+}
+
+#[test]
 fn only_a_store_that_uses_amqp_gets_the_row_that_older_versions_refuse() {
     let is_marked_after = |act: &dyn Fn(&mut Rig)| {
         let mut rig = Rig::new();
