@@ -10,7 +10,8 @@ use super::port::{PutOptions, PutRequest};
 use super::put::{COPY_KEY_PREFIX, MAX_TEXT, valid_key};
 
 /// Returns a digest of the queue, body and content type, which a retried put must match. Properties
-/// are excluded because clients add new timestamps and trace ids on each attempt.
+/// are excluded because clients add new timestamps and trace ids on each attempt. For an exchange's
+/// copy, the digest also covers the routing key, which is often all that tells two events apart.
 #[must_use]
 pub fn body_digest(request: &PutRequest) -> [u8; 32] {
     let mut digest = Sha256::new();
@@ -27,6 +28,12 @@ pub fn body_digest(request: &PutRequest) -> [u8; 32] {
         // The length prefix keeps the boundaries between the parts unambiguous.
         digest.update((part.len() as u64).to_le_bytes());
         digest.update(part);
+    }
+    if let Some(publication) = &request.options.amqp
+        && let Some(key) = &request.options.idempotency_key
+        && key.starts_with(COPY_KEY_PREFIX)
+    {
+        digest.update(publication.routing_key().as_bytes());
     }
     digest.finalize().into()
 }

@@ -237,6 +237,10 @@ fn the_idempotency_key_of_a_publish_is_scoped_to_its_exchange() {
     assert_eq!(rig.bodies("q"), ["direct", "a", "a"]);
     let error = publish(rig, keyed("amq.topic", "b")).expect_err("a reused key");
     assert_eq!(error.code, Code::DuplicateKey);
+    let mut other_event = keyed("amq.topic", "a");
+    other_event.key = "other".to_owned();
+    let error = publish(rig, other_event).expect_err("another routing key");
+    assert_eq!(error.code, Code::DuplicateKey);
 }
 
 #[test]
