@@ -48,6 +48,8 @@ pub(super) fn conflicting_url(config: &Config, is_local: bool, effect: Effect) -
         (_, Origin::Default) => !is_local || effect == Effect::Removes,
         // A settings file describes this machine's host, possibly by its public name.
         (Origin::File(_), _) => false,
+        // So does the environment of a container or a service.
+        (Origin::Environment(_), Origin::Environment(_)) if effect == Effect::Keeps => false,
         _ => !is_local,
     };
     is_ambiguous.then_some(url)
