@@ -280,8 +280,10 @@ fn parse_cron(text: &str) -> Result<Cron, String> {
 
 fn parse_with(text: &str, days: Days) -> Result<Cron, String> {
     let refused = |_said| fault(text);
+    // The parser reads SUN at the end of a range as 7, which would turn SUN-SUN into every day.
+    let text = text.to_ascii_uppercase().replace("SUN-SUN", "0-0");
     let cron = parser(Year::Disallowed, days)
-        .parse(text)
+        .parse(&text)
         .map_err(refused)?;
     let seconds = match text.split_whitespace().count() {
         // A nickname, such as @daily.

@@ -48,6 +48,15 @@ fn an_expression_is_read_in_the_clock_of_its_zone() {
 }
 
 #[test]
+fn a_range_from_sunday_to_sunday_is_one_day() {
+    check(
+        "0 0 * * sun-sun",
+        "2027-02-01T00:00:00Z",
+        &["2027-02-07T00:00:00+00:00", "2027-02-14T00:00:00+00:00"],
+    );
+}
+
+#[test]
 fn the_night_that_the_clock_is_turned_forward() {
     // From 02:00 to 03:00 on 29 March 2026: a fixed time falls on the end of the gap.
     check(
