@@ -256,10 +256,16 @@ impl Tokens {
     /// Reads a tokens file, or returns `None` if it does not exist.
     ///
     /// # Errors
-    /// Fails if the file is unreadable, writable by other users, or malformed.
+    /// Fails if the file is unreadable, a broken link, writable by other users, or malformed.
     pub fn read(path: &Path) -> Result<Option<Self>, TokensError> {
         let failed = |source| TokensError::io(path, "read", source);
         let file = match std::fs::File::open(path) {
+            // A link into a volume that is not mounted must not turn authentication off.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && path.is_symlink() => {
+                return Err(failed(io::Error::other(
+                    "it is a symbolic link to a missing file; restore that file or remove the link",
+                )));
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(failed)?,
         };

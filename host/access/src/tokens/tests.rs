@@ -44,6 +44,14 @@ fn a_token_comes_back_by_its_hash_and_is_not_in_the_file() {
 }
 
 #[test]
+fn a_broken_link_is_not_taken_for_a_host_without_tokens() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = Tokens::path(folder.path());
+    std::os::unix::fs::symlink(folder.path().join("missing"), &path).expect("linked");
+    assert!(matches!(Tokens::read(&path), Err(TokensError::Io { .. })));
+}
+
+#[test]
 fn names_are_taken_once_and_revoked_by_name() {
     let folder = tempfile::tempdir().expect("a directory");
     let path = Tokens::path(folder.path());
