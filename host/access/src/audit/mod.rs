@@ -94,6 +94,22 @@ impl Open {
         }
     }
 
+    /// Logs a warning and corrects the length if another program has truncated the file.
+    fn check_truncation(&mut self, path: &Path) {
+        let length = self.file.metadata().map_or(self.length, |meta| meta.len());
+        if length < self.length {
+            tracing::warn!(
+                "audit file \"{path}\" was truncated from {before} to {length} bytes while in use, \
+                 so entries are missing from it; the host rotates this file itself, so exclude it \
+                 from tools such as logrotate",
+                path = path.display(),
+                before = self.length
+            );
+            self.length = length;
+            self.may_be_torn = true;
+        }
+    }
+
     /// Terminates a partial last line, which would otherwise make the next entry unreadable too.
     fn end_partial_line(&mut self) -> io::Result<()> {
         self.length = self.file.metadata()?.len();
@@ -164,6 +180,7 @@ impl Audit {
         if open.is_displaced(&path) {
             *open = reopen(&self.0.directory, &path)?;
         }
+        open.check_truncation(&path);
         let length = line.len() as u64;
         if open.length > 0 && open.length + length > self.0.file_bytes {
             // Later syncs reach only the new file.
@@ -261,8 +278,8 @@ fn path_of(directory: &Path, number: usize) -> PathBuf {
     }
 }
 
-/// Rotates the audit files and opens a new current file. The two oldest files are merged into one
-/// of at most `file_bytes`.
+/// Rotates the audit files and opens a new current file. If all numbers are in use, the two oldest
+/// files are merged into one of at most `file_bytes`.
 fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
     let current = path_of(directory, 0);
     // An earlier rotation renamed the files but could not create the new one, for example for lack
@@ -270,8 +287,13 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
     if !current.try_exists()? {
         return open(&current);
     }
+    // Only the files before the first unused number move. Otherwise a rotation that keeps failing,
+    // for example on an append-only current file, would drop one old file at every attempt.
+    let unused = (1..FILES).find(|number| !path_of(directory, *number).exists());
     let [oldest, newer] = [FILES - 1, FILES - 2].map(|number| path_of(directory, number));
-    if let Err(error) = retention::merge(&oldest, &newer, file_bytes) {
+    if unused.is_none()
+        && let Err(error) = retention::merge(&oldest, &newer, file_bytes)
+    {
         // On a full disk, dropping the file is what makes room for new entries.
         let oldest = oldest.display();
         tracing::error!(
@@ -279,7 +301,7 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
              all its entries are dropped: {error}"
         );
     }
-    for number in (0..FILES - 1).rev() {
+    for number in (0..unused.unwrap_or(FILES - 1)).rev() {
         let moved = std::fs::rename(path_of(directory, number), path_of(directory, number + 1));
         match moved {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -305,6 +305,33 @@ fn an_interrupted_rotation_does_not_shift_the_files_again() {
 }
 
 #[test]
+fn a_rotation_that_could_not_rename_the_current_file_drops_nothing_when_repeated() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = |number| path_of(folder.path(), number);
+    // The failed attempt has moved every rotated file, which left number 1 unused.
+    for number in (0..FILES).filter(|number| *number != 1) {
+        std::fs::write(path(number), format!("{number}\n")).expect("written");
+    }
+    rotate(folder.path(), 2).expect("rotated");
+    let text = |number| std::fs::read_to_string(path(number)).expect("readable");
+    assert_eq!(text(1), "0\n");
+    for number in 2..FILES {
+        assert_eq!(text(number), format!("{number}\n"));
+    }
+}
+
+#[test]
+fn an_entry_is_readable_after_the_file_was_truncated() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let audit = Audit::with(folder.path().to_owned(), 1 << 20).expect("opened");
+    audit.note(&entry(1));
+    std::fs::write(folder.path().join(FILE), "{\"time\":").expect("written");
+    audit.note(&entry(2));
+    let page = read(audit.directory(), &query(9)).expect("readable");
+    assert_eq!(objects(&page), ["q-2"]);
+}
+
+#[test]
 fn entries_are_readable_after_the_file_was_replaced_or_deleted() {
     let folder = tempfile::tempdir().expect("a directory");
     let audit = Audit::with(folder.path().join("a"), 1 << 20).expect("opened");
