@@ -140,3 +140,22 @@ fn a_comment_after_a_semicolon_takes_the_rest_of_its_line() {
     let (code, said) = mqsc(&home.start(), script);
     assert!(code == 0 && said.contains("2 commands done"), "{said}");
 }
+
+#[test]
+fn a_dry_run_refuses_the_deletions_that_the_real_run_refuses() {
+    let home = Dirs::new();
+    let host = home.start();
+    assert_eq!(mqsc(&host, "DEF QL(A)").0, 0);
+    assert_eq!(oncue(&host, &["put", "A", "payment"]).0, 0);
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let script = "DELETE QL(A)\nDELETE QL('oncue.dead-letter')\nDELETE QL(A) PURGE\n\
+                  DEF QL(A)\nDELETE QL(A)\nDEF QL(B)\nDELETE QL(B)\n";
+    std::fs::write(&file, script).expect("the script is written");
+    let path = file.path().to_str().expect("a UTF-8 path");
+    let arguments = ["mqsc", "-f", path, "--dry-run"];
+    for arguments in [&arguments[..], &arguments[..3]] {
+        let (code, out, talk) = oncue(&host, arguments);
+        assert_eq!(code, 4, "{out}{talk}");
+        assert!(talk.contains("5 commands done, 2 refused"), "{out}{talk}");
+    }
+}

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oncue_api_types::client::QueueView;
 use oncue_core::definition::{ChannelPatch, DatabasePatch, Fault, ProcessPatch, QueuePatch};
+use oncue_core::names::RESERVED_PREFIX;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
@@ -24,6 +26,8 @@ pub(super) struct Executor<'a> {
     /// The objects that earlier commands of a dry run would have created (`true`) or deleted
     /// (`false`).
     made: BTreeMap<(ObjectKind, String), bool>,
+    /// The queues whose messages earlier commands of a dry run would have removed.
+    purged: BTreeSet<String>,
     /// The kind and name of each object that the script has defined or altered.
     changed: BTreeSet<(String, String)>,
 }
@@ -82,6 +86,7 @@ impl<'a> Executor<'a> {
             context,
             dry_run,
             made: BTreeMap::new(),
+            purged: BTreeSet::new(),
             changed: BTreeSet::new(),
         }
     }
@@ -232,6 +237,9 @@ impl<'a> Executor<'a> {
             return Ok(report(format!("{whom} does not exist"), true));
         }
         if self.dry_run {
+            if what == ObjectKind::Queue {
+                self.rehearse_deletion(&command.name, translated.purge)?;
+            }
             self.made.insert((what, command.name.clone()), false);
             return Ok(report(format!("{whom} would be deleted"), false));
         }
@@ -243,6 +251,31 @@ impl<'a> Executor<'a> {
             self.context.client.send(request)?;
         }
         Ok(report(format!("{whom} is deleted"), false))
+    }
+
+    /// Fails if the host would refuse to delete queue `name` because it is reserved or not empty.
+    fn rehearse_deletion(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
+        if name.starts_with(RESERVED_PREFIX) {
+            let fact = format!("queue \"{name}\" is reserved for the queue manager");
+            return Err(Failure::new(Exit::Refused, fact));
+        }
+        if purge {
+            self.purged.insert(name.to_owned());
+        }
+        if self.purged.contains(name) {
+            return Ok(());
+        }
+        let depth = match self.context.client.read(Request::get(&["queues", name])) {
+            Ok(QueueView { depth, .. }) => depth,
+            // An earlier command of the dry run would have created the queue.
+            Err(failure) if failure.exit == Exit::NotFound => 0,
+            Err(failure) => return Err(failure),
+        };
+        if depth > 0 {
+            let fact = format!("queue \"{name}\" is not empty; clear it first, or add PURGE");
+            return Err(Failure::new(Exit::Refused, fact));
+        }
+        Ok(())
     }
 
     /// Looks up a definition on the host. There are three results:

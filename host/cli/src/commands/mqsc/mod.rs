@@ -155,6 +155,12 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
         }
     }
     executor.warn();
+    if args.dry_run {
+        context.screen.say(
+            "a dry run does not check rights or conflicts between definitions, so the host may \
+             still refuse a command",
+        );
+    }
     let (done, refused) = (tally.done, tally.refused);
     if context.screen.is_json() {
         context.screen.json(&json!({
