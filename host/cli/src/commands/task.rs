@@ -27,7 +27,7 @@ pub(super) fn list(context: &Context, args: &TasksArgs) -> Result<(), Failure> {
     let none = if filtered || args.failed {
         "no matching task is recorded"
     } else {
-        "no task has run yet"
+        "no task that you may see is recorded"
     };
     context.show(request, |tasks: Vec<_>| {
         context.screen.table(&table(&tasks), none)
