@@ -114,9 +114,9 @@ fn ids_of_ended(records: &[Record]) -> HashSet<u64> {
 
 fn nothing(args: &LogsArgs) -> &'static str {
     if args.queue.is_some() || args.plugin.is_some() || args.failed {
-        "no matching task has written any log output"
+        "none of the recently finished tasks that match has written log output"
     } else {
-        "no task has written any log output yet"
+        "none of the recently finished tasks has written log output"
     }
 }
 
