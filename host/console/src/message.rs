@@ -183,8 +183,8 @@ pub(super) async fn show(
     let now = viewer.now();
     let row = MessageRow::of(&browsed, now);
     let mut fields = fields(&browsed.message, now);
-    let contents = viewer.messages().contents();
-    if let Some(error) = contents.last_error(&browsed.message, browsed.state) {
+    let messages = viewer.messages();
+    if let Some(error) = messages.last_error(&browsed.message, browsed.state, false) {
         let (reason, ago) = (error.reason, ago(error.time, now));
         let text = format!("{reason}, {ago} ago: {}", error.words);
         fields.push(("Last error", format::plain(&text)));

@@ -59,9 +59,10 @@ pub(crate) async fn one(
     asked: &HeaderMap,
 ) -> RouteResult<Response> {
     if wants_json(asked) {
-        let error = context
-            .state
-            .and_then(|state| session.messages().contents().last_error(message, state));
+        let error = context.state.and_then(|state| {
+            let is_forwarded = crate::homes::is_forwarded(asked);
+            session.messages().last_error(message, state, is_forwarded)
+        });
         return JsonAnswer::new(Shape::Object, [(message, context)])
             .with_last_error(error)
             .respond(session)

@@ -13,7 +13,7 @@ use oncue_core::redact::{self, HIDDEN};
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::channel::ChannelView;
 use oncue_manager::contract::error::{Advice, ApiError, Suggestion};
-use oncue_manager::contract::failures::FailuresView;
+use oncue_manager::contract::failures::{FailuresView, LastFailure};
 use oncue_manager::contract::status::{
     DeadLettersView, Explanation, HostEvent, ProcessView, QueueView, StatusView,
 };
@@ -159,6 +159,15 @@ pub(crate) fn reveal_cause(identity: &Identity, failures: Option<&mut FailuresVi
     {
         handler_text(identity, last.cause.insert(last.words.clone()));
     }
+}
+
+/// Redacts the error of a message's last attempt. `names_no_other` is set for a request that
+/// another queue manager forwarded, because the rights of that manager's client are unknown here.
+pub(crate) fn last_error(identity: &Identity, error: &mut LastFailure, names_no_other: bool) {
+    if names_no_other {
+        error.words = redact::queues(&error.words, |queue| *queue == error.queue);
+    }
+    handler_text(identity, &mut error.words);
 }
 
 /// Redacts an explanation. The last failure's error message is included only if the identity may

@@ -297,10 +297,12 @@ async fn browse_messages(
     let reads_bodies = preview || search.text.is_some();
     let (reader, name) = (session.clone(), queue.clone());
     let encode = move |page: SearchPage| {
-        let contents = reader.messages().contents();
+        let is_forwarded = crate::homes::is_forwarded(&headers);
         let messages = page.messages.into_iter().map(|(mut browsed, preview)| {
             crate::homes::name_reply_for(&reader, &headers, &mut browsed.message.header);
-            let error = contents.last_error(&browsed.message, browsed.state);
+            let error = reader
+                .messages()
+                .last_error(&browsed.message, browsed.state, is_forwarded);
             listed(&name, &browsed, preview).with_last_error(error)
         });
         let page = PageJson {

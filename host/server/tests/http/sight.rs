@@ -89,6 +89,36 @@ async fn words_of_handlers_are_for_those_who_may_browse_on_every_page_and_route(
 }
 
 #[tokio::test]
+async fn a_last_error_names_no_queue_that_its_reader_does_not_see() {
+    let tokens = [("reader", Role::Application, grants(&[], &[], &["a"]))];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    let (server, list) = (&guarded.server, "/v1/queues/a/messages");
+    guarded.call(&admin, "POST", list).await.is(201);
+    let got = guarded.call(&admin, "POST", "/v1/queues/a/get").await;
+    let got = got.is(200);
+    let (id, lease) = (got.header("oncue-id"), got.header("oncue-lease"));
+    let nack = format!("/v1/leases/{lease}/nack?reason=queue%20%22payroll%22&delay=1h");
+    guarded.call(&admin, "POST", &nack).await.is(204);
+    let shown = async |token: &str, path: &str, is_forwarded: bool| {
+        let bearer = format!("Bearer {token}");
+        let mut headers = vec![("authorization", bearer.as_str())];
+        headers.push(("accept", "application/json"));
+        headers.extend(is_forwarded.then_some(("x-oncue-via", "paris")));
+        let answered = server.call("GET", path, &headers, "").await;
+        String::from_utf8_lossy(&answered.is(200).body).into_owned()
+    };
+    let (one, page) = (format!("{list}/{id}"), format!("/queues/a/messages/{id}"));
+    for path in [list, one.as_str(), page.as_str()] {
+        assert!(shown(&admin, path, false).await.contains("payroll"));
+        let text = shown(&made[0], path, false).await;
+        assert!(text.contains("(hidden)") && !text.contains("payroll"));
+    }
+    for path in [list, one.as_str()] {
+        assert!(!shown(&admin, path, true).await.contains("payroll"));
+    }
+}
+
+#[tokio::test]
 async fn a_grant_of_all_queues_opens_no_page_on_the_managers_own() {
     let all = Grants {
         put: patterns(&["*"]),

@@ -20,12 +20,13 @@ use oncue_manager::contract::port::PutRequest;
 use super::facet::facet;
 use crate::error::{Result, internal};
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
 
 facet!(Messages, messages, "messages");
 
-/// Reads the body and last error of a message that another operation returned. It checks no rights,
-/// because that operation was already authorised.
+/// Reads the body of a message that another operation returned. It checks no rights, because that
+/// operation was already authorised.
 #[derive(Clone)]
 pub struct Contents(Handle);
 
@@ -38,11 +39,6 @@ impl Contents {
     /// Reads a part of a body. It may block.
     pub fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes> {
         self.0.messages().read_body(body, offset, length)
-    }
-
-    /// Returns the error of a message's last failed attempt, if the message is waiting for a retry.
-    pub fn last_error(&self, message: &Message, state: MessageState) -> Option<LastFailure> {
-        self.0.messages().last_error(message, state)
     }
 }
 
@@ -299,6 +295,20 @@ impl Messages<'_> {
             .messages()
             .resend(queue, &original, copy, action, self.putter());
         Ok((to, answer.await?))
+    }
+
+    /// Returns the error of the last failed attempt on a message that the caller has browsed. The
+    /// names of queues that the caller may not see are hidden. If `names_no_other` is set, the
+    /// names of all other queues are hidden.
+    pub fn last_error(
+        self,
+        message: &Message,
+        state: MessageState,
+        names_no_other: bool,
+    ) -> Option<LastFailure> {
+        let mut error = self.handle().messages().last_error(message, state)?;
+        redaction::last_error(self.identity(), &mut error, names_no_other);
+        Some(error)
     }
 
     /// Returns a reader for the messages that other operations have returned.
