@@ -220,6 +220,12 @@ fn warnings(status: &StatusView) -> Vec<Warning> {
             true,
             "This host no longer owns the store. Another host will take over.",
         ),
+        "missing" => warn(
+            true,
+            "The store's directory or its files were deleted, moved or replaced, so puts fail. \
+             Put them back or restore a backup, then restart the host.",
+        ),
+        "closed" => warn(true, "The store is closed, so puts fail."),
         other => warn(
             true,
             &format!(

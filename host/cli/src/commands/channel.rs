@@ -255,8 +255,9 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let view = fetch(context, name)?;
     if view.state != "stopped" {
         let message = format!(
-            "{channel_status}; only a stopped channel can be reset, so run \"oncue channel \
-             stop\" first",
+            "{channel_status}; only a stopped channel can be reset. This channel needs no \
+             reset unless you want to remove an unconfirmed batch; in that case, run \
+             \"oncue channel stop\" first",
             channel_status = headline(&view)
         );
         return Err(Failure::coded(Code::ChannelNotStopped, message));

@@ -131,7 +131,7 @@ fn say_where(context: &Context, args: &CreateArgs, path: &Path) {
 fn warn(context: &Context, role: Role) {
     let screen = &context.screen;
     screen.say(&format!(
-        "this is the only token, and creating it turns authentication on. Within a second, a host \
+        "this is the only token, and authentication is now required. Within a second, a host \
          that uses this data directory refuses every request without a token. Commands read the \
          token from {TOKEN_VARIABLE} or --token-file, the console asks for it at /login, and \
          programs send the header \"authorization: Bearer TOKEN\". Create a separate token for \

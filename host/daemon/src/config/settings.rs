@@ -239,7 +239,7 @@ pub const SETTINGS: &[Setting] = &[
         "store-log",
         "128 MiB",
         SettingKind::Size,
-        "The size limit of the store's commit log, which is kept in memory and replayed at startup \
+        "The size limit of recent commits, which are kept in memory and replayed at startup \
          (64 KiB to 4 GiB).",
     ),
     setting(

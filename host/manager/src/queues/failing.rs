@@ -125,7 +125,7 @@ impl ManagerState {
             Trouble::LeaseExpired => (
                 consumer,
                 "the consumer's lease ended before the consumer \
-                 acknowledged or released the message",
+                 acknowledged or returned the message",
             ),
             Trouble::Deferred(_) | Trouble::Interrupted { .. } | Trouble::Released => return,
         };

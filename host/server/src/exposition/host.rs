@@ -212,8 +212,8 @@ impl HostPage {
             reason";
         let held = ALL_NAMES.map(|name| (name, state.held.get(name).copied().unwrap_or(0)));
         page.gauges("oncue_queues_held", help, "reason", held)?;
-        let help = "Number of queues whose trigger has fired and for which the host is still \
-            trying to start a task";
+        let help = "Number of queues whose fired trigger has not been fully processed. This is \
+            normally 0, even while task starts are blocked (see oncue_queues_held)";
         page.gauge("oncue_triggers_pending", help, state.pending)?;
         let help = "Number of messages that are counted when trigger conditions are checked";
         page.gauge("oncue_trigger_messages_counted", help, state.counted)?;

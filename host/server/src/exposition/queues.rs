@@ -181,8 +181,8 @@ impl QueuesPage {
             ),
             (
                 "trigger_pending",
-                "1 while the queue's trigger has fired and the host is still trying to start a \
-                 task",
+                "1 if the queue's fired trigger has not been fully processed. This is normally \
+                 0, even while task starts are blocked",
                 |q| u64::from(q.pending),
             ),
             ("tasks", "Running tasks", |q| u64::from(q.running)),

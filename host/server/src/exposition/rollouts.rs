@@ -14,7 +14,7 @@ type Counter = (&'static str, &'static str, fn(&VersionView) -> f64);
 const COUNTERS: [Counter; 4] = [
     (
         "oncue_rollout_calls",
-        "Handler calls made by each plugin version during a rollout",
+        "Handler calls of each plugin version for its own share of the messages in a rollout",
         |version| (version.handled + version.failed) as f64,
     ),
     (

@@ -151,8 +151,8 @@ impl Store for EmbeddedStore {
         match first {
             Ok(first) => first.map(|(time, _, _)| Timestamp(time)),
             Err(error) => {
-                tracing::warn!(%error, "could not read when the next delayed message is due, so \
-                    delayed messages may be delivered late");
+                tracing::warn!(%error, "could not read when the next delay, lease or time to live \
+                    ends, so messages may be delivered or expired late");
                 None
             }
         }

@@ -69,7 +69,8 @@ fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
             "the backup has the definition of {databases} but no database contents. A restore can \
              bring back messages whose database transactions were already committed. The host \
              skips such a message while the database's inbox table (its list of handled messages) \
-             still lists it; once inbox-retention has passed, the transaction is repeated. A \
+             still lists it. If the message is older than inbox-retention and is not listed, the \
+             host holds its queue until you set the database's attribute accept-restore. A \
              message that an application puts again is handled as a new message",
             databases = number_of(reader.databases(), "database")
         ));

@@ -118,8 +118,8 @@ impl TimeNote {
             let seconds = steady.since(self.steady) / 1_000;
             tracing::info!(
                 seconds,
-                "the time for which this host was down is estimated from the system clock; delays, \
-                 leases and expiries advance by that time"
+                "the time for which this host was down is estimated from the system clock; that \
+                 time counts as elapsed for message delays, leases and expiry"
             );
         }
         steady
