@@ -36,6 +36,10 @@ pub(crate) struct ArchivedVersion {
     /// The text of the manifest embedded in the component, if any.
     #[serde(default)]
     pub(crate) embedded: Option<String>,
+    /// Whether a rollback withdrew this version. It runs again only if it is deployed again, and
+    /// stays in the archive so that its failures can be replayed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) rolled_back: bool,
 }
 
 /// A version pin, which keeps an older, archived plugin version running in place of the version in
@@ -394,6 +398,7 @@ mod tests {
             file: "orders.wasm".to_owned(),
             manifest: Some("[process]\n".to_owned()),
             embedded: None,
+            rolled_back: false,
         };
         let pin = Pin {
             component: Digest::of(b"one"),

@@ -84,6 +84,7 @@ pub(super) fn put_first(record: &mut Record, wanted: &Candidate, component: Dige
         file: wanted.file.clone(),
         manifest: wanted.manifest_text.clone(),
         embedded: wanted.embedded_text.clone(),
+        rolled_back: false,
     };
     let versions = &mut record.versions;
     versions.retain(|kept| kept.component != version.component);
@@ -179,6 +180,7 @@ impl PluginEntry {
             .record
             .versions
             .iter()
+            .filter(|version| !version.rolled_back || Some(&version.component) == serving)
             .map(|version| &version.component);
         let digests: Vec<&Digest> = match serving {
             Some(serving) if self.is_pinned() => versions

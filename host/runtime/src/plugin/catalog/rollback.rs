@@ -142,7 +142,8 @@ impl PluginEntry {
     }
 
     /// Ends a rollback or rollout, and records the version that it kept running as the newest in
-    /// the plugin's history.
+    /// the plugin's history. The versions that were newer are marked as rolled back, because they
+    /// now come after it and would otherwise count as older versions.
     fn unpin(&mut self) {
         let Some(pin) = self.record.pin.take() else {
             return;
@@ -155,7 +156,11 @@ impl PluginEntry {
             .iter()
             .position(|kept| kept.component == pin.component)
         {
-            let version = versions.remove(at);
+            for newer in versions.iter_mut().take(at) {
+                newer.rolled_back = true;
+            }
+            let mut version = versions.remove(at);
+            version.rolled_back = false;
             versions.insert(0, version);
         }
     }

@@ -251,7 +251,8 @@ impl PluginEntry {
         let pin = self.record.pin.as_ref();
         let versions = self.record.versions.iter();
         let is_rolled_back = |kept: &Digest| pin.is_some_and(|pin| pin.component != *kept);
-        for version in versions.skip_while(|version| is_rolled_back(&version.component)) {
+        let versions = versions.skip_while(|version| is_rolled_back(&version.component));
+        for version in versions.filter(|version| !version.rolled_back) {
             let kept = Candidate::kept(plugin, version);
             let (Ok(definitions), Some(component)) = (&kept.definitions, kept.digest()) else {
                 continue;

@@ -123,6 +123,32 @@ fn a_rollback_holds_until_the_file_changes() {
 }
 
 #[test]
+fn a_later_rollback_skips_a_version_that_was_rolled_back() {
+    let roll_back = |host: &mut Host, expected: &str| {
+        let actions = host.catalog.rollback(&name("orders"), 1);
+        host.perform(actions);
+        host.turn();
+        host.work(&[]);
+        host.check("orders", expected);
+    };
+    let mut host = with_versions(&["one", "two", "three"]);
+    roll_back(&mut host, "ready two");
+    host.files(&[("orders.wasm", "four")]);
+    host.work(&[]);
+    assert_eq!(previous(&host), digests(&["two", "one"]));
+    assert!(host.catalog.components().contains(&Digest::of(b"three")));
+    roll_back(&mut host, "ready two");
+    roll_back(&mut host, "ready one");
+
+    // Deploying the version again makes it a good version again.
+    for text in ["three", "five"] {
+        host.files(&[("orders.wasm", text)]);
+        host.work(&[]);
+    }
+    roll_back(&mut host, "ready three");
+}
+
+#[test]
 fn a_rollback_that_cannot_be_served_is_refused_and_changes_nothing() {
     let mut host = with_versions(&["bad one", "two"]);
     host.refusals
