@@ -189,7 +189,19 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     }
     waited(&["plugins"])?;
     let all = context.client.list("plugins", &[], None)?;
-    let PluginsPage { plugins, .. } = decode(&all)?;
+    let PluginsPage {
+        plugins, ignored, ..
+    } = decode(&all)?;
+    for it in &ignored {
+        let warning = format!("warning: \"{}\" is ignored: {}", it.file, it.reason);
+        context.screen.say(&warning);
+    }
+    for it in plugins.iter().filter(|it| has_fact(it, PINNED)) {
+        context.screen.say(&format!(
+            "warning: plugin \"{}\" is pinned by a rollback, so its file is not live",
+            it.name
+        ));
+    }
     require_ready(&plugins)?;
     workers::await_loading(context, None, end)?;
     let count = number_of(plugins.len() as u64, "plugin");
