@@ -465,3 +465,28 @@ fn a_repair_addressed_to_a_url_is_refused() {
     let (code, _, err) = run(&home, &["repair", "--accept-loss"], &[("ONCUE_URL", &url)]);
     assert!(code == 2 && err.contains("ONCUE_URL"), "{err}");
 }
+
+#[test]
+fn a_token_command_warns_before_it_replaces_a_linked_tokens_file() {
+    let home = Dirs::new();
+    let data = home.data().display().to_string();
+    let create = |name: &str| {
+        let words = [
+            "token",
+            "create",
+            name,
+            "--role",
+            "admin",
+            "--data-dir",
+            &data,
+        ];
+        let (code, _, err) = run(&home, &words, &[]);
+        assert_eq!(code, 0, "{err}");
+        err.contains("symbolic link")
+    };
+    assert!(!create("first"));
+    let (file, target) = (home.data().join("tokens.toml"), home.data().join("kept"));
+    std::fs::rename(&file, &target).unwrap();
+    std::os::unix::fs::symlink(&target, &file).unwrap();
+    assert!(create("second"));
+}
