@@ -115,16 +115,19 @@ pub(crate) fn hash_of(token: &str) -> Hash {
 }
 
 /// A token's entry in the tokens file.
+///
+/// The field order matters, because a file that is truncated between two lines is still valid TOML.
+/// A restriction is written before whatever it restricts, so truncation never widens a token.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct TokenEntry {
     name: String,
     role: Role,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires: Option<u64>,
     hash: String,
     /// The creation time, in milliseconds since the Unix epoch.
     created: u64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    expires: Option<u64>,
     #[serde(default, skip_serializing_if = "GrantsEntry::is_empty")]
     grants: GrantsEntry,
 }
@@ -132,6 +135,9 @@ struct TokenEntry {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct GrantsEntry {
+    /// Comes first because it restricts `transfer`; see [`TokenEntry`].
+    #[serde(rename = "sends-as", skip_serializing_if = "Option::is_none")]
+    sends_as: Option<ManagerName>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     put: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -156,8 +162,6 @@ struct GrantsEntry {
     define_exchange: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     secrets: Vec<String>,
-    #[serde(rename = "sends-as", skip_serializing_if = "Option::is_none")]
-    sends_as: Option<ManagerName>,
 }
 
 impl GrantsEntry {

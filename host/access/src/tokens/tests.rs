@@ -126,3 +126,23 @@ fn names_of_the_host_are_refused_for_new_tokens_and_kept_for_old_ones() {
     std::fs::write(&path, text.replace("hostel", "host")).expect("written");
     assert_eq!(revoke(&path, "host").expect("revoked"), 0);
 }
+
+#[test]
+fn a_truncated_file_never_widens_a_token() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = Tokens::path(folder.path());
+    let mut link = new("link", Role::Application);
+    link.identity.grants.transfer = vec![Pattern::new("orders").expect("a pattern")];
+    link.identity.grants.sends_as = Some(ManagerName::new("paris").expect("a name"));
+    create(&path, link).expect("created");
+    let text = std::fs::read_to_string(&path).expect("the file");
+    assert_eq!(Tokens::parse(&text).expect("valid").all().len(), 1);
+    for length in 0..text.len() {
+        let cut = &text[..length];
+        for token in Tokens::parse(cut).unwrap_or_default().all() {
+            let grants = &token.identity.grants;
+            assert_eq!(token.expires, Some(2), "{cut}");
+            assert!(grants.transfer.is_empty() || grants.sends_as.is_some(), "{cut}");
+        }
+    }
+}
