@@ -15,6 +15,7 @@ pub(super) fn read(parts: &mut [AuditFile], query: &AuditQuery) -> io::Result<Au
         found: Vec::new(),
         left: MAX_SCAN,
         reached_since: false,
+        damaged: 0,
     };
     let (mut parts, mut end) = match query.before {
         None => (parts, None),
@@ -48,6 +49,7 @@ pub(super) fn read(parts: &mut [AuditFile], query: &AuditQuery) -> io::Result<Au
         next: newest,
         previous,
         more: false,
+        damaged: scan.damaged,
     })
 }
 
@@ -59,6 +61,8 @@ struct BackwardScan<'a> {
     left: u64,
     /// Whether the scan has reached entries older than the query's `since` time.
     reached_since: bool,
+    /// The number of damaged lines that the scan has skipped.
+    damaged: usize,
 }
 
 impl BackwardScan<'_> {
@@ -94,8 +98,13 @@ impl BackwardScan<'_> {
                 }
                 offset -= line.len() as u64;
                 // A line that is still being written is left for the next query.
-                let whole = line.ends_with(b"\n").then(|| entry(line)).flatten();
-                let Some(entry) = whole else { continue };
+                if !line.ends_with(b"\n") {
+                    continue;
+                }
+                let Some(entry) = entry(line) else {
+                    self.damaged += 1;
+                    continue;
+                };
                 if time_of(&entry) < self.query.since.unwrap_or_default() {
                     self.reached_since = true;
                     return Ok(None);

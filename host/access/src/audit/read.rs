@@ -122,15 +122,18 @@ pub struct AuditEntries {
     pub previous: Option<Cursor>,
     /// Whether the audit log has more entries after this page.
     pub more: bool,
+    /// The number of damaged lines that the query skipped.
+    pub damaged: usize,
 }
 
 impl AuditEntries {
-    fn forward(entries: Vec<Value>, next: Cursor, more: bool) -> Self {
+    fn forward(entries: Vec<Value>, next: Cursor, more: bool, damaged: usize) -> Self {
         Self {
             entries,
             next,
             previous: None,
             more,
+            damaged,
         }
     }
 }
@@ -208,13 +211,13 @@ fn parts(directory: &Path) -> io::Result<Vec<AuditFile>> {
     Ok(parts)
 }
 
-/// Reads a page of the audit log.
+/// Reads a page of the audit log. Damaged lines are skipped, with a warning in the host's log.
 ///
 /// # Errors
 /// Fails if a file cannot be read.
 pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
     let mut parts = parts(directory)?;
-    match (query.cursor, query.since) {
+    let page = match (query.cursor, query.since) {
         _ if query.before.is_some() => backward::read(&mut parts, query),
         (Some(cursor), _) => {
             let at = locate(&parts, cursor)?;
@@ -228,7 +231,16 @@ pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
             forward(&mut parts[first..], 0, query)
         }
         (None, None) => backward::read(&mut parts, query),
+    }?;
+    if page.damaged > 0 {
+        let (directory, lines) = (directory.display(), page.damaged);
+        tracing::warn!(
+            lines,
+            "the audit log in \"{directory}\" has damaged lines, whose entries are missing from \
+             the result of a query"
+        );
     }
+    Ok(page)
 }
 
 /// Reads up to `most` bytes of an audit file from `offset`, and drops any incomplete last line.
@@ -246,6 +258,7 @@ fn forward(parts: &mut [AuditFile], offset: u64, query: &AuditQuery) -> io::Resu
     let mut entries = Vec::new();
     let mut left = MAX_SCAN;
     let mut next = Cursor::START;
+    let mut damaged = 0;
     for (at, part) in parts.iter_mut().enumerate() {
         let start = if at == 0 { offset.min(part.length) } else { 0 };
         let mut end = start;
@@ -255,18 +268,21 @@ fn forward(parts: &mut [AuditFile], offset: u64, query: &AuditQuery) -> io::Resu
         left -= bytes.len() as u64;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             if entries.len() >= query.max {
-                return Ok(AuditEntries::forward(entries, part.cursor(end)?, true));
+                let next = part.cursor(end)?;
+                return Ok(AuditEntries::forward(entries, next, true, damaged));
             }
             end += line.len() as u64;
-            let entry = entry(line).filter(|entry| time_of(entry) >= since);
+            let entry = entry(line);
+            damaged += usize::from(entry.is_none());
+            let entry = entry.filter(|entry| time_of(entry) >= since);
             entries.extend(entry.filter(|entry| query.wanted.is(entry)));
         }
         next = part.cursor(end)?;
         if exceeds_limit {
-            return Ok(AuditEntries::forward(entries, next, true));
+            return Ok(AuditEntries::forward(entries, next, true, damaged));
         }
     }
-    Ok(AuditEntries::forward(entries, next, false))
+    Ok(AuditEntries::forward(entries, next, false, damaged))
 }
 
 pub(super) fn entry(line: &[u8]) -> Option<Value> {

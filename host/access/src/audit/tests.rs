@@ -393,3 +393,17 @@ fn a_sync_covers_earlier_entries_and_the_name_of_a_rotated_file() {
         assert_eq!(unsynced(), (false, false));
     }
 }
+
+#[test]
+fn a_query_counts_the_damaged_lines_that_it_skips() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let audit = Audit::with(folder.path().to_owned(), 1 << 20).expect("opened");
+    audit.note(&entry(1));
+    std::fs::write(folder.path().join(FILE), "{\"time\":").expect("truncated");
+    audit.note(&entry(2));
+    for since in [None, Some(0)] {
+        let page = read(audit.directory(), &AuditQuery { since, ..query(9) }).expect("readable");
+        assert_eq!(objects(&page), ["q-2"]);
+        assert_eq!(page.damaged, 1);
+    }
+}
