@@ -142,7 +142,10 @@ fn a_truncated_file_never_widens_a_token() {
         for token in Tokens::parse(cut).unwrap_or_default().all() {
             let grants = &token.identity.grants;
             assert_eq!(token.expires, Some(2), "{cut}");
-            assert!(grants.transfer.is_empty() || grants.sends_as.is_some(), "{cut}");
+            assert!(
+                grants.transfer.is_empty() || grants.sends_as.is_some(),
+                "{cut}"
+            );
         }
     }
 }

@@ -183,7 +183,7 @@ impl PluginEntry {
             .filter(|version| !version.rolled_back || Some(&version.component) == serving)
             .map(|version| &version.component);
         let digests: Vec<&Digest> = match serving {
-            Some(serving) if self.is_pinned() => versions
+            Some(serving) if self.record.pin.is_some() => versions
                 .skip_while(|digest| *digest != serving)
                 .skip(1)
                 .collect(),

@@ -100,8 +100,8 @@ impl PluginEntry {
         Ok(())
     }
 
-    /// Ends the plugin's rollback if its component file has been replaced or removed. Also fails a
-    /// requested rollback if the older version cannot run.
+    /// Ends the plugin's rollback if its component file has been removed, or replaced by a version
+    /// that passes its check. Also fails a requested rollback if the older version cannot run.
     pub(super) fn settle_pin(&mut self, plugin: &PluginName) -> Vec<Action> {
         let mut actions = Vec::new();
         let Some(pin) = &self.record.pin else {
@@ -111,6 +111,14 @@ impl PluginEntry {
         let replacement = file.filter(|file| **file != pin.instead_of);
         if pin.is_open_rollout() && replacement.is_some_and(|file| *file != pin.component) {
             // The rollout stays open; `begin_rollout` gives it the next version that passes.
+            return actions;
+        }
+        let file_check = self.file_key().and_then(|key| self.checks.get(&key));
+        if self.waiting.is_none()
+            && replacement.is_some_and(|file| *file != pin.component)
+            && !matches!(file_check, Some(VersionCheck::Passed(_)))
+        {
+            // The file may be an interrupted copy of the version that was rolled back.
             return actions;
         }
         if replacement.is_some() || self.wanted.is_none() {

@@ -58,3 +58,20 @@ fn a_stored_rollback_does_not_apply_to_another_file() {
     host.check("p", "ready three");
     assert_eq!(host.catalog.pin_to_store(&name("p")), None);
 }
+
+#[test]
+fn an_interrupted_copy_of_the_same_file_does_not_end_a_rollback() {
+    for is_restarted in [false, true] {
+        let mut host = rolled_back();
+        host.files(&[("p.wasm", "bad half of two")]);
+        host.work(&["bad half of two"]);
+        host.check("p", "quarantined late one");
+        assert!(host.published[&name("p")].previous.is_empty());
+        if is_restarted {
+            host = Host::after_restart(host.records);
+        }
+        host.files(&[("p.wasm", "two")]);
+        host.work(&[]);
+        host.check("p", "ready late one");
+    }
+}

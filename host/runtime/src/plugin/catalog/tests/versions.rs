@@ -69,7 +69,7 @@ fn that_the_next_version_is_found_out_is_told_and_what_serves_stays() {
     host.work(&[]);
     host.check("orders", "ready one");
     assert_eq!(facts(&host), [PINNED]);
-    // A bad drop ends the rollback: the fact does not outlive it.
+    // The status of a bad drop does not mention the rollback.
     host.files(&[("orders.wasm", "bad")]);
     host.work(&["bad"]);
     host.check("orders", "quarantined one");
@@ -109,7 +109,7 @@ fn a_rollback_holds_until_the_file_changes() {
             .ends_with("[no-previous-version]")
     );
 
-    // A new content ends it; a bad one leaves what was rolled back to, also after a restart.
+    // A good content ends it; a bad one leaves what was rolled back to, also after a restart.
     host.files(&[("orders.wasm", "bad")]);
     host.work(&["bad"]);
     host.check("orders", "quarantined one");
