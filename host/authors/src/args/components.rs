@@ -7,7 +7,7 @@ use clap::Args;
 /// The examples shown after the help of `oncue wit`.
 pub const WIT: &str = "\
 Example:
-  oncue wit                     write them to ./wit
+  oncue wit  # write the packages to ./wit
   oncue wit my-handler/wit
 
 Files with the same names are replaced. Other files in the folder are kept.";
@@ -22,12 +22,12 @@ Examples:
 A module built with bindings (C, Zig, Go, or TinyGo with wit-bindgen) embeds its world. For a \
 module that does not (AssemblyScript, or hand-written), name the world with --world. It is looked \
 up in oncue's built-in packages, or in those of --wit. A program with a main function needs \
-neither.";
+neither --world nor --wit.";
 
 /// The examples shown after the help of `oncue plugin pack`.
 pub const PACK: &str = "\
 Examples:
-  oncue plugin pack orders.wasm                         with orders.toml, into orders.wasm
+  oncue plugin pack orders.wasm  # embed orders.toml, overwriting orders.wasm
   oncue plugin pack orders.wasm --manifest other.toml -O packed/orders.wasm
 
 The result is a plugin in a single file. A manifest beside it in the plugins directory overrides \
@@ -49,7 +49,7 @@ pub struct ComponentizeArgs {
     /// The core module, as a .wasm or .wat file
     #[arg(value_name = "CORE")]
     pub module: PathBuf,
-    /// Where to write the component [default: CORE's name with .component.wasm]
+    /// Where to write the component [default: NAME.component.wasm for the module NAME.wasm]
     #[arg(short = 'O', long = "out", value_name = "FILE")]
     pub out: Option<PathBuf>,
     /// The folder of WIT packages that defines the world [default: oncue's built-in packages]

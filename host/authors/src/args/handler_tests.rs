@@ -28,8 +28,8 @@ not valid, 4 the plugin is refused.";
 const TEST_EXAMPLES: &str = "\
 Examples:
   oncue test route-orders.wasm --case cases
-  oncue test .                            test the project in this folder
-  oncue test . --bless                    save the actual results as the expected ones
+  oncue test .          # test the project in this folder
+  oncue test . --bless  # save the actual results as the expected ones
   oncue test . --faults cut-off,fuel --junit report.xml
   oncue test . --record --database ledger=postgres://app@localhost/ledger
 

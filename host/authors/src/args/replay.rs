@@ -10,11 +10,11 @@ use serde::Serialize;
 
 const EXAMPLES: &str = "\
 Examples:
-  oncue replay 17                           does task 17 fail again in the same way?
-  oncue replay 17 --plugin fixed.wasm       does this version fix the failure?
-  oncue replay 17 --manifest orders.toml    do these limits and grants fix it?
-  oncue replay 17 --save failure.json       save the recording for another machine
-  oncue replay failure.json --plugin .      use the project in this folder; needs no host
+  oncue replay 17                         # check whether task 17 fails in the same way again
+  oncue replay 17 --plugin fixed.wasm     # check whether this version fixes the failure
+  oncue replay 17 --manifest orders.toml  # check whether these limits and grants fix it
+  oncue replay 17 --save failure.json     # save the recording for another machine
+  oncue replay failure.json --plugin .    # use the project in this folder; needs no host
 
 The handler runs on this machine, with the recorded message, configuration, clock, random numbers, \
 state and responses. It has no access to queues, secrets or the network.
@@ -30,24 +30,26 @@ pub struct ReplayArgs {
     /// A task's id, a dead letter's id, a saved recording (- for stdin), or an exported case
     #[arg(value_name = "TASK|FILE")]
     pub source: PathBuf,
-    /// Replay the task's failure on this message [default: its last failure]
+    /// Id of the message whose failure to replay, if the task failed on several [default: the
+    /// task's last failure]
     #[arg(long, value_name = "MESSAGE")]
     pub message: Option<MessageId>,
     /// The backout queue that the dead letter is in [default: oncue.dead-letter]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub queue: Option<QueueName>,
-    /// The component, or a project's folder [default: the version that failed, if it is on this
-    /// machine]
+    /// The component file or project folder to run [default: the version that failed, if it is on
+    /// this machine]
     #[arg(long, value_name = "PLUGIN")]
     pub plugin: Option<PathBuf>,
-    /// Use what this manifest sets in place of the recorded limits, grants and configuration
+    /// Override the recorded limits, grants and configuration with the values in this manifest
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
     /// Supply a state value that the recording lacks; KEY alone means that the key is absent; may
     /// be repeated
     #[arg(long, value_name = "KEY=VALUE", conflicts_with = "save")]
     pub state: Vec<String>,
-    /// The verdict that exits with 0 [default: cured with --plugin or --manifest, else same-end]
+    /// Exit with code 0 only if the replay has this result [default: "cured" if --plugin or
+    /// --manifest is given, otherwise "same-end"]
     #[arg(long, value_enum, value_name = "VERDICT")]
     pub expect: Option<Verdict>,
     /// Write the recording to this new file, and run nothing

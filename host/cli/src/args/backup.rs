@@ -8,10 +8,10 @@ use super::token::DataArgs;
 
 const BACKUP: &str = "\
 Examples:
-  oncue backup monday.backup                      back up a running host (admin role)
-  oncue backup monday.backup --data-dir ./data    back up a stopped host
+  oncue backup monday.backup                    # back up a running host; needs the admin role
+  oncue backup monday.backup --data-dir ./data  # back up a stopped host
   oncue backup - | gzip > monday.backup.gz
-  oncue backup --list                             list the backups in progress
+  oncue backup --list                           # list the backups in progress
 
 A backup is a consistent snapshot of persistent messages in every state, leases, idempotency \
 keys, plugin state, definitions, pauses, open circuits, rollbacks, rollouts, schedule positions \
@@ -29,13 +29,13 @@ repeat the command within ten minutes to resume from FILE.partial. After that, i
 const RESTORE: &str = "\
 Examples:
   oncue restore monday.backup --check
-  oncue restore monday.backup --data-dir ./data    as the host's user, then: oncue serve
+  oncue restore monday.backup --data-dir ./data  # run this as the user that runs the host
   oncue restore monday.backup --store postgres://oncue@db/oncue
   gunzip < monday.backup.gz | oncue restore -
 
 The data directory or database must not already contain a store. Restored messages keep their \
-ids, and new messages get ids that the old host never issues. Messages that were handled after \
-the backup was taken are handled again.";
+ids, and new messages get ids that cannot collide with those of the old host. Messages that were \
+handled after the backup was taken are handled again.";
 
 /// Arguments of `backup`.
 #[derive(Args, Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct BackupArgs {
     /// List the backups in progress on the running host
     #[arg(long, conflicts_with_all = ["file", "data_dir", "force", "cancel"])]
     pub(crate) list: bool,
-    /// Cancel an abandoned backup, so that the host can reuse its disk space
+    /// Cancel an unfinished backup, so that the host can reuse its disk space; --list shows the ids
     #[arg(long, value_name = "ID", conflicts_with_all = ["file", "data_dir", "force"])]
     pub(crate) cancel: Option<String>,
 }
@@ -67,7 +67,8 @@ pub(crate) struct RestoreArgs {
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) data: DataArgs,
-    /// Restore into this empty PostgreSQL database, with the data directory as scratch space
+    /// Restore into this empty PostgreSQL database; the data directory holds temporary files during
+    /// the restore
     #[arg(long, value_name = "URL", conflicts_with = "check")]
     pub(crate) store: Option<String>,
     /// Only check that the backup is intact and that a host could start from it

@@ -9,7 +9,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   oncue channel define berlin --to https://berlin.example:7373 --token-secret berlin
   oncue channel ping berlin
-  oncue put orders@berlin hello
+  oncue put orders@berlin hello  # send to the queue orders on the queue manager berlin
   oncue channel list
 
 A channel has the same name as the queue manager that it connects to (that manager's \"name\" \
@@ -30,7 +30,7 @@ connection to the host.";
 pub(crate) enum ChannelCommand {
     /// List channels with their state and lag, and the queue managers that send to this one
     List,
-    /// Show a channel's state, in-doubt messages and attributes
+    /// Show a channel's state, its attributes and the messages whose delivery is unconfirmed
     Show(ChannelArg),
     /// Define a channel and its transmission queue
     #[command(after_long_help = DEFINE)]
@@ -38,18 +38,20 @@ pub(crate) enum ChannelCommand {
     /// Change a channel's attributes
     #[command(after_long_help = DEFINE)]
     Alter(AlterArgs),
-    /// Delete a channel and its empty transmission queue
+    /// Delete a channel and its transmission queue, which must be empty
     Delete(ChannelArg),
     /// Stop a channel; new messages wait on its transmission queue
     Stop(ChannelArg),
     /// Start a stopped channel, or make a retrying channel try again now
     Start(ChannelArg),
-    /// Show a stopped channel's in-doubt messages, or resolve them and restart it
+    /// Show the messages that a stopped channel may already have delivered, or resend them or set
+    /// them aside and restart the channel
     Reset(ResetArgs),
     /// Test a channel's address, certificate, token, name and sequence numbers without sending
     /// messages
     Ping(ChannelArg),
-    /// Allow a sending queue manager to use a token with a different name; run on the receiver
+    /// On the receiving queue manager, forget which token name a sender uses, so that the sender
+    /// can switch to another token
     Release(ReleaseArgs),
 }
 
@@ -68,8 +70,8 @@ pub(crate) struct DefineArgs {
     /// Name of the remote queue manager
     #[arg(value_name = "CHANNEL")]
     pub(crate) channel: ManagerName,
-    /// URL of the remote queue manager (the "url" attribute); repeat for each host of a shared
-    /// store
+    /// URL of the remote queue manager (sets the "url" attribute). If that queue manager runs on
+    /// several hosts, repeat this option for each host
     #[arg(long, value_name = "URL")]
     pub(crate) to: Vec<String>,
     /// The channel's attributes.

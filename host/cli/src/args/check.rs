@@ -27,7 +27,7 @@ certificate is verified.";
 /// The subcommands of `check`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CheckCommand {
-    /// Check that the host is accepting work; critical if it does not respond
+    /// Check that the host is accepting work; report critical if it does not respond
     Ready,
     /// Check that the host process responds, without touching its disk
     Live,

@@ -8,17 +8,17 @@ use super::attributes::{Attributes, OfDatabase, PAIRS};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   oncue database define ledger url=postgres://app@db.example/ledger processes=payments
-  oncue database alter ledger password-secret=ledger
+  oncue database alter ledger password-secret=ledger  # read the password from the secret ledger
   oncue database ping ledger
   oncue database alter ledger pool-size=16
   oncue database list
 
-A handler asks for a database with grants.database in its manifest.";
+To use a database, a handler names it in grants.database in its manifest.";
 
 const DEFINE: &str = "\
 Examples:
   oncue database define ledger url=postgres://app@db.example/ledger processes=payments
-  oncue database alter ledger password-secret=ledger
+  oncue database alter ledger password-secret=ledger  # read the password from the secret ledger
   oncue database alter ledger 'url=postgres://app@db.example/ledger?sslmode=verify-full'
 
 The attribute \"url\" can only be given as NAME=VALUE, because the option --url is this command's \
@@ -27,9 +27,9 @@ own connection to the host. It is a PostgreSQL URL without a password.";
 /// The subcommands of `database`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DatabaseCommand {
-    /// List databases with their connections and messages in doubt
+    /// List databases with their connections and the messages whose commit is unconfirmed
     List,
-    /// Show a database's use and attributes
+    /// Show a database's current usage and its attributes
     Show(DatabaseArg),
     /// Define a PostgreSQL database that handlers can use
     #[command(after_long_help = DEFINE)]
@@ -55,7 +55,7 @@ pub(crate) struct DatabaseArg {
 #[derive(Args, Debug)]
 #[command(mut_arg(PAIRS, |pairs| pairs.help("Attributes as NAME=VALUE, such as pool-size=16")))]
 pub(crate) struct DefineArgs {
-    /// Name of the database, as grants refer to it
+    /// Name of the database definition, which manifests use in grants.database
     #[arg(value_name = "DATABASE")]
     pub(crate) database: DatabaseName,
     /// The database's attributes.
@@ -80,7 +80,8 @@ pub(crate) struct DeleteArgs {
     /// Name of the database
     #[arg(value_name = "DATABASE")]
     pub(crate) database: DatabaseName,
-    /// Delete it even if it is in use; messages in doubt become dead letters
+    /// Delete the definition even if it is in use. Messages whose transactions may or may not have
+    /// committed become dead letters
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask for confirmation

@@ -11,13 +11,13 @@ use super::values::message_id;
 
 const LIST: &str = "\
 Examples:
-  oncue dlq list                         counts by reason and original queue
+  oncue dlq list                        # count dead letters by reason and original queue
   oncue dlq list --messages --from orders
-  oncue dlq list --queue orders.failed   only this backout queue
+  oncue dlq list --queue orders.failed  # count only those on this backout queue
 
-The list covers the dead-letter queue and all backout queues. Groups count at most 10 000 \
-messages per queue. OLDEST is the age of the oldest message, and NEWEST is the time since the \
-last failure.";
+The list covers the dead-letter queue and all backout queues. The grouped counts cover at most \
+10000 messages of each queue. OLDEST is the age of the oldest message, and NEWEST is the time \
+since the last failure.";
 
 const SHOW: &str = "\
 Example:
@@ -44,7 +44,7 @@ is in \"body\", and a binary body is in \"body-base64\".";
 const IMPORT: &str = "\
 Examples:
   oncue dlq import dead-letters.ndjson
-  oncue dlq import dead-letters.ndjson --label second-time
+  oncue dlq import dead-letters.ndjson --label second-time  # import the same messages again
 
 Imported messages become dead letters with new ids; use \"oncue dlq redrive\" to deliver them. \
 Messages that were already imported, or whose original is still on the host, are skipped, so it \
@@ -112,7 +112,8 @@ pub(crate) struct IncludeArgs {
     /// Also redrive dead letters that have expired; they do not expire again
     #[arg(long)]
     pub(crate) include_expired: bool,
-    /// Also redrive dead letters that were resent, which delivers them a second time
+    /// Also redrive dead letters that were already copied with "oncue message resend"; their
+    /// content is then delivered a second time
     #[arg(long)]
     pub(crate) include_resent: bool,
 }
@@ -220,10 +221,12 @@ pub(crate) struct ImportArgs {
     /// The queue that receives the dead letters.
     #[command(flatten)]
     pub(crate) holder: DestinationArgs,
-    /// Label for this import; a new label allows the same dead letters to be imported again
+    /// Name for this import. Dead letters that were already imported are skipped unless you give a
+    /// new name
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
-    /// Maximum size of a line, or of a whole UTF-16 file; the host's body-limit also applies
+    /// Maximum size of one line of the file, or of the whole file if it is in UTF-16. The host's
+    /// body-limit setting also applies
     #[arg(long, value_name = "SIZE", default_value = super::messages::MAX_INPUT,
         value_parser = super::messages::size)]
     pub(crate) max_size: u64,

@@ -27,22 +27,24 @@ Defining a queue again with the same attributes changes nothing.";
 const ALTER_QUEUE: &str = "\
 Examples:
   oncue queue alter orders max-tasks=4
-  oncue queue alter orders --reset max-tasks      revert to the manifest's value
-  oncue queue alter report schedule.cron=@daily   change one field of the schedule
-  oncue queue alter report --reset schedule.body  remove one field of the schedule";
+  oncue queue alter orders --reset max-tasks      # revert to the manifest's value
+  oncue queue alter report schedule.cron=@daily   # change one field of the schedule
+  oncue queue alter report --reset schedule.body  # remove one field of the schedule";
 
 const DEFINE_PROCESS: &str = "\
 Examples:
   oncue process define route-orders component=route-orders.wasm fuel='10 G'
-  oncue process define route-orders --grants.put 'invoices,audit.*' config=region=eu
+  oncue process define route-orders --grants.put 'invoices,audit.*'
+  oncue process define route-orders config=region=eu  # set the configuration key region to eu
 
 The attributes \"config\" and \"output\" can only be given as NAME=VALUE.";
 
 const ALTER_PROCESS: &str = "\
 Examples:
   oncue process alter route-orders memory='128 MiB'
-  oncue process alter route-orders --reset memory   revert to the manifest's value
-  oncue process alter route-orders config.region=eu set one entry (also grants.environment.NAME)
+  oncue process alter route-orders --reset memory             # revert to the manifest's value
+  oncue process alter route-orders config.region=eu           # set one key of the configuration
+  oncue process alter route-orders grants.environment.TZ=UTC  # set one environment variable
 
 The attributes \"config\" and \"output\" can only be given as NAME=VALUE.";
 
@@ -91,7 +93,7 @@ pub(crate) struct ListQueuesArgs {
     /// List only queues that have messages
     #[arg(long)]
     pub(crate) hide_empty: bool,
-    /// Sort key [default: failures, or name if --order or -o json is given]
+    /// What to sort the queues by [default: failures; with --order or -o json, the default is name]
     #[arg(long, value_enum, value_name = "WORD")]
     pub(crate) sort: Option<QueueSort>,
     /// Sort order [default: ascending for names, descending for numbers]
@@ -220,7 +222,7 @@ pub(crate) enum ProcessCommand {
     /// Change the attributes of an existing process
     #[command(after_long_help = ALTER_PROCESS)]
     Alter(AlterProcessArgs),
-    /// Delete a process that no queue is bound to
+    /// Delete a process definition that no queue uses
     Delete(ProcessArg),
 }
 

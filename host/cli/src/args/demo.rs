@@ -4,8 +4,8 @@ use clap::Args;
 
 const EXAMPLES: &str = "\
 Examples:
-  cargo demo                    run until Ctrl-C
-  cargo demo --once             exit after the summary, with code 0 if the totals match";
+  cargo demo         # run until Ctrl-C
+  cargo demo --once  # exit after the summary, with code 0 if the totals match";
 
 /// Arguments of `demo`.
 #[derive(Args, Debug)]

@@ -10,7 +10,7 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   oncue dev
   oncue dev route-orders --listen 127.0.0.1:0 --fresh
-  oncue dev --test                      also run the golden cases, like \"oncue test .\"
+  oncue dev --test  # also run the test cases after each build
   oncue dev --database ledger=postgres://app@localhost/ledger
 
 The directory must contain oncue-project.toml, which names the build command, the component it \
@@ -45,7 +45,8 @@ pub(crate) struct DevArgs {
     /// The real databases, to which handlers commit as on any host.
     #[command(flatten)]
     pub(crate) databases: DatabaseArgs,
-    /// Filter for the host's log on stderr [default: warnings that dev does not already show]
+    /// Filter for the host's log on stderr [default: only warnings that this command does not print
+    /// in its own output]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }

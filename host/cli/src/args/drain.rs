@@ -7,17 +7,18 @@ use super::values::millis;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  oncue drain gpu-3           drain a worker and wait for its tasks to finish
-  oncue drain mq-1            drain a shared store's host and wait for a new owner
-  oncue drain host            run tasks on workers only; queues and channels keep working
-  oncue drain gpu-3 --undo
+  oncue drain gpu-3         # drain a worker and wait for its tasks to finish
+  oncue drain mq-1          # drain the host mq-1 and wait until another host owns the store
+  oncue drain host          # the literal word \"host\": run tasks on workers only
+  oncue drain gpu-3 --undo  # put the worker back into service
 
 A drain stays in effect, even across restarts, until it is undone. If --wait expires first, the \
 command exits with code 1 and the drain continues.";
 
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
-    /// Name of a worker from "oncue workers", or of a shared store's host from "oncue hosts"
+    /// Name of a worker (see "oncue workers") or of a host that shares a store (see "oncue hosts").
+    /// The literal word host moves all tasks to workers, while queues and channels keep working
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) machine: String,
     /// Put the machine back into service

@@ -24,7 +24,7 @@ An existing exchange keeps the attributes that you do not give. Its type cannot 
 const BIND: &str = "\
 Examples:
   oncue exchange bind events billing --key 'order.*'
-  oncue exchange bind events --to-exchange audit --key '#'
+  oncue exchange bind events --to-exchange audit --key '#'  # forward every message to audit
   oncue exchange bind reports pdf-reports --argument format=pdf --argument x-match=any
 
 On a topic exchange, * matches one word of the routing key and # matches any number of words. A \
@@ -34,7 +34,7 @@ has that type; write it in JSON's double quotes to make it a string.";
 const PUBLISH: &str = "\
 Examples:
   oncue publish events order.paid '{\"order\":\"o-1\"}'
-  oncue publish reports '' --file report.pdf --property format=pdf
+  oncue publish reports '' --file report.pdf --property format=pdf  # empty routing key
 
 All matching queues get their copy, or none does. If no queue matches, the command fails.";
 
@@ -92,7 +92,8 @@ pub(crate) struct DefineArgs {
     /// Exchange that receives the messages which match no binding, or '' for none
     #[arg(long, value_name = "EXCHANGE")]
     pub(crate) alternate: Option<String>,
-    /// Comma-separated patterns for the plugins whose manifests may bind to it, or '' for none
+    /// Plugins whose manifests may bind queues to this exchange, as comma-separated name patterns,
+    /// or '' for none
     #[arg(long, value_name = "PATTERNS")]
     pub(crate) subscribers: Option<String>,
     /// Accept messages only from other exchanges

@@ -7,19 +7,20 @@ use clap::Args;
 const EXPORT: &str = "\
 Examples:
   oncue export > definitions.toml
-  oncue export --all                    all effective values and where each comes from
+  oncue export --all  # include manifest and default values, and the source of each
   oncue export -o json
 
 The output uses manifest syntax and contains the values that operators have set. Values from \
 manifests and defaults are included only with --all. The order is stable, so two exports can be \
-compared. Messages, pauses and \"trigger off\" are not definitions and are not exported.";
+compared. Messages, pauses and the effect of \"oncue trigger off\" are not definitions and are not \
+exported.";
 
 const APPLY: &str = "\
 Examples:
   oncue apply -f definitions.toml --dry-run
   oncue apply -f definitions.toml
   oncue export --url http://old:7373 | oncue apply --url http://new:7373 -f -
-  oncue apply -f rabbitmq.json --vhost shop
+  oncue apply -f rabbitmq.json --vhost shop  # import only RabbitMQ's virtual host shop
 
 For each queue and process in the file, the operator-set values are replaced by those in the \
 file. An attribute that the file omits reverts to the manifest's value or the default. Queues and \

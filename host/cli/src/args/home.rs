@@ -8,13 +8,14 @@ pub(super) const MOVE_QUEUE: &str = "\
 Examples:
   oncue queue move orders --to berlin
 
-Run this command against the queue's current home. Messages keep their order, attempt counts and \
-delays, but get new ids. Idempotency keys move with them; attributes, plugin state and dead \
-letters do not. Gets are rejected until the move finishes. The move continues even if this \
-command or a host is interrupted.
+Run this command against the queue's current home, the queue manager that stores its messages. \
+Messages keep their order, attempt counts and delays, but get new ids. Idempotency keys move with \
+them; attributes, plugin state and dead letters do not. Gets are rejected until the move finishes. \
+The move continues even if this command or a host is interrupted.
 
-The move is rejected unless the new home has the same pause, target limits, schedule and plugin \
-rollback. It waits until channels have sent the messages that the queue's handler produced.
+If the queue has a pause, target limits, a schedule or a plugin rollback here, the move is \
+rejected unless the new home has them too. The move waits until channels have sent the messages \
+that the queue's handler produced.
 
 To cancel a move, name the current home in --to. Messages that have already moved then return \
 behind the remaining ones. To preserve the order, let the move finish and then move the queue \
@@ -28,7 +29,7 @@ pub(crate) struct MoveQueueArgs {
     /// Queue manager to move the queue to
     #[arg(long, value_name = "MANAGER")]
     pub(crate) to: ManagerName,
-    /// Move the queue even though its plugin's stored state is not moved with it
+    /// Move the queue even if its plugin has key-value state here; that state stays behind
     #[arg(long)]
     pub(crate) leave_state: bool,
     /// Move the queue even if its plugin already has state at the destination, and use that state
@@ -37,8 +38,9 @@ pub(crate) struct MoveQueueArgs {
     /// Return as soon as the move has started
     #[arg(long)]
     pub(crate) no_wait: bool,
-    /// Record the queue's new home on this queue manager only, if another queue manager is lost or
-    /// disagrees; message order is not preserved
+    /// Record the new home on this queue manager without the agreement of the others. Use this if a
+    /// queue manager is permanently lost, or if they disagree about the home, and run it on each
+    /// one. Message order is not preserved
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask for confirmation of --force

@@ -27,18 +27,18 @@ Examples:
   oncue put orders '{\"order\":\"o-1\",\"kind\":\"invoice\",\"amount\":12.5}'
   oncue put orders --file order.json --priority 7 --property region=eu
   oncue put orders --lines < orders.ndjson
-  generate | oncue put orders -
-  oncue put orders hello --idempotency-key import-1 --count 10
+  cat order.json | oncue put orders -                           # read one body from stdin
+  oncue put orders hello --idempotency-key import-1 --count 10  # safe to repeat
 
 Prints the id of each message on stdout once the message is durable. With -o json, prints each \
 response from the host on its own line.";
 
 const GET_EXAMPLES: &str = "\
 Examples:
-  oncue get invoices                     get one message; exit code 3 if there is none
-  oncue get invoices --wait 5m           wait up to 5 minutes for a message
-  oncue get invoices --max 100 -o json   get up to 100 messages as JSON
-  oncue get invoices --keep              do not acknowledge; settle it with \"oncue lease\"
+  oncue get invoices                    # get one message; exit code 3 if there is none
+  oncue get invoices --wait 5m          # wait up to 5 minutes for a message
+  oncue get invoices --max 100 -o json  # get up to 100 messages as JSON
+  oncue get invoices --keep             # keep the message leased, to acknowledge it later
 
 A message is acknowledged after it is printed. If the command is interrupted before that, the \
 message returns to its queue when the lease expires. With --keep, each body is preceded by the \
@@ -56,7 +56,7 @@ dead letter that is kept is marked as resent, so that a redrive skips it.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
-  oncue redrive --all                    all dead letters
+  oncue redrive --all  # redrive all dead letters
   oncue redrive --from orders --detail 'not an order' --max 100";
 
 /// The arguments that give the body of a new message.
@@ -111,7 +111,8 @@ pub(crate) struct GetArgs {
     #[arg(long, value_name = "NUMBER", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(crate) max: u32,
-    /// How long the messages stay leased before they return to the queue
+    /// How long the messages are reserved for this command; unless acknowledged by then, they
+    /// return to the queue
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) lease: Option<u64>,
     /// Get only the message with this id
@@ -161,14 +162,15 @@ pub(crate) enum MessageCommand {
     Find(IdArg),
     /// Search the messages on all queues for text
     Search(SearchArgs),
-    /// Trace a message across queues, showing the messages that caused it and that it caused
+    /// Trace a message across queues, showing the messages that led to it and those that resulted
+    /// from it
     Lineage(IdArg),
     /// Put a copy of a message, optionally with changes
     #[command(after_long_help = RESEND_EXAMPLES)]
     Resend(Box<ResendArgs>),
     /// Remove a message from its queue
     Remove(RemoveMessageArgs),
-    /// Release a parked message so that it is retried
+    /// Retry a parked message: one that failed and that no backout or dead-letter queue could take
     Release(MessageArgs),
 }
 
@@ -267,11 +269,12 @@ pub(crate) enum LeaseCommand {
     Ack(TokenArgs),
     /// Return leased messages to the queue; this counts as a failed attempt
     Nack(NackArgs),
-    /// Return leased messages to their places without counting a failed attempt
+    /// Return leased messages to their original positions in the queue, without counting a failed
+    /// attempt
     Return(TokenArgs),
-    /// Make leased messages dead letters at once
+    /// Turn leased messages into dead letters, without further attempts
     Reject(RejectArgs),
-    /// Acknowledge, return and reject leased messages and put others, all or nothing
+    /// Acknowledge, return or reject leased messages and put new messages, in one transaction
     Settle(SettleArgs),
     /// Extend the leases on messages
     Extend(ExtendArgs),
@@ -314,19 +317,20 @@ pub(crate) struct RejectArgs {
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("leases").required(true).multiple(true))]
 pub(crate) struct SettleArgs {
-    /// Leases whose messages are removed
+    /// Tokens of the leases to acknowledge; their messages are removed
     #[arg(long, value_name = "TOKEN", num_args = 1.., group = "leases")]
     pub(crate) ack: Vec<String>,
-    /// Leases whose messages go back to their places without a failed attempt
+    /// Tokens of the leases to return; their messages go back to the queue without counting a
+    /// failed attempt
     #[arg(long = "return", value_name = "TOKEN", num_args = 1.., group = "leases")]
     pub(crate) returned: Vec<String>,
-    /// Leases whose messages become dead letters
+    /// Tokens of the leases to reject; their messages become dead letters
     #[arg(long, value_name = "TOKEN", num_args = 1.., group = "leases")]
     pub(crate) reject: Vec<String>,
     /// Reason for the rejections, which is recorded
     #[arg(long, value_name = "TEXT", requires = "reject")]
     pub(crate) reason: Option<String>,
-    /// Also put a message with this text; may be repeated
+    /// Also put a message with the body TEXT on QUEUE; may be repeated
     #[arg(long, value_name = "QUEUE=TEXT", value_parser = queue_and_text)]
     pub(crate) put: Vec<(QueueName, String)>,
 }

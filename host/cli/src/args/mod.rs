@@ -54,12 +54,12 @@ available.";
 
 const EXAMPLES: &str = "\
 Examples:
-  oncue serve                           start a host on 127.0.0.1:7373 with ./data, ./plugins
-  oncue put orders '{\"order\":\"o-1\"}'    put a message
-  oncue get invoices --wait 10s         get, print and acknowledge a message
-  oncue explain orders                  explain why the trigger is or is not firing
-  oncue tasks --failed                  list recently failed tasks
-  oncue dlq list                        list dead letters by reason
+  oncue serve                         # start a host on 127.0.0.1:7373, with data in ./data
+  oncue put orders '{\"order\":\"o-1\"}'  # put a message
+  oncue get invoices --wait 10s       # get, print and acknowledge a message
+  oncue explain orders                # explain why the trigger is or is not firing
+  oncue tasks --failed                # list recently failed tasks
+  oncue dlq list                      # list dead letters by reason
 
 Settings come from flags, then ONCUE_* variables, then oncue.toml; see \"oncue config show\".
 
@@ -241,7 +241,7 @@ pub(crate) enum Command {
     Database(database::DatabaseCommand),
     /// Export the definitions of queues, exchanges, processes, channels and databases
     Export(files::ExportArgs),
-    /// Apply a definitions file, oncue's or RabbitMQ's, and show what changed
+    /// Apply an oncue or RabbitMQ definitions file and show what changed
     Apply(files::ApplyArgs),
     /// Run an IBM MQ MQSC script
     Mqsc(mqsc::MqscArgs),

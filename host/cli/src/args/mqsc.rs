@@ -26,7 +26,8 @@ transmission queue.
 
 MQ queue events map to alarms. QDEPTHHI, QDEPTHLO and QSVCINT set alarm-depth-high, \
 alarm-depth-low and service-interval, and QDPHIEV(DISABLED), QDPLOEV(DISABLED) and QSVCIEV(NONE) \
-remove them. A threshold given without its event switch enables the alarm.";
+remove them. If a script sets a threshold such as QDEPTHHI and omits the matching event attribute, \
+such as QDPHIEV, the alarm is enabled.";
 
 /// Arguments of `mqsc`.
 #[derive(Args, Debug)]

@@ -25,8 +25,8 @@ Examples:
 
 const LOGS: &str = "\
 Examples:
-  oncue logs                            show the logs of recent tasks
-  oncue logs -f --plugin route-orders   also follow new tasks as they finish
+  oncue logs                           # show the logs of recent tasks
+  oncue logs -f --plugin route-orders  # keep printing this plugin's logs as tasks finish
   oncue logs --failed --max 5 -o json
 
 The host keeps only the tail of each task's log, up to the process's \"log-limit\". With -o json, \
@@ -46,7 +46,7 @@ all inputs, including clock readings and HTTP responses, for \"oncue replay\".";
 const WAIT: &str = "\
 Examples:
   cp fixed.wasm plugins/orders.wasm && oncue plugin wait orders
-  oncue plugin wait --timeout 30s       wait for all plugins
+  oncue plugin wait --timeout 30s  # wait for all plugins
 
 Until a new file is ready, the previous version keeps handling messages. The exit code is 0 when \
 the files are live, 3 if the plugin does not exist, and 4 if a file is rejected, missing or not \
@@ -59,13 +59,14 @@ pub(crate) enum PluginCommand {
     List,
     /// Show the details of a plugin
     Show(PluginArg),
-    /// Wait until the files in the plugins directory are live; fail if one is rejected
+    /// Wait until the host has loaded the current plugin files; fail if it rejects one
     Wait(WaitArgs),
     /// Show a component's exports, imports and requirements, without a host
     Inspect(InspectArgs),
     /// Complete a rollout by sending all messages to the new version
     Promote(PromoteArgs),
-    /// Revert to the last good version until the file changes again; this cancels any rollout
+    /// Revert a plugin to its last good version until its file changes again, and cancel any
+    /// rollout
     Rollback(PluginArg),
     /// Validate components and manifests as a host would when loading them, without a host
     Check(CheckArgs),
@@ -118,7 +119,8 @@ pub(crate) struct InspectArgs {
 /// Arguments of `plugin check`.
 #[derive(Args, Debug)]
 pub(crate) struct CheckArgs {
-    /// Component files or directories of them; a NAME.toml next to NAME.wasm is checked too
+    /// Component files, or directories that contain them. A manifest NAME.toml next to NAME.wasm is
+    /// checked too
     #[arg(value_name = "FILE", required = true)]
     pub(crate) file: Vec<PathBuf>,
 }
@@ -223,7 +225,8 @@ pub(crate) struct ExportArgs {
     /// Id of the task
     #[arg(value_name = "ID")]
     pub(crate) task: String,
-    /// Export the task's failure on this message [default: its last failure]
+    /// Id of the message whose failure to export, if the task failed on several [default: the
+    /// task's last failure]
     #[arg(long, value_name = "MESSAGE", value_parser = message_id)]
     pub(crate) message: Option<MessageId>,
     /// Directory in which to create the test case

@@ -11,15 +11,16 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   oncue serve
   oncue serve --data-dir /var/lib/oncue --plugins-dir /etc/oncue/plugins
-  oncue serve --listen 127.0.0.1:0 --volatile      use a free port and persist nothing
-  oncue serve --store postgres://oncue@db/oncue    share a store with other hosts
+  oncue serve --listen 127.0.0.1:0 --volatile    # use a free port and persist nothing
+  oncue serve --store postgres://oncue@db/oncue  # share a store with other hosts
 
 When the host is ready, it prints one line on stdout: \"oncue: ready on http://HOST:PORT (...)\". \
 With --log-format json, that text is the message of a JSON line. The log goes to stderr.
 
 On SIGTERM or SIGINT, the host stops accepting work, gives running tasks until \
 --shutdown-deadline to finish, and exits with code 0. Signals within a second of the first are \
-ignored. A later signal stops the host immediately, without losing acknowledged data.";
+ignored. A further signal after that second stops the host immediately, without losing \
+acknowledged data.";
 
 pub(crate) const DOCTOR: &str = "\
 Examples:
@@ -78,13 +79,13 @@ pub(crate) struct ServeArgs {
     /// Address for AMQP 0-9-1 clients, such as 127.0.0.1:5672 [default: none]
     #[arg(long, value_name = "HOST:PORT")]
     amqp_listen: Option<String>,
-    /// Name of the only AMQP virtual host [default: /]
+    /// Virtual host name that AMQP clients must connect to; a host has only one [default: /]
     #[arg(long, value_name = "NAME")]
     amqp_virtual_host: Option<String>,
     /// Maximum number of AMQP connections [default: 10000]
     #[arg(long, value_name = "NUMBER")]
     amqp_max_connections: Option<String>,
-    /// Name of the queue manager, as seen by handlers [default: oncue]
+    /// Name of the queue manager, as seen by handlers and other queue managers [default: oncue]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Total memory for tasks, such as "2 GiB" [default: half of the machine's or cgroup's memory]
@@ -126,7 +127,8 @@ pub(crate) struct ServeArgs {
     /// PostgreSQL store shared with other hosts: postgres://USER@HOST/DATABASE [default: none]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// How long a shared store's owner may be unresponsive before failover [default: 5s]
+    /// How long the host that writes to a shared store (its owner) may be unresponsive before
+    /// another host takes over [default: 5s]
     #[arg(long, value_name = "TIME")]
     store_lease: Option<String>,
     /// Name of this host among the hosts of a shared store [default: MACHINE:PORT]
@@ -138,10 +140,12 @@ pub(crate) struct ServeArgs {
     /// Reject puts when free disk space falls below this size [default: 256 MiB]
     #[arg(long, value_name = "SIZE")]
     store_reserve: Option<String>,
-    /// Disk space set aside for a clean shutdown when the disk is full [default: 64 MiB]
+    /// Size of a spare file that is deleted when the disk is nearly full, so that consumers can
+    /// still remove messages [default: 64 MiB]
     #[arg(long, value_name = "SIZE")]
     store_ballast: Option<String>,
-    /// Maximum size of the recent commits kept in memory and replayed at startup [default: 128 MiB]
+    /// Maximum size of the store's log of recent commits, which is also kept in memory and is
+    /// replayed at startup [default: 128 MiB]
     #[arg(long, value_name = "SIZE")]
     store_log: Option<String>,
     /// Maximum total size of task records; the oldest are deleted first [default: 64 MiB]
@@ -159,7 +163,8 @@ pub(crate) struct ServeArgs {
     #[command(flatten)]
     #[serde(flatten)]
     network: NetworkArgs,
-    /// Whether requests need a token: auto (if any tokens exist), required or off [default: auto]
+    /// Whether requests need an access token: required (always), off (never) or auto (once a token
+    /// has been created) [default: auto]
     #[arg(long, value_name = "WORD")]
     auth: Option<String>,
     /// PEM file with the TLS certificate and its chain [default: none]
@@ -168,8 +173,8 @@ pub(crate) struct ServeArgs {
     /// PEM file with the TLS private key [default: none]
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
-    /// Maximum number of client connections; up to two thirds may be long-polling for messages
-    /// [default: 768]
+    /// Maximum number of client connections. At most two thirds of them may be waiting for messages
+    /// or events [default: 768]
     #[arg(long, value_name = "NUMBER")]
     max_connections: Option<String>,
     /// Maximum number of connections per client address [default: a quarter of --max-connections;

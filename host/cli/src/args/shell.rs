@@ -16,7 +16,7 @@ host.";
 
 const MAN: &str = "\
 Example:
-  oncue man ~/.local/share/man/man1     then: man oncue, man oncue-dlq-redrive
+  oncue man ~/.local/share/man/man1  # afterwards, read a page with \"man oncue\"
 
 Writes one page per command and overwrites existing files with the same names.";
 

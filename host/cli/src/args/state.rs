@@ -15,7 +15,8 @@ Examples:
   oncue state set running-total maintenance on --ttl 10m
   oncue state delete running-total customer/7
 
-A running handler that has read a key before you change it is rolled back and called again.";
+If you change a key that a running handler has already read, the handler's work is rolled back and \
+the handler is called again.";
 
 /// The subcommands of `state`.
 #[derive(Debug, Subcommand)]

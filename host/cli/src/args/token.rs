@@ -17,8 +17,9 @@ Examples:
   oncue token revoke shop
 
 Tokens are stored as hashes in tokens.toml in the data directory. Within a second after the first \
-token is created, a running host requires a token for every request. To undo that, remove the \
-file and restart the host. Creating or revoking further tokens takes effect immediately.
+token is created, a running host requires a token for every request. To stop requiring tokens, \
+remove tokens.toml and restart the host. Creating or revoking further tokens takes effect \
+immediately.
 
 A new token is printed only once, by itself on stdout. Pass it to other commands in the \
 ONCUE_TOKEN environment variable or with --token-file.";
@@ -55,8 +56,8 @@ impl DataArgs {
 pub(crate) struct CreateArgs {
     /// Name of the token, which identifies its user on messages and in the audit log
     pub(crate) name: String,
-    /// Role that applies to all queues: admin, operator, observer or application (explicit grants
-    /// only)
+    /// The token's role: admin, operator or observer, which apply to all queues, or application,
+    /// which has only the rights given by the options below
     #[arg(long, value_parser = role)]
     pub(crate) role: Role,
     /// Allow putting to matching queues; * matches any characters; may be repeated
@@ -76,7 +77,8 @@ pub(crate) struct CreateArgs {
     /// allows pausing the host or a process, and rolling back plugins
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) operate: Vec<Pattern>,
-    /// Allow binding a process to matching queues; * also allows defining processes
+    /// Allow choosing the process that handles matching queues; the pattern * also allows defining
+    /// processes
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) bind: Vec<Pattern>,
     /// Allow publishing to matching exchanges, which reaches all queues that are bound to them
@@ -94,7 +96,8 @@ pub(crate) struct CreateArgs {
     /// Allow another queue manager to deliver to matching queues over a channel
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) transfer: Vec<Pattern>,
-    /// Allow channel deliveries only under this queue manager name [default: any name]
+    /// Accept channel deliveries with this token only from a queue manager with this name [default:
+    /// any name]
     #[arg(long, value_name = "MANAGER", requires = "transfer")]
     pub(crate) sends_as: Option<ManagerName>,
     /// Allow a worker to receive matching secrets; no role includes this right
@@ -125,10 +128,10 @@ pub(crate) struct AuditArgs {
     /// Keep printing new entries as they are recorded
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Show only entries from this recent period, such as 1h
+    /// Show only entries that are newer than this age, such as 1h
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) since: Option<u64>,
-    /// Show at most this many existing entries
+    /// Show at most this many past entries
     #[arg(long, value_name = "NUMBER", default_value_t = 100,
         value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) max: u32,

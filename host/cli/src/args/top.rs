@@ -7,7 +7,7 @@ use super::values::millis;
 const TOP: &str = "\
 Examples:
   oncue top
-  oncue top --once --sort oldest        print one frame, for use in a pipe
+  oncue top --once --sort oldest  # print the view once, oldest message first
   oncue top --once --sort put --interval 5s -o json
 
 Keys: q quits. d, n, o, p, l and r sort by depth, name, oldest message, put rate, leave rate and \
@@ -21,7 +21,7 @@ removed or expired per second. Both are measured between two samples, so --once 
 #[derive(Args, Debug)]
 #[command(after_long_help = TOP)]
 pub(crate) struct TopArgs {
-    /// Print one frame and exit (the default when stdout is not a terminal)
+    /// Print the view once and exit (the default when stdout is not a terminal)
     #[arg(long)]
     pub(crate) once: bool,
     /// Sort key for the queues
@@ -30,7 +30,7 @@ pub(crate) struct TopArgs {
     /// Also show queues that are empty and idle
     #[arg(long)]
     pub(crate) all: bool,
-    /// Refresh interval; with --once, the time between the two samples
+    /// Refresh interval; with --once, the period over which rates are measured
     #[arg(long, value_name = "TIME", value_parser = millis, default_value = "1s")]
     pub(crate) interval: u64,
 }

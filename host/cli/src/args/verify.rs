@@ -6,20 +6,20 @@ use super::token::DataArgs;
 
 const VERIFY: &str = "\
 Examples:
-  oncue verify --data-dir ./data    stop the host first and run as its user
+  oncue verify --data-dir ./data  # stop the host first, and run this as the user that runs it
 
 Reads every file, row and message, and checks the queues' counts against them. Exits with code 1 \
 if the store is damaged.";
 
 const REPAIR: &str = "\
 Examples:
-  oncue repair --data-dir ./data                  report the damage without changing anything
-  oncue repair --data-dir ./data --accept-loss    keep all readable data and discard the rest
+  oncue repair --data-dir ./data                # report the damage without changing anything
+  oncue repair --data-dir ./data --accept-loss  # keep all readable data and discard the rest
 
 Messages put by unreadable commits are lost, and messages that those commits removed may \
 reappear. The damaged files, a report, and a list of the lost messages, idempotency keys and \
-definitions are saved in store/damaged-N. Repairing a damaged keyspace copies it, which needs \
-free disk space equal to its size.";
+definitions are saved in store/damaged-N. If a keyspace (a group of the store's on-disk tables) is \
+damaged, the repair copies it and needs as much free disk space as that keyspace uses.";
 
 /// Arguments of `verify`.
 #[derive(Args, Debug)]

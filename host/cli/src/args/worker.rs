@@ -11,14 +11,14 @@ use super::network::NetworkArgs;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
-  oncue token create farm --role application --work 'images.*' > farm.token    on the host
+  oncue token create farm --role application --work 'images.*' > farm.token  # run on the host
   oncue worker --of https://mq.example.com:7373 --token-file farm.token
   oncue worker --of https://mq-1:7373,https://mq-2:7373 --label gpu --token-file farm.token
 
 A worker does not listen on a port or store messages. It waits until a host responds and then \
-prints one line on stdout: \"oncue worker ready ...\". Until then, an invalid token or \
-certificate is fatal; afterwards, the worker keeps retrying. The token file is reread every \
-second.
+prints one line on stdout: \"oncue worker ready ...\". Before that line, an invalid token or \
+certificate makes the worker exit. After it, the worker keeps retrying instead. The token file is \
+reread every second.
 
 On SIGTERM or SIGINT, the worker gives running handler calls until --shutdown-deadline to finish \
 and then disconnects.";
@@ -35,7 +35,8 @@ pub(crate) struct WorkerArgs {
     /// Unique name of this worker [default: the machine's name]
     #[arg(long, value_name = "NAME")]
     name: Option<WorkerName>,
-    /// Label that a process can require with runs-on; may be repeated [default: the labels setting]
+    /// Label of this worker; a process can require it in its runs-on attribute; may be repeated
+    /// [default: the labels setting]
     #[arg(long, alias = "labels", value_name = "LABEL", value_delimiter = ',')]
     label: Vec<Label>,
     /// Directory that caches up to 2 GiB of compiled plugins [default: ~/.cache/oncue]

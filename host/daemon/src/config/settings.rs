@@ -88,7 +88,8 @@ pub const SETTINGS: &[Setting] = &[
         "ca-file",
         "",
         SettingKind::OptionalText,
-        "CA certificates for verifying the host. Defaults to the system's.",
+        "A PEM file of CA certificates that commands use to verify the host. Without it, they use \
+         the system's CAs.",
     ),
     setting(
         "data-dir",
@@ -118,13 +119,13 @@ pub const SETTINGS: &[Setting] = &[
         "amqp-virtual-host",
         "/",
         SettingKind::Text,
-        "The name of the only AMQP virtual host.",
+        "The virtual host name that AMQP clients must connect to. A host has only one.",
     ),
     setting(
         "amqp-max-connections",
         AUTO,
         SettingKind::SizeOrAuto,
-        "The maximum number of AMQP connections. auto is 10000.",
+        "The maximum number of AMQP connections. With auto, the limit is 10000.",
     ),
     setting(
         "name",
@@ -136,32 +137,35 @@ pub const SETTINGS: &[Setting] = &[
         "memory",
         AUTO,
         SettingKind::SizeOrAuto,
-        "Total memory for tasks. auto is half of the machine's memory.",
+        "The total memory that running tasks may reserve. With auto, this is half of the machine's \
+         or cgroup's memory.",
     ),
     setting(
         "fuel",
         AUTO,
         SettingKind::SizeOrAuto,
-        "Total fuel (CPU budget) that running tasks may reserve. auto is the fuel that all cores \
-         can use in 30 seconds.",
+        "Total fuel (CPU budget) that running tasks may reserve. One unit is about one WebAssembly \
+         instruction. With auto, this is the fuel that all cores can use in 30 seconds.",
     ),
     setting(
         "slots",
         AUTO,
         SettingKind::SizeOrAuto,
-        "The maximum number of concurrent tasks. auto depends on the available virtual memory.",
+        "The maximum number of concurrent tasks. With auto, the limit is derived from the \
+         available virtual memory.",
     ),
     setting(
         "workers",
         AUTO,
         SettingKind::SizeOrAuto,
-        "The number of threads that run tasks. auto is one per core.",
+        "The number of threads that run tasks. With auto, there is one thread per core.",
     ),
     setting(
         "labels",
         "",
         SettingKind::Labels,
-        "Comma-separated labels of this machine, matched by runs-on.",
+        "Comma-separated labels of this machine. A process with the runs-on attribute runs only on \
+         machines that have all the labels it lists.",
     ),
     setting(
         "shutdown-deadline",
@@ -179,7 +183,8 @@ pub const SETTINGS: &[Setting] = &[
         "expired-dead-letters",
         "keep",
         SettingKind::Word(&["keep", "delete"]),
-        "Whether a dead letter that expires is kept and marked as expired, or deleted.",
+        "What happens to a dead letter when it expires: it is either kept and marked as expired, \
+         or deleted.",
     ),
     setting(
         "plugin-settle",
@@ -197,62 +202,68 @@ pub const SETTINGS: &[Setting] = &[
         "plugin-keys",
         "",
         SettingKind::OptionalText,
-        "The public keys that plugins must be signed with, or a file of them.",
+        "Comma-separated Minisign public keys, or the path of a file of keys. If set, only plugins \
+         signed with one of these keys are loaded.",
     ),
     setting(
         "store",
         "",
         SettingKind::OptionalText,
-        "The postgres:// URL of a shared store. Without it, the store is local.",
+        "The postgres:// URL of a database in which several hosts share one store. Without it, the \
+         host keeps its store in data-dir.",
     ),
     setting(
         "store-lease",
         "5s",
         SettingKind::Millis,
-        "How long a shared store's owner may be unresponsive before a failover.",
+        "How long the host that writes to a shared store (its owner) may be unresponsive before \
+         another host takes over.",
     ),
     setting(
         "host-name",
         AUTO,
         SettingKind::OptionalText,
-        "This host's name in a shared store. auto is MACHINE:PORT.",
+        "The name that identifies this host among the hosts that share a store. With auto, it is \
+         the machine's name and the listening port, as MACHINE:PORT.",
     ),
     setting(
         "advertise",
         AUTO,
         SettingKind::OptionalText,
-        "The URL at which the other hosts reach this one. auto is the listen address.",
+        "The URL at which the other hosts of a shared store reach this host. With auto, the listen \
+         address is used.",
     ),
     setting(
         "store-reserve",
         "256 MiB",
         SettingKind::Size,
-        "Puts are rejected when free disk space falls below this.",
+        "The minimum free disk space. Below it, the host rejects new messages.",
     ),
     setting(
         "store-ballast",
         "64 MiB",
         SettingKind::Size,
-        "Disk space reserved so that the store can stop cleanly on a full disk.",
+        "The size of a spare file that is deleted when the disk is nearly full, so that consumers \
+         can still remove messages.",
     ),
     setting(
         "store-log",
         "128 MiB",
         SettingKind::Size,
-        "The size limit of recent commits, which are kept in memory and replayed at startup \
-         (64 KiB to 4 GiB).",
+        "The maximum size of the store's log of recent commits, from 64 KiB to 4 GiB. The log is \
+         also kept in memory and is replayed at startup.",
     ),
     setting(
         "task-records",
         "64 MiB",
         SettingKind::Size,
-        "The maximum total size of task records. The oldest are deleted first.",
+        "The maximum total size of the records of finished tasks. The oldest are deleted first.",
     ),
     setting(
         "task-records-age",
         "7d",
         SettingKind::Millis,
-        "The maximum age of task records.",
+        "How long the record of a finished task is kept.",
     ),
     setting(
         "body-limit",
@@ -264,25 +275,29 @@ pub const SETTINGS: &[Setting] = &[
         "secrets-dir",
         "",
         SettingKind::OptionalText,
-        "A directory of secrets for plugins and channels, one per file.",
+        "A directory of secrets for plugins, channels and databases. Each file holds one secret \
+         and is named after it.",
     ),
     setting(
         "handler-ca-file",
         "",
         SettingKind::OptionalText,
-        "CA certificates that handlers trust, in addition to the public ones and the system's.",
+        "A PEM file of CA certificates that handlers trust for TLS, in addition to the public CAs \
+         and the system's CAs.",
     ),
     setting(
         "handler-client-certs",
         "",
         SettingKind::OptionalText,
-        "A TOML file that assigns TLS client certificates to processes and servers.",
+        "A TOML file that lists the TLS client certificates of handlers, each with the processes \
+         that may use it and the servers that it is presented to.",
     ),
     setting(
         "handler-proxy",
         "",
         SettingKind::OptionalText,
-        "The URL of a proxy for handlers' HTTP requests, or env to use HTTPS_PROXY and HTTP_PROXY.",
+        "The URL of a proxy for handlers' HTTP requests. The value env takes the proxy from the \
+         variables HTTPS_PROXY and HTTP_PROXY.",
     ),
     setting(
         "handler-no-proxy",
@@ -294,7 +309,8 @@ pub const SETTINGS: &[Setting] = &[
         "auth",
         "auto",
         SettingKind::Word(&["auto", "required", "off"]),
-        "Whether requests need a token. auto requires one once any token exists.",
+        "Whether requests need an access token. With auto, they need one as soon as the first \
+         token has been created.",
     ),
     setting(
         "tls-cert",
@@ -312,13 +328,14 @@ pub const SETTINGS: &[Setting] = &[
         "max-connections",
         AUTO,
         SettingKind::SizeOrAuto,
-        "The maximum number of client connections. auto is 768.",
+        "The maximum number of client connections. With auto, the limit is 768.",
     ),
     setting(
         "connections-per-address",
         AUTO,
         SettingKind::SizeOrAuto,
-        "The connection limit per client address. auto is a quarter of max-connections.",
+        "The maximum number of connections from one IP address. With auto, the limit is a quarter \
+         of max-connections, and local clients are exempt.",
     ),
     setting(
         "idle-timeout",
@@ -336,7 +353,8 @@ pub const SETTINGS: &[Setting] = &[
         "insecure-http",
         "false",
         SettingKind::Switch,
-        "Allow plain HTTP with other machines, for use behind a TLS proxy.",
+        "Allow unencrypted HTTP to and from other machines, for example when a proxy in front of \
+         the host terminates TLS.",
     ),
     setting(
         "volatile",
@@ -360,7 +378,8 @@ pub const SETTINGS: &[Setting] = &[
         "otlp-ca-file",
         "",
         SettingKind::OptionalText,
-        "CA certificates for verifying the collector. Defaults to the system's.",
+        "A PEM file of CA certificates for verifying the OTLP collector. Without it, the system's \
+         CAs are used.",
     ),
     setting(
         "otlp-ratio",
