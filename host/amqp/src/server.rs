@@ -65,7 +65,8 @@ pub enum Route {
     Refuse(String),
 }
 
-/// Finds the route for a client with the given address.
+/// A callback that takes a new client's address and decides whether this host serves the
+/// connection, relays it to the host that owns the store, or refuses it.
 pub type Router =
     Arc<dyn Fn(SocketAddr) -> Pin<Box<dyn Future<Output = Route> + Send>> + Send + Sync>;
 

@@ -113,8 +113,8 @@ impl Clock for SystemClock {
 /// A clock for tests that only advances when told to.
 #[derive(Debug)]
 pub struct ManualClock {
-    /// The difference between the wall-clock time and the monotonic time `ran`, which may wrap
-    /// around. Storing the difference lets one write to `ran` advance both clocks.
+    /// The wall-clock time minus the monotonic time (the field `ran`), using wrapping arithmetic.
+    /// The wall-clock time is computed as `ran + offset`, so advancing `ran` advances both clocks.
     offset: AtomicU64,
     ran: AtomicU64,
     slept: AtomicU64,

@@ -52,7 +52,8 @@ pub struct ExchangeEntry {
 }
 
 impl ExchangeEntry {
-    /// Creates the entry of an exchange to which no plugin may subscribe.
+    /// Creates an exchange entry with an empty `subscribers` list, so no plugin's manifest may bind
+    /// a queue to the exchange yet.
     #[must_use]
     pub fn new(definition: ExchangeDefinition, creator: Creator) -> Self {
         Self {

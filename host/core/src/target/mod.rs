@@ -189,8 +189,8 @@ impl Target {
         self.tasks.insert(task, running);
     }
 
-    /// Records that a task has ended. Returns whether the service's limits had ever kept that task
-    /// from taking messages.
+    /// Records that a task has ended. Returns `true` if this target throttled the task at any time,
+    /// that is, refused to let it take a message.
     pub fn ended(&mut self, task: TaskId) -> bool {
         if self.circuit.is_probe(task) {
             self.circuit.set_probe(None);

@@ -115,11 +115,12 @@ pub(crate) struct Listing {
     pub(crate) skipped: usize,
 }
 
-/// Lists the plugin files in a directory. If `signed` is true, fingerprints include signature
-/// files.
+/// Lists the plugin files in a directory, each with a fingerprint of its metadata for detecting
+/// changes. If `signed` is true, a change to a plugin's signature file also changes the plugin's
+/// fingerprint.
 ///
 /// # Errors
-/// Fails if the directory cannot be read. That does not mean that its files were removed.
+/// Fails if the directory cannot be read. The caller must not treat this as an empty directory.
 pub(crate) fn list(directory: &Path, signed: bool) -> io::Result<Listing> {
     list_of(directory, signed, |name| classify(name).is_some())
 }

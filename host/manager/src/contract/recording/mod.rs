@@ -59,7 +59,7 @@ pub struct Recording {
     pub trigger: TriggerMessage,
     /// The message that the handler was called with. `None` for a trigger-style handler.
     pub message: Option<RecordedMessage>,
-    /// The maximum size of the handler's output that the output queue accepted, in bytes.
+    /// The output queue's size limit for the handler's output, in bytes, at the time of recording.
     pub max_output: Option<u64>,
     /// The handler's calls to the host, in order.
     pub calls: Vec<Entry>,

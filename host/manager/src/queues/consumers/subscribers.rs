@@ -45,7 +45,8 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    /// Returns how many more messages the consumer's own prefetch allows, if any.
+    /// Returns how many more messages the consumer may receive before it reaches its prefetch
+    /// limit. Returns `None` if it has reached the limit, and `Some(u64::MAX)` if no limit applies.
     pub(super) fn credit(&self) -> Option<u64> {
         let prefetch = self.prefetch.load(Ordering::SeqCst);
         if prefetch == 0 || self.auto_ack || canary("prefetch-ignored") {
