@@ -277,6 +277,7 @@ impl<'a> Rig<'a> {
         let mut trial = Trial {
             fault: Some(kind),
             note: note(count, of),
+            remarks: Vec::new(),
             wrong: Vec::new(),
         };
         let (mut failed, mut notes) = (0, Vec::new());
@@ -313,10 +314,7 @@ impl<'a> Rig<'a> {
         }
         notes.sort();
         notes.dedup();
-        notes.into_iter().for_each(|more| {
-            trial.note.push_str("; ");
-            trial.note.push_str(&more);
-        });
+        trial.remarks = notes;
         Ok(trial)
     }
 
@@ -335,10 +333,10 @@ fn places(count: usize) -> impl Iterator<Item = usize> {
 
 fn note(count: usize, of: &str) -> String {
     match count {
-        0 => format!("no {of}"),
-        count if count > MAX_RUNS => format!("at {MAX_RUNS} of {count} {of}"),
-        1 => format!("at 1 {}", of.trim_end_matches('s')),
-        count => format!("at {count} {of}"),
+        0 => format!("no {of} at which to inject the fault"),
+        count if count > MAX_RUNS => format!("injected at {MAX_RUNS} of {count} {of}"),
+        1 => format!("injected at 1 {}", of.trim_end_matches('s')),
+        count => format!("injected at {count} {of}"),
     }
 }
 

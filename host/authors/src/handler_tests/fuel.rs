@@ -28,6 +28,7 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
     let mut trial = Trial {
         fault: Some(FaultKind::Fuel),
         note: String::new(),
+        remarks: Vec::new(),
         wrong: Vec::new(),
     };
     if rig

@@ -362,6 +362,9 @@ pub(super) fn case_text(screen: &Screen, report: &CaseReport) -> Result<(), Fail
         let name = trial_name(trial);
         if trial.wrong.is_empty() {
             screen.text(&format!("      ok    {name:<12}  {}", trial.note))?;
+            for remark in &trial.remarks {
+                screen.text(&format!("            note: {remark}"))?;
+            }
             continue;
         }
         screen.text(&format!("      FAIL  {name}"))?;
@@ -375,10 +378,12 @@ pub(super) fn case_text(screen: &Screen, report: &CaseReport) -> Result<(), Fail
 /// Returns the results of `oncue test` as JSON.
 pub(super) fn suite_json(plugin: &str, reports: &[CaseReport]) -> Value {
     let trial = |trial: &Trial| {
+        let mut notes = vec![trial.note.as_str()];
+        notes.extend(trial.remarks.iter().map(String::as_str));
         json!({
             "trial": trial.fault.map_or("plain", FaultKind::word),
             "passed": trial.wrong.is_empty(),
-            "note": trial.note,
+            "note": notes.join("; "),
             "wrong": trial.wrong,
         })
     };

@@ -149,6 +149,7 @@ fn run_case(
     let mut plain = Trial {
         fault: None,
         note: String::new(),
+        remarks: Vec::new(),
         wrong: Vec::new(),
     };
     let (mut job, seen) = match first_run(bench, case, args.record)? {

@@ -17,6 +17,8 @@ pub(crate) struct Trial {
     pub(super) fault: Option<FaultKind>,
     /// A one-line summary that the report shows if the test passed.
     pub(super) note: String,
+    /// Differences that do not fail the test, but that the handler's author should check.
+    pub(super) remarks: Vec<String>,
     /// The lines that describe what went wrong. The list is empty if the test passed.
     pub(super) wrong: Vec<String>,
 }

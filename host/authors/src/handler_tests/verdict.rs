@@ -135,7 +135,9 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
     match (lost.as_slice(), new.as_slice()) {
         ([], []) if outcomes(&rig.golden) == outcomes(&got) => {
             // State may rightly depend on the order of the messages, so only the author can judge.
-            let note = "the final state differs; check that this is only due to message order";
+            let note = "the final state differs from the run without the fault. This is not a \
+                        failure, because a retry can reorder messages. Check that message order \
+                        explains the difference";
             Ok((rig.golden.state != got.state).then(|| note.to_owned()))
         }
         ([], []) => Err(with_heading("the final outcomes differ:", wrong)),
@@ -149,7 +151,7 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
             .collect()),
         _ => Ok(Some(
             "the handler's result changes when the same messages are committed in smaller \
-             batches"
+             batches. This is not a failure, but check that the difference is intended"
                 .to_owned(),
         )),
     }

@@ -183,7 +183,7 @@ alarms! {
     /// A host has a problem that would keep it from serving properly if it took over the shared
     /// store.
     HostUnfit = "host-unfit",
-        "fix the reported problem on the host that this alarm names; until you do, that host takes \
+        "fix the reported problem on the host that this alarm names. Until you do, that host takes \
          over the shared store only as a last resort, and hands the store over as soon as another \
          host is ready";
     /// The database of a shared store rejects commits.

@@ -161,6 +161,8 @@ impl Fitness {
         let lists = others.iter().filter_map(|host| host.notes.get(PRESENT));
         let elsewhere: BTreeSet<_> = lists.flat_map(|list| list.split_whitespace()).collect();
         let name = missing.into_iter().find(|name| elsewhere.contains(name))?;
-        Some(format!("it lacks the secret \"{name}\""))
+        Some(format!(
+            "the secret \"{name}\" is missing on this host, although another host has it"
+        ))
     }
 }

@@ -230,7 +230,7 @@ impl Channel {
                 (Some(HoldReason::ChannelStopped(text)), None)
             }
             (None, Some(outage)) => {
-                let text = format!("channel \"{name}\" is retrying: {}", outage.why);
+                let text = format!("channel \"{name}\" is retrying. Cause: {}", outage.why);
                 let hold = HoldReason::ChannelRetrying(text);
                 (Some(hold), Some(outage.next_try))
             }

@@ -230,25 +230,29 @@ impl ManagerState {
     }
 }
 
+/// Describes a move: its state, then the cause of any delay, then the operator's next step.
 fn progress(from: &str, moving: &MoveView) -> String {
-    let doing = match moving.phase {
-        MovePhase::Copying | MovePhase::Receiving => "moving",
-        MovePhase::Cancelling => "cancelling its move",
-        _ => "switching",
+    let state = match (moving.phase, moving.hindrance.is_some()) {
+        (MovePhase::Cancelling, true) => "cannot be cancelled yet",
+        (MovePhase::Cancelling, false) => "is being cancelled",
+        (_, true) => "is held up",
+        (MovePhase::Copying | MovePhase::Receiving, false) => "is in progress",
+        (_, false) => "is in its final stage",
     };
-    let moved = number_of(moving.moved, "message");
-    let mut text = format!(
-        "it is {doing} from \"{from}\" to \"{to}\": {moved} moved",
-        to = moving.to
-    );
+    let (to, moved) = (&moving.to, number_of(moving.moved, "message"));
+    let mut text = format!("the move from \"{from}\" to \"{to}\" {state} ({moved} moved");
     text.extend(moving.left.map(|left| format!(", {left} left")));
-    text.extend(moving.hindrance.as_ref().map(|why| format!("; {why}")));
-    if moving.hindrance.is_some()
-        && matches!(moving.phase, MovePhase::Cancelling | MovePhase::Opening)
-    {
+    text.push(')');
+    let Some(why) = &moving.hindrance else {
+        return text;
+    };
+    text.push_str(&format!(". Cause: {why}"));
+    // A cause that gives its own command must not be followed by a second, vaguer instruction.
+    let has_fix = why.contains("--force");
+    if !has_fix && matches!(moving.phase, MovePhase::Cancelling | MovePhase::Opening) {
         text.push_str(
-            "; if one of the queue managers is permanently gone, \"oncue queue move\" \
-         with --force ends the move",
+            ". If one of the queue managers is permanently gone, end the move by running \
+             \"oncue queue move\" with --force",
         );
     }
     text

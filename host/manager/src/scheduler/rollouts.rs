@@ -66,7 +66,7 @@ impl Entry {
         let waits_for = match (&self.obstacle, status.judge()) {
             (Some(obstacle), _) => format!("an operator, because {obstacle}"),
             (None, Verdict::Wait(what)) => what,
-            (None, Verdict::Promote) => "nothing: it is being promoted".to_owned(),
+            (None, Verdict::Promote) => "its promotion to finish".to_owned(),
             (None, Verdict::TakeBack(_)) => "its rollback to finish".to_owned(),
         };
         let (share, tally) = (status.share(), &status.tally);

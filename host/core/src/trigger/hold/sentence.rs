@@ -41,7 +41,7 @@ fn fmt_consumer(f: &mut fmt::Formatter<'_>, waiting: u32, leases: u64) -> fmt::R
     }
     write!(
         f,
-        "an external consumer is reading from the queue: {}, {}",
+        "an external consumer is reading from the queue ({} and {})",
         number_of(u64::from(waiting), "waiting get"),
         number_of(leases, "unsettled lease")
     )
@@ -50,7 +50,8 @@ fn fmt_consumer(f: &mut fmt::Formatter<'_>, waiting: u32, leases: u64) -> fmt::R
 fn fmt_no_worker(f: &mut fmt::Formatter<'_>, why: &str) -> fmt::Result {
     write!(
         f,
-        "no machine can run a task, because {why} (see \"oncue workers\")"
+        "no machine can run a task for this queue. Reasons: {why}. To list the machines, run \
+         \"oncue workers\""
     )
 }
 
@@ -172,7 +173,7 @@ impl HoldReason {
                 "the component \"{name}\" is being read and compiled; tasks start when it is ready"
             ),
             Self::ComponentQuarantined(why) => {
-                write!(f, "the component is quarantined: {why}")
+                write!(f, "the component is quarantined. Cause: {why}")
             }
             Self::TargetBusy(target) => write!(
                 f,
@@ -194,7 +195,7 @@ impl HoldReason {
                  raise its pool-size"
             ),
             Self::DatabaseUnavailable(text) => f.write_str(text),
-            Self::StartFailed(why) => write!(f, "the last start failed: {why}"),
+            Self::StartFailed(why) => write!(f, "a task could not be started. Cause: {why}"),
             _ => f.write_str("enough tasks are already starting for the waiting messages"),
         }
     }
@@ -261,17 +262,20 @@ impl fmt::Display for HoldReason {
             Self::AtMaxTasks { running, max } => {
                 let are = if *running == 1 { "is" } else { "are" };
                 let tasks = number_of(u64::from(*running), "task");
-                write!(f, "{tasks} {are} running, max-tasks is {max}")
+                write!(f, "{tasks} {are} running, and max-tasks allows only {max}")
             }
             Self::BackingOff { failures } => fmt_backoff(f, *failures),
             Self::WaitingForDepth { counted, depth } => {
                 let messages = messages(*counted);
-                write!(f, "{messages} eligible, trigger-depth is {depth}")
+                write!(
+                    f,
+                    "{messages} eligible, but the trigger waits for {depth} (trigger-depth)"
+                )
             }
             // The rule does not know the cause; `oncue status` reports it.
             Self::StoreStopped => f.write_str(
-                "the store has stopped writing, because its disk is full (free some space) or a \
-                 sync failed (restart the host); run oncue status to see the cause",
+                "the store has stopped writing. Run \"oncue status\" to see the cause. If the disk \
+                 is full, free some space. If a sync failed, restart the host",
             ),
             Self::Draining => f.write_str("the host is stopping and starts no new tasks"),
         }

@@ -18,7 +18,8 @@ use super::grants_of;
 use crate::queues::databases::identity::{self, Mismatch};
 use crate::scheduler::catalog::Catalog;
 
-/// Returns the relays whose puts can reach a process that commits with `database`.
+/// Returns the processes that have no database themselves, but can pass messages to a process that
+/// uses `database`, either directly or through each other. Such a process is called a relay.
 pub(crate) fn relays(catalog: &Catalog, database: &DatabaseName) -> BTreeSet<ProcessName> {
     let (mut relays, mut reached) = (BTreeSet::new(), BTreeSet::new());
     for (name, process) in catalog.processes.iter() {
@@ -141,10 +142,11 @@ impl Restored {
         databases.retain(|(name, _)| relays(catalog, name).contains(process));
         Ok(databases.first().map(|(name, _)| {
             format!(
-                "the queue has messages from before a restore or a repair, and process \
-                 \"{process}\" may already have passed them on to a handler of database \
-                 \"{name}\", which would commit them again; remove the messages that were already \
-                 handled, then run \"oncue database alter {name} accept-restore={store}\""
+                "the queue has messages from before a restore or a repair. Process \
+                 \"{process}\" may already have passed them on to a handler that uses database \
+                 \"{name}\", so they could be committed twice. Remove the messages that were \
+                 already handled, then run \"oncue database alter {name} \
+                 accept-restore={store}\""
             )
         }))
     }

@@ -128,8 +128,8 @@ impl Manager {
             return at_once(match step {
                 // Otherwise each manager would name the other as the home.
                 MoveStep::Open if is_from_home => HomeAnswer::Refused(format!(
-                    "the move was abandoned; run \"oncue queue move {queue} --to {0} --force\" \
-                     at \"{0}\"",
+                    "the move was abandoned. To keep the queue at \"{0}\", run \"oncue queue \
+                     move {queue} --to {0} --force\" there",
                     theirs.other
                 )),
                 MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
@@ -157,9 +157,9 @@ impl Manager {
             _ if is_ahead => return at_once(HomeAnswer::Taken(row.last)),
             _ if mine.parts != theirs.parts => {
                 return at_once(HomeAnswer::Refused(format!(
-                    "{arrived} messages have arrived but {sent} were sent, so one of the two \
-                     stores was restored to an earlier state, and some messages are lost or \
-                     duplicated; end the move with \"oncue queue move {queue} --to HOME --force\" \
+                    "{arrived} messages have arrived but {sent} were sent. One of the two \
+                     stores was restored to an earlier state, so some messages are lost or \
+                     duplicated. End the move with \"oncue queue move {queue} --to HOME --force\" \
                      at both queue managers",
                     arrived = mine.messages,
                     sent = theirs.messages

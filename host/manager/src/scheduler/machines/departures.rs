@@ -85,5 +85,5 @@ pub(super) fn listed<T>(all: Vec<T>, words: impl Fn(T) -> String) -> String {
     let more = all.len().saturating_sub(NAMED);
     let mut parts: Vec<_> = all.into_iter().take(NAMED).map(words).collect();
     parts.extend((more > 0).then(|| format!("and {more} more")));
-    parts.join(", ")
+    parts.join("; ")
 }

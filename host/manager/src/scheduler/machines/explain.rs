@@ -68,14 +68,14 @@ impl Machines {
             listed(left, Departure::sentence),
         ];
         parts.retain(|part| !part.is_empty());
-        parts.extend(is_alone.then(|| "and no worker is connected".to_owned()));
+        parts.extend(is_alone.then(|| "no worker is connected".to_owned()));
         let mut machines = self.places().map(|it| self.machine(it));
         let drained = machines.find(|it| it.unfit(need) == Some(Unfit::Drained));
         let cure = drained.map(|it| {
             let name = it.worker.map_or(HOST, |_| it.name);
-            format!("; \"oncue drain {name} --undo\" lets the machine run tasks again")
+            format!(". To end the drain, run \"oncue drain {name} --undo\"")
         });
-        parts.join(", ") + &cure.unwrap_or_default()
+        parts.join("; ") + &cure.unwrap_or_default()
     }
 
     /// Describes the candidate machines for a queue whose task lacks capacity or fails to start.
@@ -94,7 +94,10 @@ impl Machines {
             HoldReason::StartFailed(_) => true,
             other => other.is_resources(),
         };
-        matters.then(|| format!("; {}", self.candidates(catalog, process, &need, now)))
+        matters.then(|| {
+            let machines = self.candidates(catalog, process, &need, now);
+            format!(". State of each machine: {machines}")
+        })
     }
 
     /// Returns the line of the `explain` command's output that says whether any machine can run the

@@ -86,7 +86,10 @@ impl Machines {
         }
         let holders = self.largest_holders(tasks, resource, &places, seen);
         if !holders.is_empty() {
-            text.push_str(&format!("; held by {}", holders.join(", ")));
+            text.push_str(&format!(
+                ". The largest shares are held by {}",
+                holders.join(", ")
+            ));
         }
         let mut ledgers = places.iter().map(|place| self.ledger_at(*place));
         if let Some((longest, _)) = ledgers.find_map(|ledger| ledger.starved(now))

@@ -215,7 +215,7 @@ fn the_switch_waits_for_handlers_that_put_and_then_the_new_home_triggers() {
         assert!(
             net.home(A)
                 .sentence
-                .contains("1 message moved, 0 left; the move is waiting for task")
+                .contains("1 message moved, 0 left). Cause: the move is waiting for task")
         );
         net.at[site].end(&task, CallEnd::Ok);
         assert_eq!(net.at[A].waiting() + net.at[B].waiting(), 0);

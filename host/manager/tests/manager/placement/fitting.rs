@@ -15,7 +15,7 @@ use crate::values::{ready, update};
 #[test]
 fn explain_says_what_each_machine_lacks_until_one_fits() {
     let rig = &mut unplaced();
-    explains(rig, "the host lacks the label \"gpu\", and no worker is");
+    explains(rig, "the host lacks the label \"gpu\"; no worker is");
     assert_eq!(rig.explain("q").last_trace, [10, 12, 14, 50, 52]);
     rig.process("q", &[("grants.secrets", "key")]);
     let mut worker = Worker::join(rig, "a");

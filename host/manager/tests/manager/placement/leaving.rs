@@ -41,7 +41,7 @@ fn a_drain_ends_tasks_at_their_boundary_and_outlives_restarts() {
     rig.plugin("q", &[], &[("q", &[])]);
     let worker = Worker::join(rig, "alpha");
     assert!(worker.seat.orders().is_draining);
-    explains(rig, "the host is drained, worker \"alpha\" is drained");
+    explains(rig, "the host is drained; worker \"alpha\" is drained");
     drain(rig, "alpha", false).unwrap();
     assert_eq!(worker.tasks(), 1);
 }

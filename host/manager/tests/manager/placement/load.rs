@@ -79,7 +79,7 @@ fn a_queue_waits_at_every_full_machine_that_fits_and_ends_quanta_only_there() {
     fill(rig, 1);
     explains(
         rig,
-        "worker \"a\" is full (no-task-slot), worker \"b\" is full",
+        "worker \"a\" is full (no-task-slot); worker \"b\" is full",
     );
     explains(rig, "held by process \"bulk\" (2 tasks");
     rig.advance(100);
