@@ -182,8 +182,9 @@ impl Readiness {
         ("verbose" = Option<bool>, Query,
             description = "List the checks; `?verbose` alone means true"),
         ("role" = Option<String>, Query,
-            description = "On a shared store, `owner` (the default) requires the owner, and \
-                           `any` also accepts a follower that can forward requests")
+            description = "Which hosts of a shared store report that they are ready. With `owner` \
+                           (the default), only the host that writes to the store does. With \
+                           `any`, a follower that can forward requests does too.")
     ),
     responses((status = 200, description = "Ready", body = Health), Common)
 )]
