@@ -58,12 +58,12 @@ pub(super) fn list_from_flag(text: &str) -> Raw {
     Raw::List(parts.map(Raw::text).collect())
 }
 
-/// A list of queue names with wildcards.
+/// A list of queue or exchange names with wildcards.
 pub(super) struct Patterns;
 
 impl ValueKind<Vec<Pattern>> for Patterns {
     fn accepts(&self) -> String {
-        "a list of queue names, in which * matches any characters".to_owned()
+        "a list of names, in which * matches any characters".to_owned()
     }
 
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<Vec<Pattern>> {

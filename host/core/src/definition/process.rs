@@ -424,7 +424,7 @@ attributes! {
          only if the current version then handles it. If the current version has failures too, \
          the new version must also fail significantly more often.";
     grants_put = grants.put: Vec<Pattern>, "grants.put", Patterns, "[]",
-        "Queues the handler may put to. * matches any characters.";
+        "Queues the handler may put to.";
     grants_get = grants.get: Vec<Pattern>, "grants.get", Patterns, "[]",
         "Queues the handler may get from, besides its own.";
     grants_browse = grants.browse: Vec<Pattern>, "grants.browse", Patterns, "[]",

@@ -96,7 +96,7 @@ fn wrong_types_and_ranges_are_refused() {
             "\"description\" is 5; use a string of at most 4096 bytes",
             "\"grants.put.1\" is \"a b\"; use 1 to 128 of A-Z a-z 0-9 . _ - and *",
             "\"grants.put.2\" is 7; use a string",
-            "\"grants.get\" is \"orders\"; use a list of queue names, in which * matches any \
+            "\"grants.get\" is \"orders\"; use a list of names, in which * matches any \
              characters",
             "\"grants.environment.A=B\" has \"=\" in its name, which is not allowed for an \
              environment variable; rename it",
