@@ -98,11 +98,17 @@ fn has_password(rest: &str) -> bool {
     let in_user = rest
         .rsplit_once('@')
         .is_some_and(|(user, _)| user.contains(':'));
-    let mut keys = rest.split(['?', '&']).skip(1).map(|parameter| {
-        let key = parameter.split('=').next().unwrap_or_default();
-        percent_decode_str(key).decode_utf8_lossy().to_lowercase()
-    });
-    in_user || keys.any(|key| CREDENTIALS.contains(&key.trim()))
+    // A credential may follow any separator, such as the `;` of other drivers or a mistyped `#`.
+    let decoded = percent_decode_str(rest).decode_utf8_lossy().to_lowercase();
+    let mut keys = decoded.rsplit('=').skip(1).map(last_word);
+    in_user || keys.any(|key| CREDENTIALS.contains(&key) || key == "pwd")
+}
+
+/// Returns the letters, digits and underscores that end `text`, ignoring trailing white space.
+fn last_word(text: &str) -> &str {
+    let is_separator = |it: char| !it.is_ascii_alphanumeric() && it != '_';
+    let mut words = text.trim_end().rsplit(is_separator);
+    words.next().unwrap_or_default()
 }
 
 /// The parser for a connection URL. Its errors never repeat the value, which may hold a password.
@@ -265,6 +271,10 @@ mod tests {
             "postgresql://db/ledger?password=hunter2",
             "postgres://db/ledger?sslmode=require&%70assword=hunter2",
             "postgres://db/ledger?password_file=/hunter2",
+            "postgres://db/ledger#password=hunter2",
+            "postgres://db/ledger;Pwd=hunter2",
+            "postgres://db/ledger%3Fpassword=hunter2",
+            "postgres://db/ledger?application_name=a;password=hunter2",
             "host=db password=hunter2",
             "mysql://app:hunter2@db/ledger",
         ] {
@@ -277,6 +287,7 @@ mod tests {
             "postgres://app@db:5432/ledger?sslmode=verify-full",
             "postgres://app@[::1]:5432,b:5433/ledger",
             "postgresql:///ledger?host=/run/postgresql",
+            "postgres://db/password?require_auth=password&application_name=reset-password",
         ] {
             assert!(parse("url", url).is_ok(), "{url}");
         }
