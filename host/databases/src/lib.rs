@@ -129,6 +129,10 @@ impl Databases for PostgresDatabases {
         self.maintain(name, |pool| maintenance::check(pool, inbox))
     }
 
+    fn ping(&self, name: &DatabaseName, inbox: bool) -> DatabaseFuture<'static, String> {
+        self.maintain(name, |pool| maintenance::ping(pool, inbox))
+    }
+
     fn prune(&self, name: &DatabaseName) -> DatabaseFuture<'static, bool> {
         self.maintain(name, maintenance::prune)
     }

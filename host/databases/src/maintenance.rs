@@ -9,7 +9,7 @@ use oncue_manager::contract::database::{InboxKey, Lookup};
 use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
 use crate::inbox;
-use crate::pool::{Pool, Purpose};
+use crate::pool::{Lease, Pool, Purpose};
 
 /// Queues the start of a transaction in which each statement sees the latest commits. The
 /// transaction's timeouts on the server are shorter than the host's own timeout, so that the server
@@ -66,6 +66,19 @@ async fn read(connection: &mut Connection, keys: &[InboxKey]) -> Result<Lookup, 
 
 pub(crate) async fn check(pool: Arc<Pool>, needs_inbox: bool) -> Result<String, Fault> {
     let mut lease = pool.lease(Purpose::Maintenance).await?;
+    noted(&pool, examine(&mut lease, needs_inbox).await)
+}
+
+/// Checks the database on a new connection, so that the login is tested too.
+pub(crate) async fn ping(pool: Arc<Pool>, needs_inbox: bool) -> Result<String, Fault> {
+    let mut lease = pool.lease_new().await?;
+    let version = examine(&mut lease, needs_inbox).await;
+    lease.close();
+    noted(&pool, version)
+}
+
+/// Checks the inbox table and returns the server's version. A failure closes the connection.
+async fn examine(lease: &mut Lease, needs_inbox: bool) -> Result<String, Fault> {
     let connection = lease.connection()?;
     let checked = match needs_inbox {
         true => inbox::prepare(connection).await.map(drop),
@@ -75,7 +88,7 @@ pub(crate) async fn check(pool: Arc<Pool>, needs_inbox: bool) -> Result<String, 
     if version.is_err() {
         lease.close();
     }
-    noted(&pool, version)
+    version
 }
 
 pub(crate) async fn prune(pool: Arc<Pool>) -> Result<bool, Fault> {

@@ -77,17 +77,35 @@ impl Pool {
 
     /// Takes an idle connection or opens one, after waiting for a permit.
     pub(crate) async fn lease(self: &Arc<Self>, purpose: Purpose) -> Result<Lease, Fault> {
+        let permit = self.permit(purpose).await?;
+        if let Some(connection) = self.take_idle() {
+            return Ok(Lease::new(self.clone(), permit, connection, true));
+        }
+        self.open(permit).await
+    }
+
+    /// Opens a connection for maintenance even if one is idle. Idle connections are kept, because
+    /// handlers can still use them if the login fails, unless the new one would exceed the limit.
+    pub(crate) async fn lease_new(self: &Arc<Self>) -> Result<Lease, Fault> {
+        let permit = self.permit(Purpose::Maintenance).await?;
+        if self.status().open > self.attributes.pool_size {
+            drop(self.take_idle());
+        }
+        self.open(permit).await
+    }
+
+    async fn permit(self: &Arc<Self>, purpose: Purpose) -> Result<OwnedSemaphorePermit, Fault> {
         let permits = match purpose {
             Purpose::Handler => &self.handlers,
             Purpose::Maintenance => &self.maintenance,
         };
-        let permit = match permits.clone().try_acquire_owned() {
-            Ok(permit) => permit,
-            Err(_) => reactor::run(self.clone().wait(permits.clone())).await?,
-        };
-        if let Some(connection) = self.take_idle() {
-            return Ok(Lease::new(self.clone(), permit, connection, true));
+        match permits.clone().try_acquire_owned() {
+            Ok(permit) => Ok(permit),
+            Err(_) => reactor::run(self.clone().wait(permits.clone())).await,
         }
+    }
+
+    async fn open(self: &Arc<Self>, permit: OwnedSemaphorePermit) -> Result<Lease, Fault> {
         let pool = self.clone();
         reactor::run(async move {
             let mut connection = pool.connector.clone().connect().await?;

@@ -29,6 +29,11 @@ fn an_operator_checks_withdraws_and_finally_deletes_a_database() {
     assert_eq!(healthy["state"], "ok", "{healthy}");
     assert!(healthy["fact"].as_str().unwrap().contains("inbox usable"));
 
+    // The pool's open connection still works, but must not hide that no new one can be opened.
+    scene.server.psql("ALTER ROLE app NOLOGIN");
+    assert_eq!(finding(&scene.host)["state"], "fail");
+    scene.server.psql("ALTER ROLE app LOGIN");
+
     succeed(
         &scene.host,
         &["database", "alter", "main", "processes=another"],

@@ -87,7 +87,7 @@ impl Databases<'_> {
             return Err(ApiError::new(Code::NotSupported, text));
         };
         let began = self.shared.now();
-        let version = pools.check(&name, inbox).await;
+        let version = pools.ping(&name, inbox).await;
         let version =
             version.map_err(|it| ApiError::new(Code::DatabaseFailed, it.with_details()))?;
         Ok(DatabasePing {

@@ -173,6 +173,12 @@ pub trait Databases: Send + Sync + 'static {
     /// `inbox`, also checks that the inbox table exists or can be created.
     fn check(&self, name: &DatabaseName, inbox: bool) -> DatabaseFuture<'static, String>;
 
+    /// Checks the database as [`Self::check`] does, but on a new connection. An open connection
+    /// keeps working after its password or certificate has become invalid.
+    fn ping(&self, name: &DatabaseName, inbox: bool) -> DatabaseFuture<'static, String> {
+        self.check(name, inbox)
+    }
+
     /// Deletes a bounded number of inbox rows whose retention has ended. Returns whether more may
     /// remain.
     fn prune(&self, name: &DatabaseName) -> DatabaseFuture<'static, bool>;
