@@ -16,13 +16,16 @@ SETTINGS = (
 )
 # A type with a length, a scale or fields, to which a cast silently rounds or cuts a value.
 LIMITED_TYPE = re.compile(
-    r"^::(?:(CHAR|DECIMAL|NUMERIC|TIME|TIMESTAMP|VARCHAR)\(.*?\)|(INTERVAL) [^[]*)"
+    r"^::(?:(BIT|BIT VARYING|CHAR|DECIMAL|NCHAR|NUMERIC|TIME|TIMESTAMP|VARCHAR)\(.*?\)"
+    r"|(INTERVAL) [^[]*)"
 )
+# Without a length, these keywords would mean BIT(1) and CHAR(1).
+UNLIMITED_NAMES = {"BIT": '"bit"', "CHAR": "BPCHAR", "NCHAR": "BPCHAR"}
 
 
 def _without_limit(found: re.Match[str]) -> str:
-    # CHAR without a length would mean CHAR(1).
-    return "::BPCHAR" if found[1] == "CHAR" else f"::{found[1] or found[2]}"
+    name = found[1] or found[2]
+    return f"::{UNLIMITED_NAMES.get(name, name)}"
 
 
 class _Compiler(base.PGCompiler):
