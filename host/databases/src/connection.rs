@@ -25,14 +25,11 @@ const DISCARD_TIME: Duration = Duration::from_millis(200);
 /// value from the inbox table, which records the messages that were handled.
 const HOST_RESULT_BYTES: usize = 1 << 30;
 
-/// The information that a server reported after the login, about itself and the user's default
-/// settings.
+/// The information that a server reported after the login, about itself and the inbox table.
+/// Settings do not belong here, because a reload of the server's configuration changes them.
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) version: String,
-    /// The value of `synchronous_commit` for commits. It is never `off`.
-    pub(crate) synchronous_commit: String,
-    pub(crate) is_serializable: bool,
     /// The inbox table, which records the messages that were handled, or `None` until this
     /// connection has looked it up.
     pub(crate) inbox: Option<Inbox>,
@@ -97,9 +94,9 @@ impl Connection {
     }
 
     /// Queues the settings with which the open transaction's commit is durable, or else warns that
-    /// it is not.
-    pub(crate) fn require_durability(&mut self) -> Result<(), Fault> {
-        let durability = &self.facts.synchronous_commit;
+    /// it is not. `configured` is the server's current value of `synchronous_commit`.
+    pub(crate) fn require_durability(&mut self, configured: Option<&str>) -> Result<(), Fault> {
+        let durability = configured.filter(|it| *it != "off").unwrap_or("on");
         self.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
         self.command("SET LOCAL client_min_messages = warning")
     }

@@ -13,8 +13,6 @@ use crate::values::parameter;
 
 const FACTS: &str = "SELECT current_setting('server_version'),
     current_setting('server_version_num')::integer / 10000,
-    current_setting('synchronous_commit'),
-    current_setting('default_transaction_isolation') = 'serializable',
     current_setting('transaction_read_only')::boolean";
 
 /// The statement that terminates a server session if the session is still in the same transaction.
@@ -90,14 +88,11 @@ impl Connector {
         if !matches!(field(facts, 1)?, Scalar::Integer(VERSION_MIN..)) {
             return Err(Fault::TooOld(version));
         }
-        let durability = text(facts, 2)?.filter(|value| value != "off");
         connection.facts = Facts {
             version,
-            synchronous_commit: durability.unwrap_or_else(|| "on".to_owned()),
-            is_serializable: *field(facts, 3)? == Scalar::Boolean(true),
             inbox: None,
         };
-        Ok((connection, *field(facts, 4)? == Scalar::Boolean(true)))
+        Ok((connection, *field(facts, 2)? == Scalar::Boolean(true)))
     }
 
     /// Terminates a server session whose connection the host has closed or lost. The session would

@@ -42,7 +42,9 @@ pub(crate) async fn look_up(pool: Arc<Pool>, keys: Vec<InboxKey>) -> Result<Look
 async fn read(connection: &mut Connection, keys: &[InboxKey]) -> Result<Lookup, Fault> {
     let table = inbox::prepare(connection).await?.table;
     begin(connection)?;
-    connection.require_durability()?;
+    connection.query("SELECT current_setting('synchronous_commit')", &[], 0)?;
+    let settings = connection.run(HOST_TIMEOUT).await?;
+    connection.require_durability(text(settings.last(), 0)?.as_deref())?;
     inbox::claim(connection, &table, keys, 0)?;
     inbox::read(connection, &table, keys)?;
     connection.query(&format!("SELECT {}", inbox::identity(&table)), &[], 0)?;

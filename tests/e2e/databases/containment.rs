@@ -17,6 +17,7 @@ fn a_handler_is_confined_to_its_transaction() {
     it_cannot_commit_after_a_swallowed_error(&scene);
     it_cannot_reach_another_database(&scene);
     it_leaves_nothing_on_the_connection(&scene);
+    it_commits_as_durably_as_the_server_now_requires(&scene);
     it_cannot_exceed_the_size_limits(&scene);
     it_cannot_lift_the_time_limit(&scene);
     its_savepoints_nest(&scene);
@@ -109,6 +110,29 @@ fn it_leaves_nothing_on_the_connection(scene: &Scene) {
     }
     for sql in ["SET client_encoding = 'SJIS'", "SET DateStyle = 'German'"] {
         assert_eq!(scene.try_step(json!(sql))["error"], "refused");
+    }
+}
+
+fn it_commits_as_durably_as_the_server_now_requires(scene: &Scene) {
+    scene.server.psql(
+        "SET ROLE app; CREATE TABLE levels (level text);
+         CREATE FUNCTION note_level() RETURNS void LANGUAGE sql
+         AS $$INSERT INTO levels VALUES (current_setting('synchronous_commit'))$$",
+    );
+    // The query of a held cursor runs during the commit, and so sees the commit's settings.
+    let observe = "DECLARE held CURSOR WITH HOLD FOR SELECT note_level()";
+    for (configured, used) in [
+        ("remote_apply", "remote_apply"),
+        ("off", "on"),
+        ("on", "on"),
+    ] {
+        scene.server.set("synchronous_commit", configured);
+        scene.run(json!([
+            "DELETE FROM levels",
+            "SET synchronous_commit = local",
+            observe
+        ]));
+        assert_eq!(scene.server.psql("SELECT level FROM levels"), used);
     }
 }
 

@@ -23,10 +23,11 @@ const FORMATS: [&str; 3] = [
     "SET LOCAL extra_float_digits = 1",
 ];
 
-/// The query that reads the identity of the server session and the inbox table's file node number.
-/// It runs after the claim, whose lock keeps the table from being replaced.
+/// The query that reads the server session's identity and settings, and the inbox table's file node
+/// number. It runs after the claim, whose lock keeps the table from being replaced.
 const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filenode($1),
-    current_setting('transaction_read_only')";
+    current_setting('transaction_read_only'), current_setting('transaction_isolation'),
+    current_setting('synchronous_commit')";
 
 /// The SQLSTATE for a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -106,6 +107,8 @@ impl OpenTransaction {
             started: started.clone(),
         });
         self.is_read_only = text(session, 3)?.as_deref() == Some("on");
+        self.is_serializable = text(session, 4)?.as_deref() == Some("serializable");
+        self.synchronous_commit = text(session, 5)?;
         let Some(inbox) = inbox else {
             return Ok((String::new(), Vec::new()));
         };

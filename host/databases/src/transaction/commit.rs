@@ -27,9 +27,9 @@ impl OpenTransaction {
             let table = self.inbox.as_deref().ok_or(Fault::Unexpected)?;
             inbox::complete(connection, table, &completion.rows, completion.keep_for)?;
         }
-        connection.require_durability()?;
+        connection.require_durability(self.synchronous_commit.as_deref())?;
         connection.command("COMMIT")?;
-        if connection.facts.is_serializable {
+        if self.is_serializable {
             // The commit itself may fail, which must not skip the reset.
             connection.end_group();
         }

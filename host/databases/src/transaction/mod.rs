@@ -61,6 +61,9 @@ struct OpenTransaction {
     inbox: Option<String>,
     /// Whether the server made the transaction read-only, as a standby does.
     is_read_only: bool,
+    is_serializable: bool,
+    /// The server's value of `synchronous_commit`, read before the handler could change it.
+    synchronous_commit: Option<String>,
     savepoints: Savepoints,
     /// Whether a handler call has begun and its savepoint has not been set yet. The savepoint is
     /// set lazily, because a call that runs no SQL needs none.
@@ -75,6 +78,8 @@ impl OpenTransaction {
             lease,
             inbox: None,
             is_read_only: false,
+            is_serializable: false,
+            synchronous_commit: None,
             savepoints: Savepoints::default(),
             owes_savepoint: false,
             aborted_by: None,
