@@ -255,6 +255,13 @@ impl Observed {
             .collect()
     }
 
+    /// Returns the reason if the handler could not be started, for example because a secret is not
+    /// set. Such a run says nothing about the handler, so it must neither pass nor be saved.
+    pub(super) fn start_failure(&self) -> Option<&str> {
+        let held = self.held.as_deref();
+        held.filter(|reason| reason.contains("[start-failed]"))
+    }
+
     /// Returns whether every input message was committed and no task failed.
     pub(super) fn is_committed(&self) -> bool {
         let committed = |it: &InputMessage| it.outcome == Some(Outcome::Committed);

@@ -75,6 +75,10 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
         return Err(failure.with_faults(problems));
     }
     if let Some(folder) = &args.save {
+        if let Some(reason) = observed.start_failure() {
+            let message = format!("the test case was not saved: {reason}");
+            return Err(Failure::new(Exit::Failed, message));
+        }
         let input = Input {
             queue: Some(job.queue.clone()),
             ..input

@@ -208,8 +208,8 @@ fn run_case(
     Ok((trials, blessed))
 }
 
-/// Runs a case without faults. The inner error describes invalid input, or requests that differ
-/// from the recorded ones.
+/// Runs a case without faults. The inner error describes invalid input, a handler that cannot
+/// start, or requests that differ from the recorded ones.
 ///
 /// If real servers are to be used, one run records their responses first. All later runs use that
 /// recording, so that injected faults never reach a real database.
@@ -232,6 +232,9 @@ fn first_run(
     loop {
         let running = bench.run(&mut job, InjectedFault::None)?;
         let (seen, problems) = (running.observe()?, running.outside.problems());
+        if let Some(reason) = seen.start_failure() {
+            return Ok(Err(vec![format!("the handler did not run: {reason}")]));
+        }
         if !problems.is_empty() {
             return Ok(Err([problems, report::diagnostic_lines(&seen)].concat()));
         }
