@@ -108,6 +108,20 @@ fn a_recording_has_no_credentials_and_plays_without_them() {
     // This sample takes the secret from its message. A real handler gets the placeholder by itself.
     case.input(&requests("oncue-secret-key").each_ref().map(String::as_str));
     case.test(&[]).is(0, &[]);
+
+    // Without the secret, the handler cannot start, and the saved files must survive.
+    case.test(&["--record", "--bless"])
+        .is(1, &["the handler did not run", "ONCUE_SECRET_KEY"]);
+    case.test(&[]).is(0, &[]);
+
+    // A value that is written in place of `redacted` is compared.
+    let file = "one/responses.json";
+    let recorded = case.cases.json(file).to_string();
+    for (value, exit) in [("api_key=hunter2", 0), ("api_key=other", 1)] {
+        let edited = recorded.replace("api_key=redacted", value);
+        case.cases.write(file, &edited);
+        case.test(&["--faults", "none"]).is(exit, &[]);
+    }
 }
 
 fn sql_case() -> Recorded {

@@ -59,9 +59,23 @@ impl Exchange for HttpExchange {
 impl HttpExchange {
     /// Returns an exchange that has only its request.
     fn begin(request: &WholeRequest, masks: &Masks) -> Self {
-        let url = without_ids(&masks.url(&without_default_port(&request.url)));
+        Self::masked(request, |url| masks.url(url), |body| masks.body(body))
+    }
+
+    /// Like [`Self::begin`], but keeps the values of fields that are only named like credentials.
+    fn begin_unredacted(request: &WholeRequest, masks: &Masks) -> Self {
+        let mask = |text: &str| masks.secrets(text);
+        Self::masked(request, mask, mask)
+    }
+
+    fn masked(
+        request: &WholeRequest,
+        mask_url: impl Fn(&str) -> String,
+        mask_body: impl Fn(&str) -> String,
+    ) -> Self {
+        let url = without_ids(&mask_url(&without_default_port(&request.url)));
         let text = std::str::from_utf8(&request.body).ok();
-        let text = text.map(|text| without_ids(&masks.body(text)));
+        let text = text.map(|text| without_ids(&mask_body(text)));
         let request_body = match text {
             Some(text) if text.is_empty() => Value::Null,
             Some(text) if text.len() <= MAX_INLINE => text.into(),
@@ -89,8 +103,10 @@ impl HttpExchange {
             };
             add_property(&mut self.headers, name, value);
         }
-        self.body = InputBody::of(&response.body);
-        self.body.text = self.body.text.as_deref().map(|text| masks.body(text));
+        self.body = match std::str::from_utf8(&response.body) {
+            Ok(text) => InputBody::of(masks.body(text).as_bytes()),
+            Err(_) => InputBody::of(&masks.bytes(&response.body)),
+        };
     }
 }
 
@@ -118,7 +134,12 @@ impl Interceptor for Outside {
         if self.http.is_live() {
             return None;
         }
-        let found = self.http.play(&HttpExchange::begin(request, &self.masks));
+        // An author may write the expected value of a field such as `card_token` into the file.
+        let mut wanted = HttpExchange::begin_unredacted(request, &self.masks);
+        if !self.http.can_play(&wanted) {
+            wanted = HttpExchange::begin(request, &self.masks);
+        }
+        let found = self.http.play(&wanted);
         let outcome = found.and_then(|exchange| {
             let request = &exchange.request;
             let invalid = |fault| format!("{RESPONSES}: the response to {request} {fault}");

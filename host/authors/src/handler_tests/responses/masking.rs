@@ -88,10 +88,26 @@ impl Masks {
     /// Masks a URL, or a header's value that may be one.
     pub(super) fn url(&self, url: &str) -> String {
         let url = self.secrets(url);
-        match url.split_once('?') {
+        // A `Link` header lists several URLs, each of which ends with `>`.
+        let parts = url.split('>').map(|part| match part.split_once('?') {
             Some((path, query)) => format!("{path}?{}", self.form(query)),
-            None => url,
+            None => part.to_owned(),
+        });
+        parts.collect::<Vec<_>>().join(">")
+    }
+
+    /// Replaces the values of secrets in a body that is not valid UTF-8.
+    pub(super) fn bytes(&self, bytes: &[u8]) -> Vec<u8> {
+        let mut masked = Vec::with_capacity(bytes.len());
+        for chunk in bytes.utf8_chunks() {
+            // A short secret would match binary data by chance.
+            match chunk.valid() {
+                text if text.len() < MIN_SEARCHED => masked.extend_from_slice(text.as_bytes()),
+                text => masked.extend_from_slice(self.secrets(text).as_bytes()),
+            }
+            masked.extend_from_slice(chunk.invalid());
         }
+        masked
     }
 
     /// Masks a body. JSON keeps its formatting.
@@ -184,5 +200,10 @@ mod tests {
         }
         let url = masks.url("https://a/b?X-Amz-Signature=1&c=2");
         assert_eq!(url, "https://a/b?X-Amz-Signature=redacted&c=2");
+        let links = masks.url("</a?token=1>; rel=next, </a?token=2>; rel=last");
+        let masked = "</a?token=redacted>; rel=next, </a?token=redacted>; rel=last";
+        assert_eq!(links, masked);
+        let bytes = masks.bytes(b"\xe9 open \"sesame\"\xffpin\xff");
+        assert_eq!(bytes, b"\xe9 MASK\xffpin\xff");
     }
 }

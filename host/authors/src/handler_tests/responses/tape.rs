@@ -130,6 +130,16 @@ impl<E: Exchange> Tape<E> {
         });
     }
 
+    /// Returns whether an exchange that may still be used matches `request`.
+    pub(super) fn can_play(&self, request: &E) -> bool {
+        let head = request.head();
+        self.state.lock().entries.iter().any(|entry| {
+            (!entry.is_used || self.mode == Mode::Repeat)
+                && matches_text(&entry.exchange.head(), &head)
+                && matches_all(entry.exchange.arguments(), request.arguments())
+        })
+    }
+
     /// Returns the recorded exchange for `request`, or reports that there is none.
     pub(super) fn play(&self, request: &E) -> Option<E> {
         let head = request.head();
