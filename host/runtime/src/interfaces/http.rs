@@ -43,6 +43,7 @@ mod permits;
 mod record;
 mod replay;
 mod send;
+mod unfinished;
 
 /// The timeout for each stage of connecting: obtaining a permit, DNS and TCP, and TLS.
 const CONNECT_TIME: Duration = Duration::from_secs(10);
@@ -92,6 +93,15 @@ impl Guest {
     /// socket connections that it is allowed to make.
     pub(crate) fn attach(&mut self, network: &Arc<Network>) {
         self.http.filter.network = Some(Arc::clone(network));
+    }
+}
+
+impl Drop for Guest {
+    fn drop(&mut self) {
+        // Only an instance that has sent a request has permits.
+        if self.http.filter.permits.is_some() {
+            unfinished::abort_bodies(&mut self.table);
+        }
     }
 }
 
