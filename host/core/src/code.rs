@@ -87,7 +87,7 @@ codes! {
     QueueFull = "queue-full", Refused;
     /// The queue still holds messages and may not be deleted without force.
     QueueNotEmpty = "queue-not-empty", Conflict;
-    /// A task, a lease or an external consumer is using the queue.
+    /// The queue is in use, for example by a task, a lease, a consumer, a channel or a move.
     QueueInUse = "queue-in-use", Conflict;
     /// The queue is exclusive to another connection, or is not exclusive although the client
     /// declared it so.

@@ -42,7 +42,7 @@ pub(crate) fn holding(bytes: Bytes, share: Arc<Share>) -> Bytes {
 }
 
 /// Reserves memory from `pool` for a large response until it has been sent. Returns a 503 response
-/// instead if the caller's unread responses already use up the caller's memory quota.
+/// instead if the response does not fit into the pool or into the caller's share of it.
 pub(crate) fn count(pool: &Arc<Pool>, holder: Holder, response: Response) -> Response {
     let size = response.body().size_hint().exact().unwrap_or_default();
     let size = usize::try_from(size).unwrap_or(usize::MAX);

@@ -35,7 +35,8 @@ pub(crate) struct Progress {
     pub(crate) committed: u64,
     /// The number of failed attempts.
     pub(crate) failed: u64,
-    /// Whether a durable commit has settled at least one message.
+    /// Whether a durable commit has settled at least one message, or the task has passed one to the
+    /// scheduler because it is in doubt or a database shows that it was already processed.
     pub(crate) has_progressed: bool,
     /// The number of consecutive state conflicts.
     pub(crate) conflicts: u32,
