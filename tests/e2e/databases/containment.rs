@@ -160,6 +160,8 @@ fn it_cannot_lift_the_time_limit(scene: &Scene) {
     let lift = "SET statement_timeout = 0";
     let report = scene.run(json!([lift, "@begin", "SELECT pg_sleep(600)", "@rollback"]));
     assert_eq!(errors(&report), ["ok", "ok", "57014", "ok"]);
+    let held = "DECLARE unread CURSOR WITH HOLD FOR SELECT pg_sleep(600)";
+    assert_eq!(errors(&scene.run(json!([held]))), ["ok"]);
     let stubborn = "DO $$BEGIN LOOP BEGIN PERFORM pg_sleep(600);
         EXCEPTION WHEN query_canceled THEN END; END LOOP; END$$";
     let letter = scene.attempt(json!([lift, stubborn])).unwrap_err();

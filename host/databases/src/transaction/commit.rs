@@ -21,6 +21,9 @@ impl OpenTransaction {
         let connection = self.lease.connection()?;
         // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
         connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
+        // `COMMIT` would run the query of a `WITH HOLD` cursor, without a time limit and after the
+        // host's settings, so that query could turn `synchronous_commit` off.
+        connection.command("CLOSE ALL")?;
         connection.command("RESET ROLE")?;
         let inbox_step = connection.queued();
         if !completion.rows.is_empty() {
