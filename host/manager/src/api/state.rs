@@ -63,17 +63,32 @@ fn changed(plugin: &PluginName, key: &str) -> ApiError {
 }
 
 impl State<'_> {
-    /// Checks that a plugin or process has this name, or that state is still stored under the name.
+    /// Checks that a plugin has this name, that a process is waiting for a plugin of this name, or
+    /// that state is still stored under the name.
     ///
     /// # Errors
     /// `unknown-plugin`.
     pub async fn check_known(self, plugin: &PluginName) -> Result<(), ApiError> {
         self.handle.check_owner()?;
         let keys = self.shared.store.state_keys(plugin.as_str(), None, 1)?;
-        if !keys.is_empty() || self.handle.processes().get(plugin.into()).await.is_ok() {
+        if !keys.is_empty() {
             return Ok(());
         }
-        self.handle.plugins().get(plugin.clone()).await.map(drop)
+        let Err(unknown) = self.handle.plugins().get(plugin.clone()).await else {
+            return Ok(());
+        };
+        let Ok(process) = self.handle.processes().get(plugin.into()).await else {
+            return Err(unknown);
+        };
+        if process.digest.is_none() && process.attributes.component.is_empty() {
+            return Ok(());
+        }
+        // The handler of this process would never read a key that is stored under this name.
+        let text = format!(
+            "\"{plugin}\" is a process that uses the component and the state of a plugin with \
+             another name; find that plugin with \"oncue plugin list\", and use its name"
+        );
+        Err(ApiError::new(Code::UnknownPlugin, text))
     }
 
     /// Returns the keys that start with `prefix` and sort after `after`, reading at most `max`. If

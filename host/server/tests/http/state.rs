@@ -57,6 +57,20 @@ async fn keys_are_listed_by_prefix_across_pages_without_the_expired_ones() {
 }
 
 #[tokio::test]
+async fn a_process_that_runs_another_plugin_has_no_state_of_its_own() {
+    let server = server().await;
+    let definition = json!({"component": "p.wasm"});
+    server
+        .json("PUT", "/v1/processes/alias", definition)
+        .await
+        .is(201);
+    server
+        .json("PUT", "/v1/plugins/alias/state/k", json!({"value": "x"}))
+        .await
+        .problem(404, "unknown-plugin");
+}
+
+#[tokio::test]
 async fn a_key_is_changed_only_by_a_valid_request_with_the_right_revision() {
     let (server, key) = (server().await, format!("{STATE}/k"));
     for body in [
