@@ -115,12 +115,16 @@ fn it_leaves_nothing_on_the_connection(scene: &Scene) {
 
 fn it_commits_as_durably_as_the_server_now_requires(scene: &Scene) {
     scene.server.psql(
-        "SET ROLE app; CREATE TABLE levels (level text);
-         CREATE FUNCTION note_level() RETURNS void LANGUAGE sql
-         AS $$INSERT INTO levels VALUES (current_setting('synchronous_commit'))$$",
+        "SET ROLE app; CREATE TABLE levels (level text); CREATE TABLE steps (step integer);
+         CREATE FUNCTION note_level() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+             IF NEW.step = 1 THEN SET CONSTRAINTS ALL DEFERRED; INSERT INTO steps VALUES (2);
+             ELSE INSERT INTO levels VALUES (current_setting('synchronous_commit'));
+             END IF; RETURN NULL; END$$;
+         CREATE CONSTRAINT TRIGGER noting AFTER INSERT ON steps INITIALLY DEFERRED
+             FOR EACH ROW EXECUTE FUNCTION note_level()",
     );
-    // The query of a held cursor runs during the commit, and so sees the commit's settings.
-    let observe = "DECLARE held CURSOR WITH HOLD FOR SELECT note_level()";
+    // A trigger that defers itself again runs during the commit, and so sees the commit's settings.
+    let observe = "INSERT INTO steps VALUES (1)";
     for (configured, used) in [
         ("remote_apply", "remote_apply"),
         ("off", "on"),

@@ -175,7 +175,7 @@ fn a_move_waits_for_a_lease_and_refuses_all_else_meanwhile() {
             .alarm("move-stalled")
             .unwrap()
             .detail
-            .contains("waits for 1 lease")
+            .contains("is waiting for 1 lease")
     );
     refused(net.get(A), "[queue-moving]");
     refused(

@@ -127,7 +127,7 @@ fn a_worker_that_breaks_the_protocol_loses_its_seat_and_no_message() {
             "instead of waiting",
         ),
         (result(2, None), "out of order"),
-        (raw(b"\xff\xff\xff\xff"), "too large"),
+        (raw(b"\xff\xff\xff\xff"), "exceeds the size limit"),
         (raw(b"\0\0\0\x01x"), "cannot be decoded"),
         (
             Segment {
