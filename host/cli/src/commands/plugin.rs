@@ -260,7 +260,9 @@ mod tests {
         ]);
         let text = table(sample(json!({ "plugins": answer }))).render(None, false);
         let lines: Vec<&str> = text.lines().collect();
-        assert!(lines[3].starts_with("a       ready                    0123456789ab  message"));
+        let width = "quarantined, previous version active".len();
+        let ready = format!("a       {:width$}  0123456789ab  message", "ready");
+        assert!(lines[3].starts_with(&ready), "{text}");
         assert!(
             lines[1].contains("quarantined, previous version active"),
             "{text}"

@@ -47,7 +47,8 @@ fn check_key(key: &str) -> Result<(), ApiError> {
 
 fn unknown_key(plugin: &PluginName, key: &str) -> ApiError {
     let text = format!(
-        "plugin \"{plugin}\" has no state key \"{key}\"; list its keys with \"oncue state list\"",
+        "plugin \"{plugin}\" has no state key \"{key}\"; list its keys with \
+         \"oncue state list {plugin}\"",
         key = cut_text(key)
     );
     ApiError::new(Code::UnknownStateKey, text)

@@ -81,7 +81,7 @@ fn meaning(status: u16) -> &'static str {
         409 => "The request conflicts with the object's current state",
         413 => "The body or the unit of work is too large",
         415 => "The content type is not accepted here",
-        422 => "The definition is invalid or cannot be applied; all errors are listed",
+        422 => "The request is well formed, but cannot be carried out; the code says why",
         429 => {
             "The queue is full, disk writes are lagging, too many leases are open, or requests \
              come faster than the host allows; try again later"

@@ -24,7 +24,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const NAMED: usize = 5;
 
 const NO_OWNER: &str =
-    "Check the database and \"oncue hosts\". Work resumes once a host can reach the database.";
+    "Check the database and \"oncue hosts\". Work resumes once a host becomes the owner.";
 
 /// Returns a failed `oncue doctor` check if no host currently owns the shared store. The caller
 /// then skips the other checks, because their requests would block until there is an owner.

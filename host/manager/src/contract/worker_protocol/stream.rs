@@ -117,8 +117,7 @@ impl Stream {
         let length = u32::from_be_bytes(*length);
         if u64::from(length) > max_bytes {
             return Err(Violation(
-                "protocol error between host and worker: a frame exceeds the size \
-                 limit",
+                "protocol error between host and worker: a frame exceeds the size limit",
             ));
         }
         let Some(encoded) = rest.get(..length as usize) else {

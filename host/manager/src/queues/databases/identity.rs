@@ -149,7 +149,7 @@ fn check_restored(
         ),
         Ok(None) if completed.contains(key) => return None,
         Ok(None) => (
-            "had not been used when the store was saved, and oncue cannot tell whether its inbox \
+            "had not been used when the store was saved, and it is unknown whether its inbox \
              table has been replaced since then",
             "If oncue_inbox was dropped or truncated, or the URL was changed, remove the messages \
              that were already handled. In any case, then run",

@@ -49,7 +49,7 @@ impl Witness {
         if known.is_none() && !bytes.is_empty() {
             remarks.push(format!(
                 "\"{file}\" is damaged or belongs to another store (the latter is normal after a \
-                 restore); until a host rewrites this file, oncue cannot detect whether the \
+                 restore); until a host rewrites this file, no check can detect whether the \
                  store was replaced by an older copy",
                 file = path.display()
             ));
