@@ -10,11 +10,12 @@ use crate::wit::oncue::handler::types as plain;
 /// What a handler returns.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
-/// Undoes the message's work, and says what becomes of it. `?` makes a [`retry`] of any error.
+/// A failure of the handler, which rolls back its work and decides what happens to the message.
+/// The `?` operator converts any error to a [`retry`].
 #[derive(Debug)]
 pub struct Failure {
     end: plain::Failure,
-    /// The `?` that made it.
+    /// The location of the `?` that created this failure.
     place: Option<&'static Location<'static>>,
 }
 
@@ -23,7 +24,8 @@ impl Failure {
         Self { end, place: None }
     }
 
-    /// The place goes to the log: golden cases compare the reason, and lines move.
+    /// Logs the failure's location, and returns the low-level failure. The location is not part of
+    /// the reason, because test cases compare reasons and line numbers change.
     #[doc(hidden)]
     pub fn report(self) -> plain::Failure {
         if let (Some(place), plain::Failure::Retry(retry)) = (self.place, &self.end) {
@@ -46,27 +48,30 @@ impl<E: Into<Box<dyn Error>>> From<E> for Failure {
     }
 }
 
-/// For a message that can never succeed: it is not tried again, and an operator reads the reason.
+/// Rejects a message that can never succeed. The message moves to the backout queue with this
+/// reason, and is not retried.
 #[must_use = "return it in an `Err`"]
 pub fn reject(reason: impl Display) -> Failure {
     Failure::new(plain::Failure::Reject(reason.to_string()))
 }
 
-/// Tries the message again, up to the queue's `backout-threshold`.
+/// Counts a failed attempt and retries the message. After `backout-threshold` failed attempts, the
+/// message moves to the backout queue.
 #[must_use = "return it in an `Err`"]
 pub fn retry(reason: impl Display) -> Failure {
     let (reason, after) = (reason.to_string(), None);
     Failure::new(plain::Failure::Retry(plain::Retry { reason, after }))
 }
 
-/// A [`retry`] that sets the time until the next attempt.
+/// Retries the message as [`retry`] does, after the given delay.
 #[must_use = "return it in an `Err`"]
 pub fn retry_after(after: Duration, reason: impl Display) -> Failure {
     let (reason, after) = (reason.to_string(), Some(milliseconds(after)));
     Failure::new(plain::Failure::Retry(plain::Retry { reason, after }))
 }
 
-/// Not now: the message comes again, and no attempt is counted.
+/// Postpones the message without counting a failed attempt. A message that is still being
+/// postponed after the queue's `defer-max-age` (1 day by default) moves to the backout queue.
 #[must_use = "return it in an `Err`"]
 pub fn defer(after: Duration) -> Failure {
     Failure::new(plain::Failure::Defer(milliseconds(after)))
@@ -76,12 +81,12 @@ pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// A call that did not succeed. It undoes nothing unless the handler passes it on.
+/// The error of a refused call. The handler's work is rolled back only if it returns this error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// `full`, `not-granted`, `unknown-queue`, `too-large` or `other`.
     pub code: &'static str,
-    /// A sentence with the cause and the cure.
+    /// An error message with the cause and the fix.
     pub reason: String,
 }
 

@@ -21,7 +21,7 @@ mod redirect;
 /// The maximum number of redirects that one request follows.
 const MAX_REDIRECTS: usize = 10;
 
-/// The most bytes of one blocking write, as WASI has it, and of one read.
+/// The maximum size of one blocking write in WASI, in bytes. Reads use the same size.
 const WRITE: usize = 4096;
 const READ: u64 = 65536;
 
@@ -63,7 +63,7 @@ impl Request {
         self
     }
 
-    /// Limits the wait for the connection, for the first byte and in each pause.
+    /// Sets the timeout for connecting, for the first byte, and between parts of the response.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -75,12 +75,12 @@ impl Request {
         self
     }
 
-    /// Sends it with a body, `""` for none, and waits for the response, whatever its status.
+    /// Sends the request and waits for the response, of any status. Pass `""` for no body.
     pub fn send(self, body: impl Body) -> Result<Response, Refusal> {
         self.start(body)?.wait()
     }
 
-    /// Sends it without waiting for the response, so that up to eight requests can overlap.
+    /// Sends the request without waiting for the response. Up to eight requests can overlap.
     pub fn start<B: Body>(mut self, body: B) -> Result<Pending, Refusal> {
         let bytes = body.encode()?;
         if let Some(content_type) = B::CONTENT_TYPE {
@@ -181,9 +181,9 @@ fn refusal(code: ErrorCode) -> Refusal {
 /// A whole response.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// Its status code.
+    /// The status code.
     pub status: u16,
-    /// Its body.
+    /// The body.
     pub body: Vec<u8>,
     headers: Vec<(String, Vec<u8>)>,
 }
@@ -206,7 +206,7 @@ impl Response {
         }
     }
 
-    /// Makes an error of any status but 200 to 299.
+    /// Returns an error unless the status is from 200 to 299.
     pub fn error_for_status(self) -> Result<Self, Refusal> {
         match self.status {
             200..300 => Ok(self),
@@ -214,19 +214,19 @@ impl Response {
         }
     }
 
-    /// The first value of a header, if it is text.
+    /// Returns the first value of a header, if it is text.
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut headers = self.headers.iter();
         let (_, value) = headers.find(|(key, _)| key.eq_ignore_ascii_case(name))?;
         str::from_utf8(value).ok()
     }
 
-    /// The body as text.
+    /// Returns the body as text.
     pub fn text(&self) -> Result<&str, Refusal> {
         str::from_utf8(&self.body).map_err(|_| Refusal::other("the response is not UTF-8"))
     }
 
-    /// The body as JSON of a type.
+    /// Parses the body as JSON.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
         let misfit = |error| format!("the response is not the expected JSON: {error}");
         serde_json::from_slice(&self.body).map_err(|error| Refusal::other(misfit(error)))

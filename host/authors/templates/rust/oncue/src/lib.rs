@@ -1,5 +1,5 @@
-//! The kit for handlers. All that a handler puts and stores takes effect together when it returns
-//! `Ok`; a [`Failure`] undoes it. What `println!` and `eprintln!` write goes to the task's log.
+//! The kit for handlers. A handler's puts and state changes take effect together when it returns
+//! `Ok`, and a [`Failure`] rolls them back. `println!` and `eprintln!` write to the task's log.
 
 #![warn(missing_docs)]
 
@@ -19,7 +19,7 @@ pub use receive::{GetOptions, Received, browse, get, get_with, request, request_
 pub use serde_json::{Value, json};
 pub use wit::oncue::handler::types::Metadata;
 
-/// The plain interfaces of `wit/`, for what the kit leaves out.
+/// The low-level interfaces in `wit/`, for calls that the kit does not wrap.
 #[allow(missing_docs)]
 pub mod wit {
     wit_bindgen::generate!({
@@ -58,7 +58,7 @@ macro_rules! handler {
     };
 }
 
-/// A value of the manifest's `[process.config]`, or a granted secret.
+/// Returns a value from the manifest's `[process.config]`, or a granted secret.
 pub fn config(name: &str) -> Result<Option<String>, Refusal> {
     use wit::wasi::config::store::{Error, get};
     get(name).map_err(|(Error::Upstream(reason) | Error::Io(reason))| Refusal::other(reason))

@@ -1,37 +1,37 @@
-//! The message in hand.
+//! The message that the handler was called for.
 
 use serde::de::DeserializeOwned;
 
 use crate::wit::oncue::handler::{queues, types};
 use crate::{Body, Metadata, PutOptions, Refusal, Result, put_with, reject};
 
-/// The message in hand, around the plain one. Its body stays with the host until it is asked for.
+/// A message that was delivered to the handler. Its body stays in the host until it is read.
 #[derive(Debug)]
 pub struct Message<'a>(pub &'a types::Message);
 
 impl Message<'_> {
-    /// Everything but the body.
+    /// Returns the header fields.
     pub fn metadata(&self) -> Metadata {
         self.0.metadata()
     }
 
-    /// The last value of a property.
+    /// Returns the value of a property, or its last value if the property is repeated.
     pub fn property(&self, name: &str) -> Option<String> {
         let mut properties = self.metadata().properties.into_iter();
         Some(properties.rfind(|(key, _)| key == name)?.1)
     }
 
-    /// The body.
+    /// Returns the body.
     pub fn bytes(&self) -> Vec<u8> {
         self.0.body()
     }
 
-    /// The body, or a rejection if it is not UTF-8.
+    /// Returns the body as text, or a rejection if it is not UTF-8.
     pub fn text(&self) -> Result<String> {
         self.0.text().map_err(|error| reject(Refusal::from(error)))
     }
 
-    /// The body as JSON of a type, or a rejection that says what is wrong and where.
+    /// Parses the body as JSON, or returns a rejection with the parse error and its position.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T> {
         serde_json::from_str(self.text()?.trim_start_matches('\u{feff}')).map_err(|error| {
             let what = if error.is_data() { "the expected " } else { "" };
@@ -39,7 +39,7 @@ impl Message<'_> {
         })
     }
 
-    /// Puts it on to another queue as it is, without reading the body. Returns the new id.
+    /// Puts a copy of the message on another queue without reading the body, and returns its id.
     pub fn forward(&self, queue: &str) -> Result<String, Refusal> {
         Ok(queues::forward(self.0, queue)?)
     }

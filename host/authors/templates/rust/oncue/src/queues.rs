@@ -8,13 +8,13 @@ use crate::failure::milliseconds;
 use crate::wit::oncue::handler::{exchanges, jobs, queues, types};
 use crate::{Refusal, Value};
 
-/// What can be sent: text, bytes, `json!(...)`, or any serializable value in a [`Json`].
+/// A message body: text, bytes, `json!(...)`, or any serializable value in a [`Json`].
 #[diagnostic::on_unimplemented(note = "to send it as JSON, write `oncue_kit::Json(value)`")]
 pub trait Body {
-    /// The media type, unless the caller names one.
+    /// The default media type, used if the caller does not set one.
     const CONTENT_TYPE: Option<&'static str> = None;
 
-    /// The bytes that are sent.
+    /// Returns the bytes to send.
     fn encode(self) -> Result<Vec<u8>, Refusal>;
 }
 
@@ -57,31 +57,32 @@ impl Body for &String {
     }
 }
 
-/// What may be said about a message to be put. `..PutOptions::default()` leaves the rest to the
-/// queue.
+/// The header fields of a message to put. Use `..PutOptions::default()` to give the other fields
+/// the queue's defaults.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PutOptions<'a> {
-    /// Ties an answer to its question.
+    /// An id that links a reply to its request.
     pub correlation_id: Option<&'a str>,
-    /// The queue for answers.
+    /// The queue to which the receiver should put replies.
     pub reply_to: Option<&'a str>,
-    /// Its members are handled in order, one at a time.
+    /// The group to add the message to. A group's messages are handled in order, one at a time.
     pub group: Option<&'a str>,
-    /// A position in the group, for the reader's information.
+    /// The message's position in its group. It does not affect the order of delivery.
     pub group_sequence: Option<u32>,
-    /// From 0 to 9; higher ones are got first.
+    /// The priority, from 0 to 9. Higher priorities are delivered first.
     pub priority: Option<u8>,
-    /// Whether it survives a restart.
+    /// Whether the message survives a restart.
     pub persistent: Option<bool>,
     /// The media type of the body.
     pub content_type: Option<&'a str>,
-    /// Names and values of your own.
+    /// Application-defined name and value pairs.
     pub properties: &'a [(&'a str, &'a str)],
-    /// From the commit until it may be got.
+    /// The time from the commit until the message can be delivered.
     pub delay: Option<Duration>,
-    /// From the commit until it is dropped.
+    /// The time from the commit until the message expires.
     pub expiry: Option<Duration>,
-    /// A repeat within the queue's `idempotency-window` puts nothing.
+    /// A key that prevents duplicates. A second put with the same key within the queue's
+    /// `idempotency-window` adds no message, and is refused if its body differs.
     pub idempotency_key: Option<&'a str>,
 }
 
@@ -90,7 +91,7 @@ pub fn put(queue: &str, body: impl Body) -> Result<String, Refusal> {
     put_with(queue, body, PutOptions::default())
 }
 
-/// A [`put`] with options.
+/// Puts a message as [`put`] does, with options.
 pub fn put_with<B: Body>(queue: &str, body: B, options: PutOptions) -> Result<String, Refusal> {
     let (content, options) = encode(body, options)?;
     Ok(queues::put(queue, &content, &options)?)

@@ -18,19 +18,19 @@ fn with_bucket<T>(call: impl FnOnce(Bucket) -> Result<T, Error>) -> Result<T, Re
     })
 }
 
-/// The text of a key, if it is there.
+/// Returns a key's value as text, or `None` if the key does not exist.
 pub fn text(key: &str) -> Result<Option<String>, Refusal> {
     let text = with_bucket(|bucket| bucket.get(key))?.map(String::from_utf8);
     text.transpose()
         .map_err(|_| Refusal::other(format!("state key {key:?} is not UTF-8")))
 }
 
-/// Stores a text.
+/// Stores a string.
 pub fn set_text(key: &str, text: &str) -> Result<(), Refusal> {
     with_bucket(|bucket| bucket.set(key, text.as_bytes()))
 }
 
-/// The value of a key that holds JSON, if it is there.
+/// Parses a key's value as JSON, or returns `None` if the key does not exist.
 pub fn json<T: DeserializeOwned>(key: &str) -> Result<Option<T>, Refusal> {
     let value = text(key)?.map(|text| serde_json::from_str(&text));
     let misfit = |error| format!("state key {key:?} is not the expected JSON: {error}");
@@ -43,7 +43,7 @@ pub fn set_json(key: &str, value: impl Serialize) -> Result<(), Refusal> {
     with_bucket(|bucket| bucket.set(key, &bytes))
 }
 
-/// Stores a text that expires after `ttl`.
+/// Stores a string that expires after `ttl`.
 pub fn set_text_expiring(key: &str, text: &str, ttl: Duration) -> Result<(), Refusal> {
     Ok(set_expiring(key, text.as_bytes(), milliseconds(ttl))?)
 }
@@ -54,7 +54,7 @@ pub fn set_json_expiring(key: &str, value: impl Serialize, ttl: Duration) -> Res
     Ok(set_expiring(key, &bytes, milliseconds(ttl))?)
 }
 
-/// Removes a key, if it is there.
+/// Removes a key if it exists.
 pub fn delete(key: &str) -> Result<(), Refusal> {
     with_bucket(|bucket| bucket.delete(key))
 }
