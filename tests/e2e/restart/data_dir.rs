@@ -172,4 +172,8 @@ fn an_older_copy_of_the_whole_directory_is_refused_if_the_witness_is_a_link() {
     fs::remove_dir_all(home.data()).unwrap();
     fs::rename(&older, home.data()).unwrap();
     expect_older_copy(&home);
+    fs::remove_file(&outside).unwrap();
+    let log = home.try_start(&[], &[]).err().unwrap();
+    assert!(log.contains("mount the volume"), "{log}");
+    assert!(!outside.exists());
 }

@@ -35,7 +35,7 @@ impl Witness {
 
     /// Returns a description of the lost commits if the witness file at `path` records a later
     /// batch than the last one in the log of `engine`. Adds to `remarks` if the file has no valid
-    /// record for this store.
+    /// record for this store. Fails if `path` is a symbolic link to a missing file.
     pub(crate) fn find_loss(
         path: &Path,
         engine: &Engine,
@@ -43,7 +43,13 @@ impl Witness {
     ) -> io::Result<Option<String>> {
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|it| it.take(RECORD_BYTES).read_to_end(&mut bytes));
-        unless_missing(read)?;
+        if unless_missing(read.map(Some))?.is_none() && path.is_symlink() {
+            return Err(io::Error::other(
+                "this symbolic link points to a missing file, so an older copy of the data \
+                 directory could not be detected; mount the volume that holds the file, or remove \
+                 the link to continue without this check",
+            ));
+        }
         let end = engine.end().number;
         let known = HighWater::decode(&bytes, engine.salt());
         if known.is_none() && !bytes.is_empty() {
