@@ -160,13 +160,15 @@ fn owed(entry: &QueueEntry) -> u64 {
 }
 
 impl LoopView {
-    pub(crate) fn add(&mut self, entry: &QueueEntry) {
+    /// Adds a queue to the totals. A queue that only awaits its clients does not count as held.
+    pub(crate) fn add(&mut self, entry: &QueueEntry, awaits_clients: bool) {
         self.counts += &*entry.counts;
         self.counted += entry.counted();
         self.owed += owed(entry);
         self.pending += u64::from(entry.gate.is_pending());
         self.starting += u64::from(entry.gate.starting());
         if entry.counts.depth() > 0
+            && !awaits_clients
             && let Some(reason) = entry.reason
         {
             *self.held.entry(reason).or_default() += 1;

@@ -55,6 +55,14 @@ pub(super) fn served_condition(catalog: &Catalog, entry: &QueueEntry) -> Option<
     })
 }
 
+/// Returns whether a queue is held only because it has no process, and a client declared it. That
+/// is no fault, because clients consume such a queue.
+pub(super) fn awaits_clients(catalog: &Catalog, entry: &QueueEntry) -> bool {
+    entry.attributes.process.is_none()
+        && entry.reason == Some(HoldReason::NoProcess(None).as_str())
+        && (catalog.shared.queue_state(&entry.name)).is_some_and(|it| it.declared.is_some())
+}
+
 /// Rewords the explanation of a declared queue that has no process. Clients consume such a queue,
 /// so its owner needs a consumer rather than a process.
 pub(super) fn explain_declared(catalog: &Catalog, entry: &QueueEntry, view: &mut Explanation) {
