@@ -173,10 +173,7 @@ impl Session {
         Some(Home {
             queue: queue.clone(),
             own_name: handle.manager_name().to_owned(),
-            channel: handle
-                .homes()
-                .channel_to(&manager)
-                .ok_or_else(|| handle.homes().no_channel_to(&manager)),
+            channel: handle.homes().channel_to(&manager),
             manager,
             is_repeat_only: false,
         })

@@ -52,10 +52,24 @@ impl Homes<'_> {
         attributes.filter(|it| it.home.is_some())
     }
 
-    /// Returns the attributes of the channel to a manager.
-    #[must_use]
-    pub fn channel_to(self, manager: &ManagerName) -> Option<ChannelAttributes> {
-        Some(self.shared.channels.get(manager)?.attributes())
+    /// Returns the attributes of the channel over which requests are forwarded to a manager.
+    ///
+    /// # Errors
+    /// Returns the reason for the client if no such channel is defined, or if the channel must be
+    /// reset after a restore or a repair. This manager may then be a rehearsal's copy, which must
+    /// not take or add real messages.
+    pub fn channel_to(self, manager: &ManagerName) -> Result<ChannelAttributes, String> {
+        let Some(channel) = self.shared.channels.get(manager) else {
+            return Err(self.no_channel_to(manager));
+        };
+        if channel.awaits_reset() {
+            return Err(format!(
+                "no request is forwarded until channel \"{manager}\" is reset, because the store \
+                 at one of its ends was restored or repaired; unless this host is a test copy, \
+                 let the channel run until it stops, then run \"oncue channel reset {manager}\""
+            ));
+        }
+        Ok(channel.attributes())
     }
 
     /// Returns the error message that says that no channel to `manager` is defined.

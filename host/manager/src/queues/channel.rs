@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::canary::canary;
+use oncue_core::channel::StopCause;
 use oncue_core::channel::Progress;
+use oncue_core::channel::StopCause;
 use oncue_core::channel::pace::{BatchSize, FullTargets};
 use oncue_core::code::Code;
 use oncue_core::definition::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, Origin};
@@ -208,6 +210,15 @@ impl Channel {
     /// Returns the id of the local store, which is part of every message id that the store assigns.
     pub(crate) fn origin(&self) -> u32 {
         self.first_id.origin
+    }
+
+    /// Returns whether either end is known to have been restored or repaired since the last reset.
+    /// A restore of the local store is known even before the channel has stopped.
+    pub(crate) fn awaits_reset(&self) -> bool {
+        let status = self.status.lock();
+        let (origins, stop) = (status.progress.origins, status.progress.stop.as_ref());
+        origins.is_some_and(|known| known.sender != self.origin())
+            || stop.is_some_and(|stop| stop.cause == StopCause::ReceiverRestored)
     }
 
     pub(crate) fn attributes(&self) -> ChannelAttributes {

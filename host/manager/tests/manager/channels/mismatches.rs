@@ -23,6 +23,12 @@ fn restored(site: &Site) -> Site {
     Site::open(handle.manager_name(), home, options())
 }
 
+/// Returns whether the site would forward requests to "berlin".
+fn forwards(site: &Site) -> bool {
+    let berlin = oncue_core::names::ManagerName::new("berlin").unwrap();
+    site.rig.handle.homes().channel_to(&berlin).is_ok()
+}
+
 #[track_caller]
 fn assert_stopped(site: &mut Site, cause: &str, says: &str) {
     assert_eq!(site.channel().cause.map(|it| it.as_str()), Some(cause));
@@ -36,6 +42,7 @@ fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
     paris.order("one", &mut berlin);
     paris.rig.put("orders@berlin", "two");
     let mut again = restored(&paris);
+    assert!(forwards(&paris) && !forwards(&again));
     paris.send_to(&mut berlin);
     again.order("new", &mut berlin);
     assert_stopped(
@@ -47,7 +54,9 @@ fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
     again.send_to(&mut berlin);
     let mut again = again.restart();
     assert_stopped(&mut again, "sender-restored", "may arrive twice");
+    assert!(!forwards(&again));
     assert_eq!(again.reset(SetAside), 1);
+    assert!(forwards(&again));
     again.send_to(&mut berlin);
     assert!(again.rig.alarm("channel-stopped").is_none());
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "new"]);
