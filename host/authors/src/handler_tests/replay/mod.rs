@@ -70,7 +70,7 @@ pub fn run(
     recorded: &Recording,
     on_host: &[PathBuf],
 ) -> Result<(), Failure> {
-    let bench = load(screen, args, recorded, on_host)?;
+    let (bench, has_manifest) = load(screen, args, recorded, on_host)?;
     let (plugin, mut tried) = (&bench.plugin, recorded.clone());
     let (old, new) = (&recorded.component, &plugin.version);
     tried.component.digest.clone_from(&new.digest);
@@ -79,7 +79,9 @@ pub fn run(
     }
     let mut by_manifest = recorded.process.clone();
     plugin.definitions.process.apply(&mut by_manifest);
-    let changes = changed_attributes(&recorded.process, &by_manifest);
+    let mut changes = changed_attributes(&recorded.process, &by_manifest);
+    // Without a manifest, these limits are only those that `load_component` chose.
+    changes.retain(|name| has_manifest || !["memory", "table-elements"].contains(name));
     let is_changed = new.digest != old.digest || (args.manifest.is_some() && !changes.is_empty());
     if args.manifest.is_some() {
         tried.process = by_manifest;
@@ -281,12 +283,13 @@ fn changed_attributes(old: &ProcessAttributes, new: &ProcessAttributes) -> Vec<&
     changed.map(|((name, _), _)| name).collect()
 }
 
+/// Loads the plugin to replay with, and returns whether it has a manifest file.
 fn load(
     screen: &Screen,
     args: &ReplayArgs,
     recorded: &Recording,
     on_host: &[PathBuf],
-) -> Result<Bench, Failure> {
+) -> Result<(Bench, bool), Failure> {
     let named = args
         .plugin
         .clone()
@@ -301,7 +304,12 @@ fn load(
     } else {
         (named, args.manifest.clone())
     };
-    load_component(screen, recorded, &component, manifest.as_deref())
+    let bench = load_component(screen, recorded, &component, manifest.as_deref())?;
+    Ok((bench, has_manifest_file(&component, manifest.as_deref())))
+}
+
+fn has_manifest_file(component: &Path, manifest: Option<&Path>) -> bool {
+    manifest.is_some() || component.with_extension("toml").is_file()
 }
 
 fn load_component(
@@ -310,7 +318,7 @@ fn load_component(
     component: &Path,
     manifest: Option<&Path>,
 ) -> Result<Bench, Failure> {
-    if manifest.is_some() || component.with_extension("toml").is_file() {
+    if has_manifest_file(component, manifest) {
         return plugin::load(
             screen,
             component,
