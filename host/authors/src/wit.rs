@@ -19,6 +19,9 @@ macro_rules! files {
     };
 }
 
+/// The folder of the authors' guides in the repository.
+const GUIDES: &str = "host/docs/handlers";
+
 /// The path and text of each file in a project's `wit/` folder. The authors' guides are included,
 /// so that they can be read offline and match the installed version.
 pub(crate) const FILES: &[(&str, &str)] = files![
@@ -84,13 +87,43 @@ pub(crate) fn write(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let mut written = Vec::with_capacity(FILES.len());
     for (path, text) in FILES {
         let to = directory.join(path);
-        write_file(&to, text).map_err(|error| {
+        write_file(&to, &without_dead_links(path, text)).map_err(|error| {
             let message = format!("\"{}\" cannot be written ({error})", to.display());
             Failure::new(Exit::Failed, message)
         })?;
         written.push(PathBuf::from(path));
     }
     Ok(written)
+}
+
+/// Returns the text of the file `path` of [`FILES`], with each link to a page that is not copied
+/// replaced by plain text that names the page.
+fn without_dead_links(path: &str, text: &str) -> String {
+    let (mut result, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once("](../")
+        && let Some((prose, label)) = before.rsplit_once('[')
+        && let Some((target, tail)) = after.split_once(')')
+    {
+        let page = target.split('#').next().unwrap_or(target);
+        let mut place = Path::new(GUIDES).join(path);
+        place.pop();
+        for part in std::iter::once("..").chain(page.split('/')) {
+            if part == ".." {
+                place.pop();
+            } else {
+                place.push(part);
+            }
+        }
+        let link = if place.starts_with(GUIDES) {
+            format!("[{label}](../{target})")
+        } else {
+            format!("{label} (`{}` in oncue's source)", place.display())
+        };
+        result.push_str(prose);
+        result.push_str(&link);
+        rest = tail;
+    }
+    result + rest
 }
 
 fn write_file(to: &Path, text: &str) -> io::Result<()> {
@@ -177,10 +210,24 @@ mod tests {
         write(&wit).expect("written again");
         for (path, text) in FILES {
             let there = fs::read_to_string(wit.join(path)).expect("it reads");
-            assert_eq!(there, *text, "{path}");
+            assert_eq!(there, without_dead_links(path, text), "{path}");
+            for link in there.split("](../").skip(1) {
+                let page = link.split([')', '#']).next().expect("a target");
+                let target = wit.join(path).with_file_name("..").join(page);
+                assert!(target.is_file(), "{path}: {page}");
+            }
         }
         let mine = fs::read_to_string(wit.join("mine.wit")).expect("it reads");
         assert_eq!(mine, "package my:own;");
+    }
+
+    #[test]
+    fn a_link_to_a_page_that_is_not_copied_becomes_its_name() {
+        let text = "[x] [kits](../kits.md#a), [keys](../../operate/state.md#b).";
+        assert_eq!(
+            without_dead_links("styles/message.md", text),
+            "[x] [kits](../kits.md#a), keys (`host/docs/operate/state.md` in oncue's source)."
+        );
     }
 
     #[test]
