@@ -478,6 +478,9 @@ fn a_plugin_serves_a_declared_queue_and_its_absence_raises_no_alarm() {
     rig.advance(120_000);
     rig.advance(120_000);
     assert!(rig.queue("q").alarms.is_empty());
+    let handle = rig.handle.clone();
+    let totals = rig.ask(async move { handle.metrics().totals().await });
+    assert_eq!(totals.unwrap().state.held.get("no-process"), None);
     rig.plugin("p", &[], &[("q", &[])]);
     assert_eq!(rig.run_all(), ["a"]);
     assert!(rig.queue("q").declaration.is_some());
