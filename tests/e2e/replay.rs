@@ -284,6 +284,14 @@ fn a_fix_is_given_the_state_that_the_failure_never_read() {
     }
     let twice = ["replay", &letter, "--state", "a", "--state", "a=1"];
     says(&desk.run(&twice, 2), "given twice");
+
+    // A component without a manifest has no limits that could differ from the recorded ones.
+    desk.alter("traps", &json!({"memory": "48 MiB"}));
+    let letter = desk.fails("traps", r#"{"kind":"book","amount":2}"#);
+    desk.write("bare.wasm", fs::read(sample("traps").component).unwrap());
+    let report = desk.replay(&[letter.as_str(), "--plugin", "bare.wasm"], "same-end");
+    let notes = report["notes"].to_string();
+    assert!(!notes.contains("manifest"), "{notes}");
 }
 
 #[test]
