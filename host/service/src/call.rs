@@ -104,7 +104,8 @@ impl Call {
                     Some(Ok(queue)) => Scope::Queue(queue),
                     Some(Err(name)) => Scope::Invalid(name),
                 };
-                operation.need().check(identity, scope)?;
+                let checked = operation.need().check(identity, scope);
+                checked.map_err(|error| crate::need::with_route_hint(operation, error))?;
             }
         } else {
             *principal = access.local();

@@ -7,6 +7,7 @@ use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 
 use crate::error::Result;
+use crate::operation::Operation;
 
 /// The right that a caller needs to start an operation. If the operation affects other queues or
 /// settings, it checks additional rights while it runs.
@@ -81,6 +82,19 @@ impl Need {
         );
         ApiError::new(Code::NotPermitted, detail)
     }
+}
+
+/// Adds a hint to the refusal of a request that matches no route, because its cause is more likely
+/// a typing error than a missing right.
+#[cold]
+pub(crate) fn with_route_hint(operation: Operation, mut error: ApiError) -> ApiError {
+    if matches!(operation, Operation::UnknownRead | Operation::UnknownChange) {
+        let end = error.message.rfind(" [").unwrap_or(error.message.len());
+        error
+            .message
+            .insert_str(end, ", or check the path and method");
+    }
+    error
 }
 
 /// Returns the error for a missing right on an exchange, or on every exchange for `None`.

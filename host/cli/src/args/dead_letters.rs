@@ -47,8 +47,8 @@ Examples:
   oncue dlq import dead-letters.ndjson --label second-time  # import the same messages again
 
 Imported messages become dead letters with new ids; use \"oncue dlq redrive\" to deliver them. \
-Messages that were already imported, or whose original is still on the host, are skipped, so it \
-is safe to repeat an import.";
+Messages that were already imported, or whose original is still on the host, are skipped. A \
+message that was handled since the export is imported again.";
 
 const DISCARD: &str = "\
 Examples:
@@ -76,7 +76,7 @@ pub(crate) enum DeadLetterCommand {
     /// Export dead letters and their bodies as JSON lines, without removing them
     #[command(after_long_help = EXPORT)]
     Export(ExportArgs),
-    /// Import exported dead letters; repeating an import creates no duplicates
+    /// Import exported dead letters, skipping those already imported or still on the host
     #[command(after_long_help = IMPORT)]
     Import(ImportArgs),
     /// Permanently delete dead letters
@@ -87,7 +87,8 @@ pub(crate) enum DeadLetterCommand {
 /// The option that restricts a command to one dead-letter or backout queue.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HolderArgs {
-    /// Use only this dead-letter or backout queue [default: all of them]
+    /// Use only this dead-letter or backout queue [default: all of them, but discard includes
+    /// backout queues only with ids or --from]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: Option<QueueName>,
 }

@@ -64,7 +64,7 @@ pub(crate) enum QueueCommand {
     Alter(AlterQueueArgs),
     /// Delete a queue; requires --force if the queue has messages
     Delete(DeleteQueueArgs),
-    /// Remove all messages from a queue
+    /// Remove all messages from a queue, except those in flight
     Clear(ClearQueueArgs),
     /// Immediately retry all messages that are waiting for their next attempt
     Retry(QueueArg),

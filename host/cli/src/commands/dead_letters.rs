@@ -147,7 +147,7 @@ fn groups(views: &[DeadLettersView]) -> Table {
     let shows_holder = views.iter().any(is_backed_out);
     let mut titles = vec![">COUNT", "REASON", "FROM"];
     titles.extend(shows_holder.then_some("IN"));
-    titles.extend(["PROCESS", ">OLDEST", ">NEWEST", "LAST ONE", "ITS DETAIL"]);
+    titles.extend(["PROCESS", ">OLDEST", ">NEWEST", "LATEST", "DETAIL"]);
     let mut table = Table::new(&titles);
     for view in views {
         let age = |time: u64| duration_cell(view.now.saturating_sub(time));

@@ -122,9 +122,10 @@ fn list_bindings(context: &Context, args: &BindingsArgs) -> Result<(), Failure> 
     ];
     let answer = context.client.list("bindings", &query, None)?;
     context.present(&answer, |page: BindingsPage| {
-        context
-            .screen
-            .table(&bindings(&page.bindings), "no binding was found")
+        context.screen.table(
+            &bindings(&page.bindings),
+            "no binding that you may see was found",
+        )
     })
 }
 
@@ -150,7 +151,10 @@ fn show(context: &Context, name: &ExchangeName) -> Result<(), Failure> {
                 .client
                 .list("bindings", &query, Some(SHOWN_BINDINGS))?;
             let page: BindingsPage = decode(&page)?;
-            screen.table(&bindings(&page.bindings), "no binding was found")?;
+            screen.table(
+                &bindings(&page.bindings),
+                "no binding that you may see was found",
+            )?;
             if page.next.is_some() {
                 let all = format_number(view.bindings);
                 screen.say(&format!(

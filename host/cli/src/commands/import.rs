@@ -181,7 +181,7 @@ impl Importer<'_> {
         let request = Request::post(&["queues", self.args.holder.queue.as_str(), "import"])
             .json(&json!({ "messages": letters, "label": label }))
             .when_unknown(
-                "the import may be incomplete; repeat the command, which creates no duplicates",
+                "the import may be incomplete; repeat the command, which skips imported messages",
             );
         let part = self.context.client.read::<Imported>(request);
         let part = part.map_err(|failure| by_lines(failure, lines))?;

@@ -261,7 +261,7 @@ impl Progress {
             false => "the messages of an unconfirmed batch",
         };
         format!(
-            "because {fact} (the last batch is number {here} on this queue manager, but number \
+            "because {fact} (the last batch is number {here} on this queue manager, and number \
              {there} on the receiver \"{peer}\"). This means that {lost}{doubled} may arrive twice \
              if they are sent again. To choose whether to resend those messages or set them aside, \
              run \"oncue channel reset {peer}\""

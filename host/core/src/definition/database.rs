@@ -129,8 +129,8 @@ impl ValueKind<String> for Url {
         match rest {
             Some(rest) if has_password(rest) => reader.fault(
                 "contains a password; put the password in a secret and name the secret in the \
-                 attribute password-secret. If the URL has no password, an @ that follows a colon \
-                 was mistaken for the end of one; write that @ as %40",
+                 attribute password-secret. If the URL contains no password but has an @ somewhere \
+                 after a colon, write that @ as %40",
             ),
             Some(_) if is_plain && text.len() <= MAX_TEXT => return Some(text.clone()),
             None if text.is_empty() => return Some(String::new()),

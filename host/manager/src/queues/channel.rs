@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::canary::canary;
-use oncue_core::channel::{Progress, StopCause};
 use oncue_core::channel::pace::{BatchSize, FullTargets};
+use oncue_core::channel::{Progress, StopCause};
 use oncue_core::code::Code;
 use oncue_core::definition::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, Origin};
 use oncue_core::message::{Message, MessageId};

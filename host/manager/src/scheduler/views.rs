@@ -333,7 +333,10 @@ impl Manager {
         for entry in self.cx.catalog.queues.iter() {
             view.waiting_inputs += u64::from(entry.waiting_inputs);
             if !entry.is_idle() {
-                view.add(entry, super::unserved::awaits_clients(&self.cx.catalog, entry));
+                view.add(
+                    entry,
+                    super::unserved::awaits_clients(&self.cx.catalog, entry),
+                );
             }
         }
         for plugin in self.cx.catalog.plugins.values() {

@@ -19,8 +19,13 @@ impl Task {
     #[cold]
     pub(super) fn not_granted(&self, verb: &str, queue: &QueueName) -> PortError {
         self.refused(&format!("{verb} {queue}"));
+        let action = match verb {
+            "put" => "put to",
+            "get" => "get from",
+            other => other,
+        };
         PortError::NotGranted(format!(
-            "process \"{process}\" has no grant to {verb} queue \"{queue}\"; add it to \
+            "process \"{process}\" has no grant to {action} queue \"{queue}\"; add it to \
              grants.{verb} [not-granted]",
             process = self.spec.process
         ))

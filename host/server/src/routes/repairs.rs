@@ -103,7 +103,10 @@ async fn resend_message(
 
 /// Imports exported dead letters with their records, in one unit of work.
 ///
-/// Repeating an import creates no duplicates. Each message gets a new id, and keeps the old one in
+/// Messages that were already imported, or whose original is still on the host, are skipped. A
+/// message that was handled since the export is imported again.
+///
+/// Each message gets a new id, and keeps the old one in
 /// the property `oncue-imported-from`. Also needs the right `put` on this queue and on the queues
 /// to which a redrive would move the messages.
 #[utoipa::path(

@@ -408,8 +408,9 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
     for kept in &unit.messages {
         let (id, count) = (kept.header.id, kept.attempts.backout_count);
         if count > 0 {
+            let times = if count == 1 { "time" } else { "times" };
             notes.push(format!(
-                "message \"{id}\" had failed {count} times before; the test case treats it as a \
+                "message \"{id}\" had failed {count} {times} before; the test case treats it as a \
                  new message"
             ));
         }

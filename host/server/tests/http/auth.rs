@@ -164,6 +164,9 @@ async fn an_application_does_what_it_is_granted_and_sees_nothing_else() {
         "token \"shop\" (application) lacks the right \"put\" on queue \"b\"; ask an administrator \
          for a token that has it [not-permitted]"
     );
+    let typo = guarded.call(shop, "GET", "/v1/queus").await;
+    let detail = typo.problem(403, "not-permitted")["detail"].to_string();
+    assert!(detail.contains("check the path and method"), "{detail}");
     // A queue that is not there and one that is not granted look the same.
     guarded
         .call(shop, "GET", "/v1/queues/nowhere")

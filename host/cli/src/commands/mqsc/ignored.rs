@@ -55,7 +55,7 @@ pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     ("CLWLUSEQ", "oncue has no clusters"),
     (
         "CUSTOM",
-        "this attribute is reserved for IBM MQ's internal use",
+        "oncue does not read custom attributes; default-expiry can replace CAPEXPRY",
     ),
     (
         "INDXTYPE",

@@ -59,7 +59,7 @@ pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreErro
         None => "its queue is no longer defined",
         Some(queue) if !queue.attributes.load().put => "put is disabled for its queue",
         Some(_) if digests.is_some_and(|(first, own)| first != own) => {
-            "its idempotency key was used for another message"
+            "its idempotency key was already used for another message with a different body"
         }
         Some(_) => return Ok(put),
     };
@@ -142,7 +142,10 @@ fn dead_letter(
     reason: DeadLetterReason,
     problem: &str,
 ) -> Put {
-    let detail = format!("a handler put this message in a committed transaction, but {problem}");
+    let detail = format!(
+        "a handler put this message in a committed transaction, but the message could not be \
+         added to its queue, because {problem}"
+    );
     let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
     put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, shared.now()));
     (put.key, put.due) = (None, None);

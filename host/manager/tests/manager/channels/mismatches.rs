@@ -48,7 +48,7 @@ fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
     assert_stopped(
         &mut again,
         "sender-restored",
-        "number 1 on this queue manager, but number 2 on the receiver \"berlin\"",
+        "number 1 on this queue manager, and number 2 on the receiver \"berlin\"",
     );
     again.start();
     again.send_to(&mut berlin);

@@ -275,7 +275,7 @@ impl PluginEntry {
         let next = match (taken_back, checked) {
             (Some(reason), _) => Next::TakenBack(format!(
                 "\"{file}\" version {short} was rolled back: {reason}; deploy a corrected version, \
-                 or keep the current version with oncue plugin rollback {plugin} [{}]",
+                 or run \"oncue plugin rollback {plugin}\" to stay on the current version [{}]",
                 Code::PluginRefused
             )),
             // Wait for both versions. Otherwise a restart would move message groups back and forth.

@@ -135,8 +135,8 @@ impl EmbeddedStore {
             true => Ok(()),
             false => Err(io::Error::new(
                 io::ErrorKind::AlreadyExists,
-                "the database holds a store already; use an empty database, or another schema with \
-                 ?schema=NAME",
+                "the database already contains an oncue store; use an empty database, or choose \
+                 another schema by adding ?schema=NAME to the URL",
             )),
         }
     }
