@@ -64,8 +64,8 @@ impl Homes<'_> {
         };
         if channel.awaits_reset() {
             return Err(format!(
-                "no request is forwarded until channel \"{manager}\" is reset, because the store \
-                 at one of its ends was restored or repaired; unless this host is a test copy, \
+                "no request is forwarded until channel \"{manager}\" is reset, because this \
+                 host's store was restored or repaired; unless this host is a test copy, \
                  let the channel run until it stops, then run \"oncue channel reset {manager}\""
             ));
         }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::canary::canary;
+use oncue_core::channel::Progress;
 use oncue_core::channel::pace::{BatchSize, FullTargets};
-use oncue_core::channel::{Progress, StopCause};
 use oncue_core::code::Code;
 use oncue_core::definition::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, Origin};
 use oncue_core::message::{Message, MessageId};
@@ -210,13 +210,11 @@ impl Channel {
         self.first_id.origin
     }
 
-    /// Returns whether either end is known to have been restored or repaired since the last reset.
-    /// A restore of the local store is known even before the channel has stopped.
+    /// Returns whether the local store is known to have been restored or repaired since the last
+    /// reset. This is known even before the channel has stopped.
     pub(crate) fn awaits_reset(&self) -> bool {
-        let status = self.status.lock();
-        let (origins, stop) = (status.progress.origins, status.progress.stop.as_ref());
+        let origins = self.status.lock().progress.origins;
         origins.is_some_and(|known| known.sender != self.origin())
-            || stop.is_some_and(|stop| stop.cause == StopCause::ReceiverRestored)
     }
 
     pub(crate) fn attributes(&self) -> ChannelAttributes {
