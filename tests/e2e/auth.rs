@@ -124,6 +124,8 @@ fn a_running_host_asks_for_tokens_as_soon_as_there_are_some() {
     std::fs::write(&file, format!("{admin}\n")).expect("written");
     let file = file.display().to_string();
     assert_eq!(run(&home, &["status", "--token-file", &file], &url).0, 0);
+    let (_, _, err) = run(&home, &["status", "--token-file", &file], &with);
+    assert!(err.contains("--token-file is ignored"), "{err}");
     let (_, shown, _) = run(&home, &["config", "show"], &with);
     assert!(!shown.contains(&admin), "{shown}");
     // It is listed without what could be used, and revoked.

@@ -239,7 +239,7 @@ pub(crate) struct DiscardArgs {
     /// The dead letters to discard.
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
-    /// Discard all dead letters
+    /// Discard everything in the dead-letter queue, or in the queue given with --queue
     #[arg(long, conflicts_with_all = ["ID", "from", "reason", "detail"])]
     pub(crate) all: bool,
     /// Do not ask for confirmation

@@ -52,7 +52,8 @@ Examples:
 
 The copy has the original's body, fields and properties unless you override them, but not its \
 expiry or delay. The id of the copy is printed. The original is kept unless --remove is given. A \
-dead letter that is kept is marked as resent, so that a redrive skips it.";
+dead letter that is kept is marked as resent, so that a redrive skips it. This needs the right \
+operate.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:

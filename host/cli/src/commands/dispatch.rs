@@ -1,7 +1,7 @@
 //! Calls the function that implements a parsed command.
 
 use oncue_authors::handler_tests;
-use oncue_daemon::config::Config;
+use oncue_daemon::config::{Config, TOKEN_VARIABLE};
 use oncue_daemon::network::for_project;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
@@ -26,11 +26,24 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
         screen: Screen::standard(cli.globals.format, cli.globals.quiet),
         config,
     };
+    warn_of_ignored_token_file(&context, cli);
     let done = dispatch(&context, cli);
     context.screen.end_progress();
     // Flush even after a failure, but report the command's failure rather than the flush's.
     let flushed = context.screen.flush();
     done.and(flushed)
+}
+
+/// Warns if the command runs with the token in the environment although a flag names another one.
+fn warn_of_ignored_token_file(context: &Context, cli: &Cli) {
+    let has_variable = std::env::var(TOKEN_VARIABLE).is_ok_and(|it| !it.trim().is_empty());
+    let flags = cli.globals.flags();
+    if has_variable && flags.iter().any(|(name, _)| *name == "token-file") {
+        context.screen.say(&format!(
+            "warning: {TOKEN_VARIABLE} is set, so --token-file is ignored; unset the variable to \
+             use the file"
+        ));
+    }
 }
 
 fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {

@@ -118,8 +118,9 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     let original = match args.remove {
         true => "is removed".to_owned(),
         false => format!(
-            "stays on its queue and can still be handled, but a redrive skips it; to remove the \
-             original, run: oncue message remove {queue} {id}"
+            "stays on its queue and can still be handled. A redrive skips it only if it is a dead \
+             letter and you have the right operate. To remove the original, \
+             run: oncue message remove {queue} {id}"
         ),
     };
     context.screen.say(&format!(

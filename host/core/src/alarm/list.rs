@@ -150,7 +150,8 @@ alarms! {
     HomeDisputed = "home-disputed",
         "choose which queue manager should store the queue, then run oncue queue move {name} \
          --force with --to naming the chosen queue manager; run it there first, and then on every \
-         other queue manager";
+         other queue manager. If an old home was restored from a backup after its move had \
+         finished, first remove its copies of the moved messages, or they are delivered twice";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when the database \

@@ -29,7 +29,7 @@ pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     ),
     (
         "NPMCLASS",
-        "non-persistent messages are kept only in memory",
+        "non-persistent messages are lost at a restart; use DEFPSIST(YES) to keep messages",
     ),
     ("DISTL", "oncue has no distribution lists"),
     ("SCOPE", "a queue name is always local to its queue manager"),
@@ -45,10 +45,7 @@ pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     ("STATQ", "queue statistics are always collected"),
     ("ACCTQ", "queue statistics are always collected"),
     ("DEFREADA", "oncue has no read-ahead setting"),
-    (
-        "DEFPRESP",
-        "a put always returns only after the message is durable",
-    ),
+    ("DEFPRESP", "a put always waits for the host's response"),
     ("DEFBIND", "oncue has no clusters"),
     ("CLWLPRTY", "oncue has no clusters"),
     ("CLWLRANK", "oncue has no clusters"),
