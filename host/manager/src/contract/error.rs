@@ -58,7 +58,7 @@ impl Advice {
             Some(Suggestion::Cause(name)) => return format!("{problem} (\"{name}\"); {fix}"),
             None => return format!("{problem}; {fix}"),
         };
-        format!("{problem}; did you mean \"{name}\"? else {fix}")
+        format!("{problem}; did you mean \"{name}\"? Otherwise, {fix}")
     }
 }
 
