@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::Extension;
 use axum::body::Body;
-use axum::http::header;
+use axum::http::{Version, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_access::identity::Right;
@@ -397,7 +397,12 @@ fn page_after(viewer: &Viewer, form: &Form) -> String {
 /// Streams the selected dead letters, with their bodies, as a JSON Lines download.
 ///
 /// The download is either complete or fails, because the user may discard the messages next.
-pub(super) async fn export(viewer: Viewer, params: Params) -> PageResult {
+pub(super) async fn export(viewer: Viewer, params: Params, version: Version) -> PageResult {
+    if version == Version::HTTP_10 {
+        let detail = "an export needs HTTP/1.1, because HTTP/1.0 cannot report an incomplete \
+                      download; in nginx, set proxy_http_version 1.1";
+        return Err(Problem::new(Code::InvalidParameter, detail).into());
+    }
     let asked = DeadLetterQuery::of(&params)?;
     let reader = viewer.dead_letters().reader(&asked.queue).await?;
     let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(WAITING_LINES);

@@ -1,7 +1,7 @@
 //! The console's pages, as a browser without script gets them.
 
 use axum::body::{Body, to_bytes};
-use axum::http::{HeaderMap, Request, StatusCode};
+use axum::http::{HeaderMap, Request, StatusCode, Version};
 use tower::ServiceExt as _;
 
 use crate::harness::Server;
@@ -593,6 +593,15 @@ async fn an_export_reads_to_the_end_of_a_long_queue() {
     dead_letters(&server, "a", 2).await;
     let file = get(&server, "/dead-letters/export").await.is(200);
     assert_eq!(file.text.lines().count(), 2);
+}
+
+#[tokio::test]
+async fn an_export_is_refused_if_its_truncation_could_go_unnoticed() {
+    let server = Server::start().await;
+    let request = Request::get("/dead-letters/export").header("accept", "text/html");
+    let request = request.version(Version::HTTP_10).body(Body::empty());
+    let page = send(&server, request.expect("a request")).await.is(400);
+    assert!(page.text.contains("proxy_http_version"), "{}", page.text);
 }
 
 #[tokio::test]
