@@ -204,7 +204,7 @@ pub(crate) enum Command {
     Get(messages::GetArgs),
     /// List the messages on a queue without removing them
     Browse(messages::BrowseArgs),
-    /// Find, show, trace, resend, remove or release a single message
+    /// Find, show, resend, remove or release a message, or show its lineage
     #[command(subcommand)]
     Message(messages::MessageCommand),
     /// Acknowledge, return or extend messages leased with "get --keep"

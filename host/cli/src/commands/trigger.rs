@@ -44,7 +44,7 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     let note = args.queue.as_ref().map(|_| only_here(&answer));
     let note = note.transpose()?.unwrap_or_default();
     let state = if verb == "pause" {
-        "is paused: running tasks finish, but no new ones start"
+        "is paused: running tasks finish, but new tasks and AMQP deliveries wait"
     } else {
         "is resumed"
     };

@@ -88,7 +88,8 @@ fn find_store(config: &Config) -> Result<PathBuf, Failure> {
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {
         let message = format!(
-            "\"{directory}\" holds no store; name the host's data directory with --data-dir",
+            "\"{directory}\" holds no store; name the host's data directory with --data-dir, or, \
+             if this is that directory, mount its volume or restore a backup",
             directory = data.display()
         );
         return Err(Failure::new(Exit::NotFound, message));
