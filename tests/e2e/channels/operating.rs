@@ -50,7 +50,8 @@ fn stopped_retrying_and_idle_are_told_apart_everywhere() {
         "received_messages_total{sender=\"paris\"} 1",
     );
     shows(&berlin, "/channels", "from-paris");
-    paris.says("channel delete berlin", 0, "is deleted");
+    paris.says("exchange bind amq.fanout orders@berlin", 0, "is added");
+    paris.says("channel delete berlin", 0, "is deleted\nwarning: bindings");
     paris.says("channel show berlin", 3, "[unknown-channel]");
 }
 
@@ -81,6 +82,7 @@ fn after_a_restore_reset_shows_what_is_at_stake_and_acts_only_on_a_choice() {
         "operator"
     );
     paris.says("channel reset berlin", 2, "may arrive twice");
+    paris.says("channel reset berlin", 2, "NEW idempotency keys");
     paris.says("channel reset berlin --resend", 2, "waiting: 1 message");
     paris.says(
         "channel reset berlin --set-aside --yes",

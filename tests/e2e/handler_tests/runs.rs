@@ -228,6 +228,7 @@ fn a_run_is_kept_as_a_case() {
         "--save",
     ];
     oncue(&[run.as_slice(), &[folder.to_str().unwrap()]].concat()).is(0, &["saved the test case"]);
+    oncue(&[run.as_slice(), &[folder.to_str().unwrap()]].concat()).is(0, &["this replaced"]);
     assert_eq!(
         cases.json("kept/expected.json")["state"]["total.invoice"]["text"],
         "42"

@@ -43,6 +43,10 @@ fn a_redrive_right_after_a_copy_reaches_the_new_version_or_says_that_it_was_refu
         host.depth("echo.out") + host.depth(DEAD_LETTERS) == 1
     });
     assert_eq!(host.bodies("echo.out"), ["hello"]);
+    for command in ["redrive", "discard --yes"] {
+        let said = check(&host, &format!("dlq {command} {id}"), 0);
+        assert!(said.contains("no dead letter matched 1 of 1 id"), "{said}");
+    }
 }
 
 #[test]
@@ -74,6 +78,7 @@ fn a_rollback_right_after_a_copy_takes_back_that_copy() {
     home.write("p.wasm", version(2));
     let said = check(&host, "plugin rollback p", 0);
     assert!(said.contains(&digest(&version(1))[..12]), "{said}");
+    assert!(said.contains("manifest file is not reverted"), "{said}");
     check(&host, "plugin wait p", 0);
     handles(&host, "p", &version(1));
 }

@@ -282,7 +282,7 @@ pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
         return Err(Failure::new(Exit::NotFound, message));
     }
     let mut found = Vec::new();
-    gather(folder, folder, MAX_DEPTH, &mut found).map_err(|error| {
+    gather(folder, folder, MAX_DEPTH, false, &mut found).map_err(|error| {
         let message = format!("\"{shown}\" cannot be read: {error}");
         Failure::new(Exit::Failed, message)
     })?;
@@ -311,14 +311,36 @@ pub(super) fn find(folder: &Path) -> Result<Vec<Case>, Failure> {
     Err(Failure::new(Exit::Usage, message).with_faults(faults))
 }
 
+/// Returns whether `folder` holds a test case. Either file is enough, because a case with a
+/// misnamed input file must be reported instead of skipped.
+pub(super) fn is_case(folder: &Path) -> bool {
+    folder.join(INPUT).is_file() || folder.join(EXPECTED).is_file()
+}
+
+/// Returns whether a folder inside a test case holds another case. The rule is stricter than
+/// [`is_case`], because the outer case may keep a message body there under either file name.
+fn is_nested_case(folder: &Path) -> bool {
+    let input = folder.join(INPUT);
+    let has_messages = || {
+        let bytes = whole_file(&input, MAX_FILE).ok()?;
+        let value: Value = serde_json::from_str(&decode(&bytes).ok()?).ok()?;
+        Some(value["messages"].is_array())
+    };
+    input.is_file() && (folder.join(EXPECTED).is_file() || has_messages() == Some(true))
+}
+
 fn gather(
     top: &Path,
     folder: &Path,
     depth: usize,
+    is_nested: bool,
     found: &mut Vec<(String, PathBuf)>,
 ) -> std::io::Result<()> {
-    // A case with a misnamed input file must be reported instead of skipped.
-    if folder.join(INPUT).is_file() || folder.join(EXPECTED).is_file() {
+    let has_case = match is_nested {
+        true => is_nested_case(folder),
+        false => is_case(folder),
+    };
+    if has_case {
         let below = folder.strip_prefix(top).unwrap_or(folder);
         let name = match below.as_os_str().is_empty() {
             true => folder
@@ -330,7 +352,6 @@ fn gather(
             false => below.display().to_string(),
         };
         found.push((name, folder.to_path_buf()));
-        return Ok(());
     }
     if depth == 0 {
         return Ok(());
@@ -338,7 +359,7 @@ fn gather(
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         if found.len() <= MAX_CASES && entry.path().is_dir() {
-            gather(top, &entry.path(), depth - 1, found)?;
+            gather(top, &entry.path(), depth - 1, is_nested || has_case, found)?;
         }
     }
     Ok(())

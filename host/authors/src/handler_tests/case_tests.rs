@@ -27,6 +27,14 @@ fn one_case_or_a_folder_of_them_is_found() {
     check(&["b/input.json", "a/input.json"], "", &["a", "b"]);
     check(&["b/input.json", "a/input.json"], "b", &["b"]);
     check(&["x/a/input.json", "b/input.json"], "", &["b", "x/a"]);
+    check(&["a/input.json", "a/x/b/input.json"], "", &["a", "a/x/b"]);
+}
+
+#[test]
+fn a_message_body_inside_a_case_is_not_a_nested_case() {
+    let input = json!({"messages": [{"text": "a"}]});
+    let folder = folder(&[("input.json", input), ("bodies/input.json", json!([1]))]);
+    assert_eq!(find(folder.path()).expect("a case").len(), 1);
 }
 
 #[test]

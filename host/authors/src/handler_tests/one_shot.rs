@@ -83,9 +83,13 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
             queue: Some(job.queue.clone()),
             ..input
         };
+        let replaces = case::is_case(folder);
         case::write_case(folder, &input, &observed.expected())?;
         case::write_responses(folder, &running.outside.responses())?;
         screen.say(&format!("saved the test case in \"{}\"", folder.display()));
+        if replaces {
+            screen.say("warning: this replaced the test case that was already in that folder");
+        }
     }
     if observed.is_committed() {
         Ok(())

@@ -11,9 +11,17 @@ use oncue_terminal::render::time::{duration_cell, format_timestamp};
 use oncue_terminal::render::values::{items, plain, shown};
 use serde_json::Value;
 
-use super::{Context, attributes, done, messages};
+use super::{Context, attributes, dangling, done, messages};
 use crate::args::channel::{ChannelCommand, DefineArgs, ResetArgs};
 use crate::client::{Request, decode};
+
+/// The steps that replace the messages which a restored receiver has lost.
+const AFTER_RESTORE: [&str; 2] = [
+    "if the receiver was restored: before the reset, run \"oncue channel list\" there and note the \
+     RECEIVED time; messages sent after that time are lost, and the next batch overwrites it",
+    "after the reset, put any lost messages again with NEW idempotency keys; a put with an old \
+     key can succeed without sending anything",
+];
 
 pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Failure> {
     let act = |name: &str, verb| Request::post(&["channels", name, verb]);
@@ -38,10 +46,7 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
             }
             return alter(context, name, &patch);
         }
-        ChannelCommand::Delete(args) => {
-            let name = args.channel.as_str();
-            (name, Request::delete(&["channels", name]), "deleted")
-        }
+        ChannelCommand::Delete(args) => return delete(context, args.channel.as_str()),
         ChannelCommand::Stop(args) => {
             let name = args.channel.as_str();
             (
@@ -65,6 +70,13 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
         &answer,
         &format!("channel \"{name}\" is {outcome}"),
     )
+}
+
+fn delete(context: &Context, name: &str) -> Result<(), Failure> {
+    let request = Request::delete(&["channels", name]);
+    context.perform(request, &format!("channel \"{name}\" is deleted"))?;
+    dangling::warn_of_bindings(context, name);
+    Ok(())
 }
 
 /// Alters a channel, and warns about any URLs that the change removes.
@@ -268,6 +280,10 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
         format!("waiting: {waiting}; see \"oncue browse {queue}\""),
         format!("in doubt: {}", in_doubt(&view)),
     ];
+    // An operator's stop loses nothing. The advice precedes the reset, which overwrites the time.
+    if view.cause.as_deref() != Some("operator") {
+        stakes.extend(AFTER_RESTORE.map(str::to_owned));
+    }
     if !args.resend && !args.set_aside {
         let choices = [
             "--resend sends the messages that may already have been delivered, at the risk of \

@@ -320,7 +320,14 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
     let worst = data.iter().map(Measure::state).max();
     let mut text = format!("queue {name}: {}", number_of(depth, "message"));
     if let Some(age) = age {
-        text.push_str(&format!(", oldest {}", format_duration(age)));
+        let label = match view.stalled_for > view.oldest_age {
+            true => "stalled for",
+            false => "oldest",
+        };
+        text.push_str(&format!(", {label} {}", format_duration(age)));
+    }
+    if view.paused && view.reason.as_deref() == Some("trigger-type-none") {
+        text.push_str(", paused");
     }
     if let Some(reason) = reason.filter(|_| depth > 0) {
         text.push_str(&format!(", held: {reason}"));
@@ -418,6 +425,14 @@ mod tests {
         let view = json!({ "name": "q", "depth": 5, "oldest-age": null, "stalled-for": 3_000 });
         let verdict = judge(&sample(view), &args([None, None, None, Some(2_000)]));
         assert_eq!(verdict.state, CheckState::Critical);
+        assert!(verdict.text.contains(", stalled for 3"), "{verdict:?}");
+    }
+
+    #[test]
+    fn the_pause_of_a_queue_without_a_trigger_is_shown() {
+        let view = json!({ "name": "q", "reason": "trigger-type-none", "paused": true });
+        let verdict = judge(&sample(view), &args([None; 4]));
+        assert_eq!(verdict.text, "queue q: 0 messages, paused");
     }
 
     #[test]

@@ -6,6 +6,8 @@
 mod export;
 mod holders;
 
+use std::collections::BTreeSet;
+
 use oncue_api_types::FilterRequest;
 use oncue_api_types::client::{
     DeadLetterJson, DeadLettersView, Discarded, MessageJson, PageJson, Redriven,
@@ -17,7 +19,7 @@ use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::text::fit_line;
-use oncue_terminal::render::time::{duration_cell, format_number};
+use oncue_terminal::render::time::{duration_cell, format_number, number_of};
 use oncue_terminal::render::values::{at, items};
 use serde_json::{Value, json};
 
@@ -300,9 +302,30 @@ fn settle_all(
         }
         due = unfinished;
     }
+    warn_of_unmatched_ids(context, selection, &total, settled(&total));
     match context.screen.is_json() {
         true => context.screen.json(&total),
         false => Ok(()),
+    }
+}
+
+/// Warns if fewer dead letters were found than the user gave ids. `total` is the sum of the host's
+/// responses, and `settled` is the number of dead letters that were redriven or discarded.
+fn warn_of_unmatched_ids(context: &Context, args: &SelectionArgs, total: &Value, settled: u64) {
+    let ids: BTreeSet<String> = args.id.iter().map(ToString::to_string).collect();
+    let left = ["stayed", "skipped-expired", "skipped-resent"];
+    let left = left.map(|name| at(total, name).as_u64().unwrap_or_default());
+    let matched = left.into_iter().fold(settled, u64::saturating_add);
+    let limit = args.filter.max.map_or(MAX_REDRIVE as u64, u64::from);
+    let given = ids.len() as u64;
+    // At the limit, the host did not look for the remaining ids.
+    if matched < given.min(limit) {
+        context.screen.say(&format!(
+            "warning: no dead letter matched {} of {}; check the ids and any filter with \
+             \"oncue dlq list --messages\"",
+            given - matched,
+            number_of(given, "id")
+        ));
     }
 }
 

@@ -15,7 +15,7 @@ use oncue_terminal::render::text::escape_line;
 use oncue_terminal::render::time::{format_number, number_of};
 use serde_json::{Map, Value, json};
 
-use super::{Context, done, put};
+use super::{Context, dangling, done, put};
 use crate::args::exchange::{
     BindArgs, BindingsArgs, DefineArgs, DeleteArgs, ExchangeCommand, PublishArgs, RouteArgs,
 };
@@ -203,7 +203,9 @@ fn delete(context: &Context, args: &DeleteArgs) -> Result<(), Failure> {
     }
     let request = Request::delete(&["exchanges", name.as_str()]);
     let request = request.query("force", args.force.then_some(true));
-    context.perform(request, &format!("exchange \"{name}\" is deleted"))
+    context.perform(request, &format!("exchange \"{name}\" is deleted"))?;
+    dangling::warn_of_dead_lettering(context, name.as_str());
+    Ok(())
 }
 
 fn binding_of(args: &BindArgs) -> Result<Binding, Failure> {

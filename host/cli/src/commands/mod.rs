@@ -14,6 +14,7 @@ mod channel;
 pub(crate) mod check;
 mod clients;
 mod config;
+mod dangling;
 mod data_dir;
 mod database;
 mod dead_letters;

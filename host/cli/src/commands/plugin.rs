@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use oncue_api_types::client::{PluginView, PluginsPage, RolledBack};
 use oncue_api_types::{NEXT_VERSION, PINNED};
+use oncue_core::code::Code;
 use oncue_core::definition::NEXT_FAULT;
 use oncue_core::quantity::number_of;
 use oncue_terminal::cells;
@@ -167,7 +168,7 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     let end = Instant::now() + Duration::from_millis(limit);
     let waited = |path: &[&str]| {
         let request = Request::get(path).query("wait", Some(time));
-        context.client.ask(request.wait(limit))
+        context.client.ask(request.wait(limit)).map_err(as_wait)
     };
     context
         .screen
@@ -208,6 +209,17 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     done(context, &all, &format!("{count} ready"))
 }
 
+/// Rewords the host's `plugin-loading` error, which is written for commands that change something.
+fn as_wait(mut failure: Failure) -> Failure {
+    if failure.code == Some(Code::PluginLoading) {
+        let message = &failure.message;
+        failure.message = message
+            .replace("so nothing was changed", "and the wait timed out")
+            .replace("nothing was changed", "the wait failed");
+    }
+    failure
+}
+
 /// Fails with one line for each plugin that is not ready.
 fn require_ready(plugins: &[PluginView]) -> Result<(), Failure> {
     let fault = |it: &PluginView| {
@@ -235,7 +247,8 @@ fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
     let digest = short_digest(&decode::<RolledBack>(&answer)?.digest);
     let sentence = format!(
         "plugin \"{name}\" uses version {digest} until its file changes in \
-        the plugins directory"
+        the plugins directory; its manifest file is not reverted, so undo any change to that \
+        file yourself"
     );
     done(context, &answer, &sentence)
 }
@@ -288,6 +301,14 @@ mod tests {
             "quarantined, previous version active, compiling next version"
         );
         assert_eq!(reason(&mended), "");
+    }
+
+    #[test]
+    fn a_wait_that_times_out_reports_the_timeout() {
+        let text = "it is compiling, so nothing was changed; try again";
+        let failure = as_wait(Failure::coded(Code::PluginLoading, text));
+        let wanted = "it is compiling, and the wait timed out; try again";
+        assert!(failure.message.contains(wanted), "{failure:?}");
     }
 
     #[test]

@@ -106,7 +106,12 @@ fn trigger(queue: &QueueView) -> Cell {
 /// Returns a cell that says whether the queue's trigger fires, or the reason why it does not.
 fn state(queue: &QueueView) -> Cell {
     let is_failing = failures::is_failing(&queue.failures);
-    match (queue.verdict.as_str(), queue.reason.as_deref()) {
+    // The host reports only the first reason, but a pause also stops the queue's consumers.
+    let reason = match queue.reason.as_deref() {
+        Some("trigger-type-none") if queue.paused => Some("paused, trigger-type-none"),
+        reason => reason,
+    };
+    match (queue.verdict.as_str(), reason) {
         (_, None | Some("empty")) if is_failing => Cell::new("failing").tone(Tone::Bad),
         (_, Some(reason)) if is_failing => Cell::new(format!("failing, {reason}")).tone(Tone::Bad),
         ("fire", _) => Cell::new("fire").tone(Tone::Good),
@@ -293,6 +298,13 @@ mod tests {
             "QUEUE   DEPTH  RUNNING  TRIGGER              STATE         OLDEST  PROCESS\n\
              orders  1 250        1  depth, off by depth  at-max-tasks    4.2s  route-orders\n"
         );
+    }
+
+    #[test]
+    fn the_list_shows_the_pause_of_a_queue_without_a_trigger() {
+        let view = json!({ "name": "q", "reason": "trigger-type-none", "paused": true });
+        let text = table(&[sample(view)]).render(None, false);
+        assert!(text.contains("paused, trigger-type-none"), "{text}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use oncue_api_types::client::{WorkerComponent, WorkerView, WorkersView};
+use oncue_core::code::Code;
 use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
@@ -62,8 +63,8 @@ pub(super) fn troubles(view: &WorkersView) -> Vec<(String, String)> {
 }
 
 /// Waits until all ready workers have loaded `plugin`, or every plugin if `plugin` is `None`.
-/// Reports the workers that rejected a plugin. Returns immediately if the caller is not allowed to
-/// list workers.
+/// Reports the workers that rejected a plugin. Only warns if the caller is not allowed to list
+/// workers.
 pub(super) fn await_loading(
     context: &Context,
     plugin: Option<&str>,
@@ -71,7 +72,13 @@ pub(super) fn await_loading(
 ) -> Result<(), Failure> {
     loop {
         let request = Request::get(&["workers"]);
-        let view: WorkersView = context.client.read(request).unwrap_or_default();
+        let view: WorkersView = match context.client.read(request) {
+            Ok(view) => view,
+            Err(failure) => {
+                context.screen.say(&unchecked(failure)?);
+                return Ok(());
+            }
+        };
         let names_where = |state: &str| -> Vec<String> {
             let is_selected = |it: &WorkerComponent| {
                 it.state == state && plugin.is_none_or(|name| it.plugin == name)
@@ -100,6 +107,17 @@ pub(super) fn await_loading(
             .progress(|| format!("waiting for worker \"{late}\" ..."));
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Handles a failed query of the workers. Returns a warning if the caller lacks the right or the
+/// host is too old to have workers, and otherwise fails.
+fn unchecked(failure: Failure) -> Result<String, Failure> {
+    if failure.code == Some(Code::NotPermitted) || failure.exit == Exit::NotFound {
+        let why = failure.message;
+        return Ok(format!("warning: workers were not checked: {why}"));
+    }
+    let fact = "the host has finished loading, but it is unknown whether its workers have";
+    Err(failure.with_faults(vec![fact.to_owned()]))
 }
 
 fn table(workers: &[WorkerView]) -> Table {
@@ -160,4 +178,17 @@ fn activity(worker: &WorkerView) -> String {
     parts.extend(loading.map(|it| format!("loads {}", it.plugin)));
     parts.retain(|part| !part.is_empty());
     parts.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_query_of_the_workers_is_reported() {
+        let warning = unchecked(Failure::coded(Code::NotPermitted, "no")).expect("a warning");
+        assert!(warning.contains("workers were not checked"), "{warning}");
+        let failure = unchecked(Failure::new(Exit::Unreachable, "down")).expect_err("a failure");
+        assert_eq!(failure.exit, Exit::Unreachable);
+    }
 }
