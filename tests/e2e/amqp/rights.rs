@@ -72,7 +72,8 @@ fn http_gives_no_way_around_the_guards_of_amqp() {
     let dirs = Dirs::new();
     let role = ["app", "--role", "application"];
     let grants = ["--define", "*", "--put", "mine", "--get", "mine"];
-    let app = token(&dirs, &[&role[..], &grants[..]].concat());
+    let private = ["--get", "amq.gen-*"];
+    let app = token(&dirs, &[&role[..], &grants[..], &private[..]].concat());
     let (host, address) = start(&dirs, &[]);
     let bearer = format!("Bearer {app}");
     let send = |method: &str, path: &str, header: (&str, &str), body: &str| {

@@ -209,13 +209,10 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     done(context, &all, &format!("{count} ready"))
 }
 
-/// Rewords the host's `plugin-loading` error, which is written for commands that change something.
+/// Says that the wait timed out, which the host's `plugin-loading` error does not.
 fn as_wait(mut failure: Failure) -> Failure {
     if failure.code == Some(Code::PluginLoading) {
-        let message = &failure.message;
-        failure.message = message
-            .replace("so nothing was changed", "and the wait timed out")
-            .replace("nothing was changed", "the wait failed");
+        failure.message.insert_str(0, "the wait timed out: ");
     }
     failure
 }
@@ -305,9 +302,9 @@ mod tests {
 
     #[test]
     fn a_wait_that_times_out_reports_the_timeout() {
-        let text = "it is compiling, so nothing was changed; try again";
+        let text = "it is compiling";
         let failure = as_wait(Failure::coded(Code::PluginLoading, text));
-        let wanted = "it is compiling, and the wait timed out; try again";
+        let wanted = "the wait timed out: it is compiling";
         assert!(failure.message.contains(wanted), "{failure:?}");
     }
 
