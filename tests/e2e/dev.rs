@@ -189,7 +189,7 @@ fn a_module_beside_the_watched_file_builds_and_outputs_do_not() {
     says(&host, "the plugin is unchanged");
     let said = host.out();
     assert!(said.contains("changed: lib/prices.js\n"), "{said}");
-    assert_eq!(said.matches("changed").count(), 1, "{said}");
+    assert_eq!(said.matches("changed: ").count(), 1, "{said}");
     interrupt(host);
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::Extension;
 use axum::body::Body;
-use axum::http::{Version, header};
+use axum::http::{HeaderMap, Version, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_access::identity::Right;
@@ -397,8 +397,14 @@ fn page_after(viewer: &Viewer, form: &Form) -> String {
 /// Streams the selected dead letters, with their bodies, as a JSON Lines download.
 ///
 /// The download is either complete or fails, because the user may discard the messages next.
-pub(super) async fn export(viewer: Viewer, params: Params, version: Version) -> PageResult {
-    if version == Version::HTTP_10 {
+pub(super) async fn export(
+    viewer: Viewer,
+    params: Params,
+    version: Version,
+    request: HeaderMap,
+) -> PageResult {
+    let mut hops = request.get_all(header::VIA).iter();
+    if version == Version::HTTP_10 || hops.any(|hop| hop.as_bytes().starts_with(b"1.0 ")) {
         let detail = "an export needs HTTP/1.1, because HTTP/1.0 cannot report an incomplete \
                       download; in nginx, set proxy_http_version 1.1";
         return Err(Problem::new(Code::InvalidParameter, detail).into());

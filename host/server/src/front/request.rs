@@ -55,6 +55,10 @@ impl Buffered {
         let headers = request.headers_mut();
         headers.clone_from(&self.parts.headers);
         remove_hop_headers(headers);
+        // The copy is an HTTP/1.1 request, but some responses are unsafe for an older client.
+        if self.parts.version == axum::http::Version::HTTP_10 {
+            headers.append(header::VIA, header::HeaderValue::from_static("1.0 oncue"));
+        }
         if !body.is_empty() {
             headers.insert(header::CONTENT_LENGTH, body.len().into());
         }

@@ -598,10 +598,13 @@ async fn an_export_reads_to_the_end_of_a_long_queue() {
 #[tokio::test]
 async fn an_export_is_refused_if_its_truncation_could_go_unnoticed() {
     let server = Server::start().await;
-    let request = Request::get("/dead-letters/export").header("accept", "text/html");
-    let request = request.version(Version::HTTP_10).body(Body::empty());
-    let page = send(&server, request.expect("a request")).await.is(400);
-    assert!(page.text.contains("proxy_http_version"), "{}", page.text);
+    let export = || Request::get("/dead-letters/export").header("accept", "text/html");
+    let direct = export().version(Version::HTTP_10);
+    for request in [direct, export().header("via", "1.0 oncue")] {
+        let request = request.body(Body::empty()).expect("a request");
+        let page = send(&server, request).await.is(400);
+        assert!(page.text.contains("proxy_http_version"), "{}", page.text);
+    }
 }
 
 #[tokio::test]

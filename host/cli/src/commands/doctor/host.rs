@@ -77,7 +77,7 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
 /// Reports a host that does not respond. That is expected before a host is started on this machine,
 /// but it is a failure if the user has named a host on another machine.
 fn unreachable_host(config: &Config, base: &str, is_local: bool, failure: &Failure) -> Line {
-    if conflicting_url(config, is_local, Effect::Keeps).is_some() {
+    if !is_local && conflicting_url(config, is_local, Effect::Removes).is_some() {
         let cure = "Check the URL, and check that the host is running. The other checks describe \
              this machine; use --here to run only those.";
         return of_host(Line::fail("host", failure.message.clone(), cure));
