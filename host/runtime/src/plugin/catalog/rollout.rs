@@ -216,9 +216,9 @@ impl PluginEntry {
                 let mut versions = self.record.versions.iter();
                 versions.find(|kept| kept.component == good.key.component)?
             }
-            // The file was replaced while the host was down, or was removed before the new one
-            // arrived.
-            None => newest,
+            // The file was replaced while the host was down.
+            None if self.may_restore => newest,
+            None => return None,
         };
         let in_force = self.wanted.as_ref()?.with_version(plugin, current);
         let policy = attributes(in_force.definitions.as_ref().ok()?).rollout;

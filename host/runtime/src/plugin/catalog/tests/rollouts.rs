@@ -166,13 +166,3 @@ fn a_third_version_replaces_the_next_one_of_a_paused_rollout() {
         host.check_both("one", "three");
     }
 }
-
-#[test]
-fn removing_the_old_file_first_does_not_skip_the_rollout() {
-    let mut host = Host::new();
-    host.load("one");
-    host.files(&[("p.wasm", "-")]);
-    host.check("p", "missing");
-    host.load("two");
-    host.check_both("one", "two");
-}
