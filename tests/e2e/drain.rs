@@ -27,7 +27,12 @@ fn a_drain_of_the_host_waits_for_its_task_and_outlives_a_restart() {
     until("a message in hand", || {
         host.get("/v1/queues/sleeps").json()["counted"] == 1
     });
-    says(host, "drain host --wait 0s", 1, "it runs sleeps (1)");
+    says(
+        host,
+        "drain host --wait 0s",
+        1,
+        "it is still running sleeps (1)",
+    );
     first.kill();
     let host = &start();
     host.wait_for_plugin("sleeps", "ready");

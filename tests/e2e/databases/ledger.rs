@@ -31,7 +31,7 @@ const PAYMENTS_PER_CYCLE: usize = 20;
 
 /// The steps of a transaction, each as the protocol message that a fault comes before.
 const STEPS: [(Way, &str); 5] = [
-    (Way::ToServer, "RETURNING value IS NOT NULL"),
+    (Way::ToServer, "clock_timestamp() + $"),
     (Way::ToServer, "UPDATE accounts"),
     (Way::ToServer, "excluded.value"),
     (Way::ToServer, "COMMIT\0"),
