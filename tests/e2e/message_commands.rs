@@ -72,7 +72,10 @@ fn an_export_is_imported_once_across_a_crash_and_a_fault_names_its_line() {
     let export = done(&host, &["dlq", "export"]);
     done(&host, &["dlq", "discard", "--all", "--yes"]);
     let import = ["dlq", "import", "-"];
-    for (line, fault) in [("{", "line 4 ends"), ("{}", "line 4: \"id\" is missing")] {
+    for (line, fault) in [
+        ("{", "line 4 is incomplete"),
+        ("{}", "line 4: \"id\" is missing"),
+    ] {
         let (code, _, talk) = with_input(&host, &import, &format!("{export}\n{line}"));
         assert!(code != 0 && talk.contains(fault), "{talk}");
     }

@@ -67,7 +67,7 @@ impl Farm {
         );
         std::fs::write(home.path().join("h.wat"), handler(turns)).unwrap();
         let line = "plugin componentize h.wat --world message-handler -O plugins/computes.wasm";
-        expect(&home, line, 0, "message style");
+        expect(&home, line, 0, "message-style handler");
         let host = home.start_with(&QUICK, &[]);
         host.wait_for_plugin(QUEUE, "ready");
         Self {
