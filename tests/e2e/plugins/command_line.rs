@@ -106,7 +106,7 @@ fn inspect_says_what_a_component_is_and_costs() {
     let (code, said, error) = inspect(&component("echo"));
     assert_eq!(code, 0, "{error}");
     for word in [
-        "message style",
+        "message-style handler",
         "message-handler",
         "oncue:handler/on-message@0.1.0",
         "oncue:handler/queues@0.1.0",

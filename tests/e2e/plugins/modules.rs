@@ -114,7 +114,7 @@ fn a_module_by_hand_becomes_a_plugin_with_no_other_tool() {
         0,
         &[
             "\"plugins/p.wasm\"",
-            "message style",
+            "message-style handler",
             "exports oncue:handler/on-message@0.1.0",
         ],
     );
