@@ -89,7 +89,10 @@ fn bytes_take_the_expected_type(scene: &Scene) {
         ("blob", bytes("\\x41"), bytes("\\x41")),
         ("text[]", json!([bytes("hi")]), json!(["text:hi"])),
     ];
-    let step = |kind: &str, value: &Value| json!({ "sql": format!("SELECT $1::{kind}"), "parameters": [value] });
+    let step = |kind: &str, value: &Value| {
+        let sql = format!("SELECT $1::{kind}");
+        json!({ "sql": sql, "parameters": [value] })
+    };
     let steps = cases.iter().map(|(kind, value, _)| step(kind, value));
     for (report, (_, _, expected)) in scene.run(steps.collect()).iter().zip(&cases) {
         assert_eq!(report["rows"], json!([[expected]]), "{report}");

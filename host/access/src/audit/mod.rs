@@ -3,7 +3,7 @@
 //! are dropped.
 //!
 //! The log contains names, but never message bodies, tokens or secrets. Puts and gets are not
-//! logged, because each message records who put it. An entry is written before the response is sent.
+//! logged, because each message records who put it. An entry is written before the response.
 //! The response to a change also waits for [`Audit::sync`], so its entry survives a power failure.
 
 mod backward;

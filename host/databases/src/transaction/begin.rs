@@ -1,4 +1,4 @@
-//! Begins a transaction, applies its settings and claims its inbox rows, normally in one round trip.
+//! Begins a transaction, applies its settings and claims its inbox rows, usually in one round trip.
 
 use std::sync::Arc;
 

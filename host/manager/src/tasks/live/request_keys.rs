@@ -63,7 +63,7 @@ pub(super) struct Requester<'a> {
 
 impl Requester<'_> {
     /// Returns a digest in which one half identifies the process, and the other half its queue.
-    /// Older releases stored this digest.
+    /// A stored key may have this digest alone, without the request's hashes.
     fn handler_digest(&self) -> [u8; 32] {
         let mut digest = [0; 32];
         digest[..16].copy_from_slice(&Sha256::digest(self.process.as_bytes())[..16]);
