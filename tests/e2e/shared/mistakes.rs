@@ -66,8 +66,7 @@ fn a_follower_at_a_wrong_address_is_shown_before_it_takes_over() {
     let (home, wrong) = (Dirs::new(), ["--advertise", a.url.as_str()]);
     let b = join(&home, &database.url(), "b", &wrong);
     let page = |path: &str| String::from_utf8_lossy(&a.get(path).body).into_owned();
-    // The console escapes the apostrophe that comes before these words.
-    let cure = "s advertise setting";
+    let cure = "correct the advertise setting";
     for path in ["/v1/hosts", "/hosts", "/v1/doctor", "/v1/alarms"] {
         until(path, || page(path).contains(cure));
     }
