@@ -141,12 +141,7 @@ fn a_worker_with_a_wrong_token_url_or_certificate_ends_and_says_what_to_do() {
         3,
         "upgrade that host, or check the URL",
     );
-    check(
-        &url.replace("https", "http"),
-        &good,
-        5,
-        "start the URL with https://",
-    );
+    check(&url.replace("https", "http"), &good, 5, "write https://");
     check(
         &url.replace("https://", ""),
         &good,

@@ -81,7 +81,8 @@ impl State<'_> {
         let Ok(process) = self.handle.processes().get(plugin.into()).await else {
             return Err(unknown);
         };
-        if process.digest.is_none() && process.attributes.component.is_empty() {
+        let component = process.attributes.component.trim_end_matches(".wasm");
+        if process.digest.is_none() && (component.is_empty() || component == plugin.as_str()) {
             return Ok(());
         }
         // The handler of this process would never read a key that is stored under this name.

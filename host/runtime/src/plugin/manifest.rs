@@ -454,7 +454,7 @@ mod tests {
             "[process]\ndeadline = \"10m\"\n[queue.orders]\nbackout-queue = \"orders\"\n\
              process = \"other\"\n",
             &[
-                "2:1: \"process.deadline\" is 10m, more than",
+                "2:1: \"process.deadline\" is 10m, but must not exceed",
                 "4:1: \"queue.orders.backout-queue\" is",
                 "5:1: \"queue.orders.process\" binds the queue to another process",
             ],
