@@ -131,8 +131,11 @@ fn manifests_and_definitions_past_their_limits_are_refused() {
                 "kkk",
                 format!("[queue.q.{long}]\n{}", numbered("k# = 1\n", 2000)),
             ),
-            ("more", numbered("k# = 1\n", 5000)),
-            ("more", numbered("[queue.q#]\na = 1\nb = 1\n", 1000)),
+            ("; correct the", numbered("k# = 1\n", 5000)),
+            (
+                "; correct the",
+                numbered("[queue.q#]\na = 1\nb = 1\n", 1000),
+            ),
             ("4096", format!("queue.q.description = '{long}'")),
             ("minute", format!("queue.q.schedule = '{long} * * * *'")),
             (
