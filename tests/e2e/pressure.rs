@@ -88,7 +88,11 @@ fn memory_is_bounded_under_many_puts_at_once() {
         }
         until("every answer", || {
             most = most.max(host.resident());
-            host.get("/v1/status").expect(200);
+            // The host closes idle connections to admit new ones, so the reused one may be gone.
+            let reused = host.request("GET", "/v1/status", &[], &[]);
+            reused
+                .unwrap_or_else(|_| host.get("/v1/status"))
+                .expect(200);
             done.load(Ordering::SeqCst) == CONNECTIONS
         });
     });
