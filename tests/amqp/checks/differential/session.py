@@ -329,6 +329,9 @@ class Session:
         if not global_ and state.consumers:
             return None
         if global_:
+            # RabbitMQ counts earlier gets against the new limit, although it exempts later ones.
+            if any(it.source.startswith("get of ") for it in state.unacked + state.staged):
+                return None
             before, state.shared_prefetch = state.shared_prefetch, prefetch_count
             if self.has_race_for_shared_prefetch():
                 state.shared_prefetch = before
