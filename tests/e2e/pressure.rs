@@ -88,11 +88,9 @@ fn memory_is_bounded_under_many_puts_at_once() {
         }
         until("every answer", || {
             most = most.max(host.resident());
-            // The host closes idle connections to admit new ones, so the reused one may be gone.
-            let reused = host.request("GET", "/v1/status", &[], &[]);
-            reused
-                .unwrap_or_else(|_| host.get("/v1/status"))
-                .expect(200);
+            // The host closes idle connections to admit new ones, so none is kept for reuse.
+            let status = host.request("GET", "/v1/status", &[("connection", "close")], &[]);
+            status.expect("the host answers").expect(200);
             done.load(Ordering::SeqCst) == CONNECTIONS
         });
     });
