@@ -189,7 +189,7 @@ impl Connection {
                     registration
                         .update(offer, rights.clone())
                         .or(Err(Violation(
-                            "the host refused the worker's updated capacity; the worker is told \
+                            "the host refused the worker's updated capacity; the worker receives \
                              the reason when it joins again",
                         )))?;
                     self.changed.notify_waiters();
