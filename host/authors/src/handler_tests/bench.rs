@@ -326,7 +326,7 @@ impl<'a> ActiveRun<'a> {
             &committed,
             tasks,
             self.state.clone(),
-            queue.reason_text,
+            queue,
             self.begun.elapsed(),
         ))
     }

@@ -12,6 +12,7 @@ use oncue_core::unit_of_work::{Disposition, Put};
 use oncue_manager::api::Browsed;
 use oncue_manager::contract::reply::{REPLY_LIFETIME, REQUEST};
 use oncue_manager::contract::state_value;
+use oncue_manager::contract::status::QueueView;
 use oncue_manager::contract::task_record::TaskRecord;
 
 use super::body::ExpectedBody;
@@ -54,6 +55,8 @@ pub(super) struct Observed {
     pub(super) tasks: Vec<TaskRecord>,
     /// The queue manager's explanation of why no further task is started for the queue.
     pub(super) held: Option<String>,
+    /// The code of the reason that `held` explains.
+    hold_code: Option<&'static str>,
     /// The wall-clock duration of the run.
     pub(super) time: Duration,
     names: BTreeMap<MessageId, String>,
@@ -71,7 +74,7 @@ impl Observed {
         committed: &[Committed],
         mut tasks: Vec<TaskRecord>,
         before: BTreeMap<String, Bytes>,
-        held: Option<String>,
+        queue: QueueView,
         time: Duration,
     ) -> Self {
         tasks.reverse();
@@ -111,7 +114,8 @@ impl Observed {
             before,
             state,
             tasks,
-            held,
+            held: queue.reason_text,
+            hold_code: queue.reason,
             time,
             names: BTreeMap::new(),
         };
@@ -258,8 +262,8 @@ impl Observed {
     /// Returns the reason if the handler could not be started, for example because a secret is not
     /// set. Such a run says nothing about the handler, so it must neither pass nor be saved.
     pub(super) fn start_failure(&self) -> Option<&str> {
-        let held = self.held.as_deref();
-        held.filter(|reason| reason.contains("[start-failed]"))
+        let has_failed = self.hold_code == Some("start-failed");
+        self.held.as_deref().filter(|_| has_failed)
     }
 
     /// Returns whether every input message was committed and no task failed.
