@@ -105,7 +105,12 @@ impl Call {
                     Some(Err(name)) => Scope::Invalid(name),
                 };
                 let checked = operation.need().check(identity, scope);
-                checked.map_err(|error| crate::need::with_route_hint(operation, error))?;
+                checked.map_err(|error| match operation {
+                    Operation::UnknownRead | Operation::UnknownChange => {
+                        crate::need::unknown_route_refusal(identity)
+                    }
+                    _ => error,
+                })?;
             }
         } else {
             *principal = access.local();

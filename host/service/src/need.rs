@@ -1,5 +1,7 @@
 //! The rights that an operation requires of its caller.
 
+use std::fmt::Display;
+
 use oncue_access::identity::{ExchangeRight, Identity, Right};
 use oncue_core::code::Code;
 use oncue_core::exchange::ExchangeName;
@@ -7,7 +9,6 @@ use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 
 use crate::error::Result;
-use crate::operation::Operation;
 
 /// The right that a caller needs to start an operation. If the operation affects other queues or
 /// settings, it checks additional rights while it runs.
@@ -75,26 +76,26 @@ impl Need {
             (_, Scope::Queue(queue)) => format!("queue \"{queue}\""),
             (_, Scope::Invalid(name)) => format!("queue \"{}\"", printable(name)),
         };
-        let (name, role) = (&identity.name, identity.role);
-        let detail = format!(
-            "token \"{name}\" ({role}) lacks the right \"{right}\" on {place}; ask an \
-             administrator for a token that has it"
-        );
-        ApiError::new(Code::NotPermitted, detail)
+        ApiError::new(Code::NotPermitted, missing_right(identity, right, &place))
     }
 }
 
-/// Adds a hint to the refusal of a request that matches no route, because its cause is more likely
-/// a typing error than a missing right.
+/// Describes a missing right and how to get it.
+fn missing_right(identity: &Identity, right: impl Display, place: &str) -> String {
+    let (name, role) = (&identity.name, identity.role);
+    format!(
+        "token \"{name}\" ({role}) lacks the right \"{right}\" on {place}; ask an administrator \
+         for a token that has it"
+    )
+}
+
+/// Returns the refusal of a request that matches no route. It has an additional hint, because its
+/// cause is more likely a typing error than a missing right.
 #[cold]
-pub(crate) fn with_route_hint(operation: Operation, mut error: ApiError) -> ApiError {
-    if matches!(operation, Operation::UnknownRead | Operation::UnknownChange) {
-        let end = error.message.rfind(" [").unwrap_or(error.message.len());
-        error
-            .message
-            .insert_str(end, ", or check the path and method");
-    }
-    error
+pub(crate) fn unknown_route_refusal(identity: &Identity) -> ApiError {
+    let missing = missing_right(identity, Right::Admin, "the host");
+    let detail = format!("{missing}, or check the path and method");
+    ApiError::new(Code::NotPermitted, detail)
 }
 
 /// Returns the error for a missing right on an exchange, or on every exchange for `None`.
@@ -105,12 +106,7 @@ pub(crate) fn exchange_refusal(
     exchange: Option<&ExchangeName>,
 ) -> ApiError {
     let place = exchange.map_or("any exchange".to_owned(), |it| format!("exchange \"{it}\""));
-    let (name, role) = (&identity.name, identity.role);
-    let detail = format!(
-        "token \"{name}\" ({role}) lacks the right \"{right}\" on {place}; ask an administrator \
-         for a token that has it"
-    );
-    ApiError::new(Code::NotPermitted, detail)
+    ApiError::new(Code::NotPermitted, missing_right(identity, right, &place))
 }
 
 /// Returns a name from a request, shortened and escaped for an error message or the audit log.
