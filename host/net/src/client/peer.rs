@@ -19,8 +19,9 @@ use oncue_manager::contract::link::{LinkError, MEDIA_TYPE};
 use serde::Deserialize;
 use tokio::time::{Instant, timeout};
 
+use super::mismatch::{CallError, Mismatch};
 use super::pool::{Connection, Pool};
-use crate::dial::{Trust, host_of};
+use crate::dial::{DialError, Trust, host_of};
 
 /// The timeout for connecting to a host, including the TLS handshake.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -116,6 +117,22 @@ impl Peer {
         body: Bytes,
         max_answer_bytes: usize,
     ) -> Result<Bytes, LinkError> {
+        let call = self.call_with_diagnosis(method, path, token, body, max_answer_bytes);
+        call.await.map_err(|failed| failed.error)
+    }
+
+    /// Sends a request like [`call`](Self::call).
+    ///
+    /// # Errors
+    /// The [`CallError`] also tells whether a wrong URL or certificate caused the failure.
+    pub async fn call_with_diagnosis(
+        &self,
+        method: Method,
+        path: &str,
+        token: Option<&str>,
+        body: Bytes,
+        max_answer_bytes: usize,
+    ) -> Result<Bytes, CallError> {
         let mut request = Request::builder().method(method).uri(path);
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, MEDIA_TYPE);
@@ -127,13 +144,13 @@ impl Peer {
         }
         let request = request.body(Body::from(body));
         let request = request.map_err(|error| self.not_sent(error))?;
-        let (head, body) = self.send(request).await?.into_parts();
+        let (head, body) = self.transmit(request).await?.into_parts();
         if head.status.is_success() {
             let answer = to_bytes(body, max_answer_bytes).await;
-            return answer.map_err(|error| self.unanswered(error));
+            return answer.map_err(|error| self.unanswered(error).into());
         }
         let problem = to_bytes(body, MAX_PROBLEM_BYTES).await.unwrap_or_default();
-        Err(match serde_json::from_slice::<Refusal>(&problem) {
+        let error = match serde_json::from_slice::<Refusal>(&problem) {
             Ok(refusal) => LinkError::Refused {
                 code: sanitize(&refusal.code),
                 message: sanitize(&refusal.detail),
@@ -152,7 +169,8 @@ impl Peer {
                  in between",
                 status = head.status
             )),
-        })
+        };
+        Err(error.into())
     }
 
     /// Sends a request to this host, using only the path and query of its URI. Any HTTP status is
@@ -160,20 +178,18 @@ impl Peer {
     ///
     /// # Errors
     /// Returns [`LinkError::NotSent`] or [`LinkError::Unanswered`].
-    pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, LinkError> {
+    pub async fn send(&self, request: Request<Body>) -> Result<Response<Body>, LinkError> {
+        self.transmit(request).await.map_err(|failed| failed.error)
+    }
+
+    async fn transmit(&self, mut request: Request<Body>) -> Result<Response<Body>, CallError> {
         self.address(&mut request)
             .map_err(|error| self.not_sent(error))?;
         let mut connection = self.connection().await?;
         let sent = connection.sender.try_send_request(request).await;
         let answer = sent.map_err(|mut error| match error.take_message() {
-            Some(_unsent) => self.not_sent(error.into_error()),
-            None => match error.into_error() {
-                error if error.is_parse() && self.0.url.scheme_str() == Some("http") => self
-                    .unanswered(format!(
-                        "{error}; if the host uses TLS, start the URL with https://"
-                    )),
-                error => self.unanswered(error),
-            },
+            Some(_unsent) => CallError::from(self.not_sent(error.into_error())),
+            None => self.no_response(&error.into_error()),
         })?;
         Ok(answer.map(|body| {
             Body::new(ResponseBody {
@@ -197,7 +213,7 @@ impl Peer {
         Ok(())
     }
 
-    async fn connection(&self) -> Result<Connection<()>, LinkError> {
+    async fn connection(&self) -> Result<Connection<()>, CallError> {
         let Inner { pool, url, .. } = &*self.0;
         pool.close_unused();
         let opened = async {
@@ -209,7 +225,21 @@ impl Peer {
         let opened = timeout(CONNECT_TIME, opened).await;
         opened
             .unwrap_or_else(|_late| Err("the connection timed out".into()))
-            .map_err(|error| self.not_sent(error))
+            .map_err(|error: DialError| CallError {
+                mismatch: Mismatch::of_dial(&error),
+                error: self.not_sent(error),
+            })
+    }
+
+    fn no_response(&self, error: &hyper::Error) -> CallError {
+        let hint = match error.is_parse() && self.0.url.scheme_str() == Some("http") {
+            true => "; if the host uses TLS, start the URL with https://",
+            false => "",
+        };
+        CallError {
+            mismatch: Mismatch::of_response(error),
+            error: self.unanswered(format!("{error}{hint}")),
+        }
     }
 
     fn not_sent(&self, why: impl Display) -> LinkError {

@@ -18,7 +18,7 @@ use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
 
 use self::addresses::{first_to_answer, open};
 pub use self::trust::Trust;
@@ -29,6 +29,23 @@ const MAX_HEADERS: usize = 512;
 
 /// Why a connection could not be opened.
 pub type DialError = Box<dyn Error + Send + Sync>;
+
+/// A failed TLS handshake.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{error}; its certificate must be unexpired, valid for {host}, and signed by a CA in ca-file"
+)]
+pub(crate) struct HandshakeError {
+    error: io::Error,
+    host: String,
+}
+
+impl HandshakeError {
+    /// Returns the TLS error, or `None` if the connection itself failed.
+    pub(crate) fn tls_error(&self) -> Option<&rustls::Error> {
+        self.error.get_ref()?.downcast_ref()
+    }
+}
 
 /// A handle to the task that drives an HTTP connection's I/O. Dropping it closes the connection.
 pub(crate) struct Driver(AbortHandle);
@@ -67,12 +84,8 @@ impl Dialer {
             let (tls, name, host) = (tls.clone(), name.clone(), host.to_owned());
             async move {
                 let connection = open(address).await?;
-                tls.connect(name, connection).await.map_err(|error| {
-                    DialError::from(format!(
-                        "{error}; its certificate must be unexpired, valid for {host}, and \
-                         signed by a CA in ca-file"
-                    ))
-                })
+                let secured = tls.connect(name, connection).await;
+                secured.map_err(|error| DialError::from(HandshakeError { error, host }))
             }
         };
         speak_http(first_to_answer(addresses, connect).await?).await

@@ -8,7 +8,7 @@ use oncue_core::code::Code;
 use oncue_manager::contract::link::{LinkError, Reply};
 use oncue_manager::contract::worker_protocol::MAX_EXCHANGE_BYTES;
 use oncue_manager::worker::OwnerLink;
-use oncue_net::client::{Failover, Peer};
+use oncue_net::client::{CallError, Failover, Mismatch, Peer};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -139,7 +139,7 @@ impl OwnerLink for OwnerClient {
             }
             let (host, token) = (self.hosts.host(index), self.token.lock().clone());
             let answer = host
-                .call(
+                .call_with_diagnosis(
                     Method::POST,
                     EXCHANGE,
                     token.as_deref(),
@@ -162,6 +162,7 @@ impl OwnerLink for OwnerClient {
                     retry_at,
                 }
             });
+            let answer = answer.map_err(|failed| failed.error);
             let answer = found.as_ref().map_or(answer, |found| Err(found.error()));
             self.config_errors.send_modify(|all| all[index] = found);
             answer
@@ -169,22 +170,21 @@ impl OwnerLink for OwnerClient {
     }
 }
 
-fn config_error(url: &str, error: &LinkError) -> Option<(Code, String)> {
-    let (code, message) = match error {
-        LinkError::Refused { code, message } => (code, message),
-        LinkError::NotSent(why) | LinkError::Unanswered(why) => {
-            let why = if why.contains("invalid peer certificate") {
-                why.clone()
-            } else if why.contains("InvalidContentType") {
+fn config_error(url: &str, failed: &CallError) -> Option<(Code, String)> {
+    let LinkError::Refused { code, message } = &failed.error else {
+        let why = match failed.mismatch? {
+            Mismatch::Certificate => failed.error.to_string(),
+            Mismatch::NotTls => {
                 format!("{url} does not speak TLS; check the port, or set tls-cert on the host")
-            } else if why.contains("invalid HTTP version") {
+            }
+            Mismatch::NotHttp => {
                 format!("{url} does not speak plain HTTP; check the port, or write https://")
-            } else {
-                return None;
-            };
-            return Some((Code::Unreachable, why));
-        }
+            }
+        };
+        return Some((Code::Unreachable, why));
     };
+    // A refusal arrives from the host as a code and a finished message. The message is shortened
+    // for display, because its fix is addressed to API callers.
     let (fact, _) = Code::split(message);
     let code = *Code::ALL.iter().find(|known| known.as_str() == code)?;
     let no_route = || {
