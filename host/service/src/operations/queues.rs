@@ -24,7 +24,9 @@ const EXPLAINED_CONSUMERS: usize = 100;
 /// The start of the note about consumers that ends an explanation's sentence.
 const CONSUMERS_NOTE: &str = " (AMQP consumers: ";
 
-/// Removes the note about consumers from an explanation's sentence.
+/// Removes the note about consumers from another queue manager's explanation. That manager sends
+/// the note only as part of the finished sentence, and its list of consumers may be truncated, so
+/// the note cannot be rebuilt from the other fields.
 fn remove_consumers_note(sentence: &mut String) {
     if let Some(start) = sentence.rfind(CONSUMERS_NOTE) {
         sentence.truncate(start);

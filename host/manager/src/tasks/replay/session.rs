@@ -333,6 +333,7 @@ fn assumed_queue(queue: &QueueName) -> Arc<QueueState> {
 fn is_refusal_by_queue(error: &PortError) -> bool {
     match error {
         PortError::Full(_) | PortError::UnknownQueue(_) | PortError::TooLarge(_) => true,
+        // A recording stores the code only as the suffix of the message.
         PortError::Other(text) => {
             matches!(
                 Code::split(text).1,
