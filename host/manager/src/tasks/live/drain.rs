@@ -1,5 +1,5 @@
-//! The message loop (drain) for message-style handlers. It gets a message, calls the handler,
-//! decides the message's outcome and commits. A batch has a savepoint before each call and one
+//! The message loop (drain) for message-style handlers. It gets messages, passes them to the
+//! handler as a [batch](super::batch) and commits. A batch has a savepoint before each call and one
 //! commit for all calls.
 //!
 //! If the store allows [pipelining](super::pipeline), messages are prefetched, and the next call
@@ -8,35 +8,19 @@
 //! putting new ones.
 
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use oncue_core::definition::TriggerType;
-use oncue_core::outcome::{CallEnd, Outcome};
-use oncue_core::time::Millis;
-use oncue_core::unit_of_work::Disposition;
+use oncue_core::outcome::Outcome;
 use oncue_store::CommitError;
 
-use super::call::{begin_call, undo_call};
-use super::failures::keep_failure;
+use super::batch::{Calls, call_all};
+use super::fetch_size::{FetchSize, share};
 use super::idle_wait::IdleWait;
 use super::polling::yield_now;
 use super::session::LiveSession;
-use super::shared_limits::{is_batch_full, limit_used_by_earlier_calls};
 use super::sql::{SqlHandler, SqlWork};
 use crate::contract::port::PortError;
-use crate::contract::task::{CallReport, Delivered};
 use crate::tasks::handler::Handler;
-use crate::tasks::open_unit::Savepoint;
-use crate::tasks::progress::{detail, is_guest_fault};
-use crate::tasks::target::TargetGate;
-
-/// The maximum number of messages that a task fetches at once.
-const FETCH_MAX: usize = 16;
-
-/// The target time for handling one batch of fetched messages, in milliseconds. Other tasks cannot
-/// get these messages during that time.
-const FETCH_MILLIS: Millis = 1;
 
 /// The maximum number of consecutive retries of a unit of work whose commit failed because a queue
 /// was full. One retry is normally enough, because the handler's put then fails directly. More are
@@ -74,40 +58,6 @@ pub(super) async fn run<H: Handler>(session: &LiveSession, handler: &mut H) {
     }
 }
 
-/// The adaptive number of messages to fetch at once. It doubles if the last fetch was handled
-/// within [`FETCH_MILLIS`], and halves otherwise.
-#[derive(Default)]
-struct FetchSize {
-    fetched_count: usize,
-    /// The time of the last fetch, by [`Clock::ran`](crate::contract::clock::Clock::ran).
-    began: Millis,
-}
-
-impl FetchSize {
-    fn fetch(&mut self, session: &LiveSession) -> usize {
-        let ran = session.shared.clock.ran();
-        let took = ran.saturating_sub(std::mem::replace(&mut self.began, ran));
-        let most = if took <= FETCH_MILLIS {
-            self.fetched_count * 2
-        } else {
-            self.fetched_count / 2
-        };
-        most.clamp(1, FETCH_MAX).min(share(session))
-    }
-}
-
-/// Returns how many messages one task may fetch while leaving some for the queue's other tasks.
-/// There is no limit if the queue has no committed messages, because no new task is started for
-/// uncommitted ones.
-fn share(session: &LiveSession) -> usize {
-    let depth = session.queue_state.depth();
-    if depth == 0 {
-        return usize::MAX;
-    }
-    let tasks = u64::from(session.spec.queue_attributes.max_tasks);
-    usize::try_from(depth.div_ceil(tasks.max(1))).unwrap_or(usize::MAX)
-}
-
 struct Drain<'a, H> {
     session: &'a LiveSession,
     handler: &'a mut H,
@@ -121,15 +71,6 @@ struct Drain<'a, H> {
     full: u32,
     idle: IdleWait,
     fetch_size: FetchSize,
-}
-
-/// The combined outcome of the handler calls in one unit of work.
-#[derive(Default)]
-struct Calls {
-    /// Whether at least one handler call failed or was skipped.
-    failed: bool,
-    /// Whether the task ends after this unit of work.
-    ended: bool,
 }
 
 impl<'a, H: Handler> Drain<'a, H> {
@@ -181,7 +122,7 @@ impl<'a, H: Handler> Drain<'a, H> {
             // Boxed, so that it does not enlarge the future of tasks without a database.
             return Box::pin(self.run_sql_unit(sql, one_by_one)).await;
         }
-        match self.call_all(count).await {
+        match call_all(session, &mut *self.handler, count).await {
             Ok(calls) => self.end_unit(count, &calls, one_by_one).await,
             Err(error) => self.refused(error).await,
         }
@@ -203,7 +144,7 @@ impl<'a, H: Handler> Drain<'a, H> {
             sql,
             handler: &mut *self.handler,
         };
-        let called = Drain::new(session, &mut handler).call_all(count).await;
+        let called = call_all(session, &mut handler, count).await;
         let calls = match called {
             Ok(calls) => calls,
             Err(error) => {
@@ -344,41 +285,6 @@ impl<'a, H: Handler> Drain<'a, H> {
         count
     }
 
-    /// Calls the handler for each message of the unit of work. An error means that the unit was
-    /// rolled back because the store refused an earlier unit's commit.
-    async fn call_all(&mut self, count: usize) -> Result<Calls, CommitError> {
-        let (mut calls, target) = (Calls::default(), TargetGate::of(self.session));
-        for index in 0..count {
-            if index > 0 {
-                if is_batch_full(self.session, index) {
-                    calls.failed = true;
-                    break;
-                }
-                self.session
-                    .polling
-                    .check_backlog(self.session, count - index);
-            }
-            match self.call_one(index).await? {
-                Settled::Succeeded => continue,
-                Settled::Failed if !target.is_some_and(TargetGate::is_circuit_open) => {
-                    calls.failed = true;
-                }
-                // The instance has trapped or the target's circuit is open. The rest of the batch
-                // is released without counting an attempt.
-                Settled::Failed | Settled::Trapped => {
-                    calls.failed = true;
-                    break;
-                }
-                Settled::NotTried => {
-                    calls.failed = true;
-                    calls.ended = true;
-                    break;
-                }
-            }
-        }
-        Ok(calls)
-    }
-
     async fn end_unit(&mut self, count: usize, calls: &Calls, one_by_one: bool) -> Next {
         let session = self.session;
         let waits = calls.failed || one_by_one || !session.unit.lock().can_be_pipelined(count);
@@ -437,113 +343,5 @@ impl<'a, H: Handler> Drain<'a, H> {
                 Next::End
             }
         }
-    }
-
-    async fn call_one(&mut self, index: usize) -> Result<Settled, CommitError> {
-        let session = self.session;
-        if session.shared.in_flight.is_full() {
-            // Submitted units occupy slots too, and free them when they complete.
-            session.pipeline.flush(session).await?;
-        }
-        if session.shared.is_lease_lapsed() {
-            return Ok(Settled::NotTried);
-        }
-        let Some((delivered, savepoint)) = mark_in_flight(session, index) else {
-            return Ok(Settled::NotTried);
-        };
-        let begun = session.shared.clock.stopwatch();
-        session.polling.call_begins(begun);
-        let report = match session.rollout.get() {
-            None => self.handler.call(&delivered).await,
-            // Boxed, so that it does not enlarge the future of tasks without a rollout.
-            Some(rollout) => {
-                Box::pin(rollout.call(session, self.handler, &delivered, &savepoint)).await?
-            }
-        };
-        let took = session.shared.clock.stopwatch().saturating_sub(begun);
-        session.polling.call_took(session, took);
-        session.called(&report, self.handler.last_call_time().unwrap_or(took));
-        session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
-        if report.end == CallEnd::Ok {
-            if let Some(target) = TargetGate::of(session) {
-                target.succeeded(&delivered);
-            }
-            let mut unit = session.unit.lock();
-            // Messages that the handler got during this call are done too.
-            for taken in unit.taken.iter_mut().skip(savepoint.taken) {
-                taken.disposition = Some(Disposition::Remove);
-            }
-            let mut trace = unit.trace.take();
-            if let Some(trace) = &mut trace {
-                let now = session.shared.trace_time();
-                trace.end(now, Outcome::Committed, None, report.fuel);
-            }
-            if let Some(taken) = unit.taken.get_mut(index) {
-                taken.disposition = Some(Disposition::Remove);
-                taken.is_done = true;
-                taken.trace = trace;
-            }
-            return Ok(Settled::Succeeded);
-        }
-        let used_up = limit_used_by_earlier_calls(session, index, &report);
-        // The failure counts only if the earlier units and the message itself become durable.
-        session.pipeline.flush(session).await?;
-        if is_guest_fault(&report.end) {
-            session.pipeline.wait_for_inputs(session).await?;
-        }
-        let mut report = session.excuse_after_lapse(&report).unwrap_or(report);
-        if let Some(why) = used_up {
-            report.end = CallEnd::HostFailed(why.to_owned());
-        }
-        Ok(failed_call(session, &delivered, &savepoint, &report))
-    }
-}
-
-enum Settled {
-    Succeeded,
-    Failed,
-    Trapped,
-    NotTried,
-}
-
-/// Records that a message of the open unit of work is being handled, for crash recovery. Returns
-/// the message and a savepoint to which a failed handler call can be rolled back.
-fn mark_in_flight(session: &LiveSession, index: usize) -> Option<(Arc<Delivered>, Savepoint)> {
-    let mut unit = session.unit.lock();
-    let taken = unit.taken.get_mut(index)?;
-    let delivered = Arc::clone(&taken.delivered);
-    taken.in_flight = session.mark(&delivered);
-    begin_call(session, &mut unit, &delivered);
-    let savepoint = unit.savepoint();
-    Some((delivered, savepoint))
-}
-
-/// Undoes a failed call, and decides whether its message is retried or moved.
-fn failed_call(
-    session: &LiveSession,
-    delivered: &Arc<Delivered>,
-    savepoint: &Savepoint,
-    report: &CallReport,
-) -> Settled {
-    let call = Some((delivered, savepoint));
-    keep_failure(session, &session.spec.component, report, call);
-    let trace = undo_call(session, savepoint, report);
-    if !is_guest_fault(&report.end) {
-        let detail = detail(&report.end);
-        let outcome = session.outcome(&report.end);
-        session.progress.lock().fail(None, outcome, detail, None);
-        return Settled::NotTried;
-    }
-    session.note_failure(delivered, &report.end);
-    let disposition = session.after_failure(std::slice::from_ref(delivered), report);
-    {
-        let mut unit = session.unit.lock();
-        unit.decide(delivered, disposition.into_iter().next().flatten());
-        // The trace is emitted when the failure has been committed.
-        unit.keep_trace(delivered, trace);
-    }
-    match report.end {
-        CallEnd::Stopped { .. } => Settled::Trapped,
-        _ => Settled::Failed,
     }
 }
