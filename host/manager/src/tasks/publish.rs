@@ -6,6 +6,7 @@ use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 
+use super::puts::PutError;
 use super::task::Task;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PortError, PutRequest};
@@ -59,7 +60,7 @@ impl Task {
                     self.add_put(&route, copy, next_id)
                 }
                 Err(_) if !shared.may_exist(queue) => continue,
-                Err(error) => Err(PortError::UnknownQueue(error.message)),
+                Err(error) => Err(PortError::UnknownQueue(error.message).into()),
             };
             if let Err(error) = added {
                 let mut unit = self.unit.lock();
@@ -103,20 +104,20 @@ fn copy_for(queue: &QueueName, publish: &Publish) -> PutRequest {
 /// Rewords a bound queue's refusal, because a grant to publish does not allow a handler to learn
 /// the names, depths or limits of the exchange's queues.
 #[cold]
-fn without_queue(mut error: PortError, exchange: &ExchangeName) -> PortError {
+fn without_queue(mut error: PutError, exchange: &ExchangeName) -> PortError {
     let (code, text) = match &mut error {
-        PortError::Full(text) => (Code::QueueFull, text),
-        PortError::TooLarge(text) => (Code::TooLarge, text),
-        PortError::UnknownQueue(text) => (Code::UnknownQueue, text),
-        PortError::Other(text) if text.ends_with("[put-disabled]") => (Code::PutDisabled, text),
-        PortError::Other(text) if text.ends_with("[duplicate-key]") => (Code::DuplicateKey, text),
-        _ => return error,
+        PutError::Port(PortError::Full(text)) => (Code::QueueFull, text),
+        PutError::Port(PortError::TooLarge(text)) => (Code::TooLarge, text),
+        PutError::Port(PortError::UnknownQueue(text)) => (Code::UnknownQueue, text),
+        PutError::Disabled(text) => (Code::PutDisabled, text),
+        PutError::DuplicateKey(text) => (Code::DuplicateKey, text),
+        PutError::Port(_) => return error.into(),
     };
     if let Some((problem, fix)) = refusal_of_copy(exchange, code) {
         tracing::debug!(%exchange, cause = text.as_str(), "a handler's publish was refused");
         *text = format!("{problem}; {fix} [{code}]");
     }
-    error
+    error.into()
 }
 
 fn port_error(error: ApiError) -> PortError {

@@ -33,6 +33,30 @@ pub struct OutputRoom {
     pub most: u64,
 }
 
+/// The reason why a put failed. It distinguishes two refusals that a handler receives as
+/// [`PortError::Other`].
+#[derive(Debug)]
+pub(crate) enum PutError {
+    Disabled(String),
+    DuplicateKey(String),
+    Port(PortError),
+}
+
+impl From<PortError> for PutError {
+    fn from(error: PortError) -> Self {
+        Self::Port(error)
+    }
+}
+
+impl From<PutError> for PortError {
+    fn from(error: PutError) -> Self {
+        match error {
+            PutError::Disabled(text) | PutError::DuplicateKey(text) => Self::Other(text),
+            PutError::Port(error) => error,
+        }
+    }
+}
+
 impl Task {
     /// Checks that the handler may put messages to a queue, and returns the route to that queue.
     ///
@@ -86,10 +110,10 @@ impl Task {
         route: &Route,
         request: PutRequest,
         next_id: impl FnOnce() -> MessageId,
-    ) -> Result<MessageId, PortError> {
+    ) -> Result<MessageId, PutError> {
         let (queue_state, attributes) = (&route.queue, &route.attributes);
         if self.stop_requested() {
-            return Err(PortError::Stopping);
+            return Err(PortError::Stopping.into());
         }
         let mut unit = self.unit.lock();
         let (max, size) = (self.spec.attributes.max_puts, request.body.len() as u64);
@@ -97,7 +121,8 @@ impl Task {
             return Err(PortError::OutputLimit(format!(
                 "the unit of work has reached its limit of {max} puts; raise max-puts or commit \
                  earlier [output-limit]"
-            )));
+            ))
+            .into());
         }
         let own = unit
             .puts
@@ -118,12 +143,7 @@ impl Task {
         self.memory.admit_output(&self.shared, &unit, bytes)?;
         if depth >= attributes.max_depth {
             self.shared.refused_for_room(&queue_state.name);
-            return Err(queue_full(
-                &queue_state.name,
-                depth,
-                own,
-                attributes.max_depth,
-            ));
+            return Err(queue_full(&queue_state.name, depth, own, attributes.max_depth).into());
         }
         let (mut put, sending) = self.build_put(&unit, route, request, false, next_id)?;
         if put.queue == queue_state.name {
@@ -260,12 +280,12 @@ impl Task {
         unit: &OpenUnit,
         queue: &QueueName,
         key: &IdempotencyKey,
-    ) -> Result<Option<MessageId>, PortError> {
+    ) -> Result<Option<MessageId>, PutError> {
         let same = |digest: &Option<[u8; 32]>, id: MessageId| {
             if *digest == key.body_digest {
                 return Ok(Some(id));
             }
-            Err(PortError::Other(format!(
+            Err(PutError::DuplicateKey(format!(
                 "idempotency key \"{key}\" was used in queue \"{queue}\" for another message; use \
                  a new key [duplicate-key]",
                 key = key.key
@@ -278,7 +298,8 @@ impl Task {
             let digest = other.key.as_ref().and_then(|k| k.body_digest);
             return same(&digest, other.header.id);
         }
-        let known = self.shared.store.key(queue, &key.key, self.shared.now())?;
+        let known = self.shared.store.key(queue, &key.key, self.shared.now());
+        let known = known.map_err(PortError::from)?;
         known.map_or(Ok(None), |known| same(&known.body_digest, known.id))
     }
 
@@ -397,9 +418,9 @@ pub(crate) fn check_accepts(
     route: &Route,
     attributes: &QueueAttributes,
     size: u64,
-) -> Result<(), PortError> {
+) -> Result<(), PutError> {
     if !attributes.put {
-        return Err(PortError::Other(format!(
+        return Err(PutError::Disabled(format!(
             "put is disabled for queue \"{queue}\"; enable it [put-disabled]",
             queue = route.queue.name
         )));
@@ -410,7 +431,8 @@ pub(crate) fn check_accepts(
              max-message-length [too-large]",
             queue = route.limited_by(),
             limit = attributes.max_message_length
-        )));
+        ))
+        .into());
     }
     Ok(())
 }

@@ -29,7 +29,11 @@ pub(super) struct Calls {
 
 /// Calls the handler for each message of the unit of work. An error means that the unit was
 /// rolled back because the store refused an earlier unit's commit.
-pub(super) async fn call_all<H: Handler>(session: &LiveSession, handler: &mut H, count: usize) -> Result<Calls, CommitError> {
+pub(super) async fn call_all<H: Handler>(
+    session: &LiveSession,
+    handler: &mut H,
+    count: usize,
+) -> Result<Calls, CommitError> {
     let (mut calls, target) = (Calls::default(), TargetGate::of(session));
     for index in 0..count {
         if index > 0 {
@@ -37,9 +41,7 @@ pub(super) async fn call_all<H: Handler>(session: &LiveSession, handler: &mut H,
                 calls.failed = true;
                 break;
             }
-            session
-                .polling
-                .check_backlog(session, count - index);
+            session.polling.check_backlog(session, count - index);
         }
         match call_one(session, handler, index).await? {
             Settled::Succeeded => continue,
@@ -62,7 +64,11 @@ pub(super) async fn call_all<H: Handler>(session: &LiveSession, handler: &mut H,
     Ok(calls)
 }
 
-async fn call_one<H: Handler>(session: &LiveSession, handler: &mut H, index: usize) -> Result<Settled, CommitError> {
+async fn call_one<H: Handler>(
+    session: &LiveSession,
+    handler: &mut H,
+    index: usize,
+) -> Result<Settled, CommitError> {
     if session.shared.in_flight.is_full() {
         // Submitted units occupy slots too, and free them when they complete.
         session.pipeline.flush(session).await?;
@@ -78,9 +84,7 @@ async fn call_one<H: Handler>(session: &LiveSession, handler: &mut H, index: usi
     let report = match session.rollout.get() {
         None => handler.call(&delivered).await,
         // Boxed, so that it does not enlarge the future of tasks without a rollout.
-        Some(rollout) => {
-            Box::pin(rollout.call(session, handler, &delivered, &savepoint)).await?
-        }
+        Some(rollout) => Box::pin(rollout.call(session, handler, &delivered, &savepoint)).await?,
     };
     let took = session.shared.clock.stopwatch().saturating_sub(begun);
     session.polling.call_took(session, took);

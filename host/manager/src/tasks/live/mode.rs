@@ -120,7 +120,7 @@ impl Mode for LiveSession {
         let result =
             self.probe(SessionCall::Put(&queue))
                 .and_then(|()| match self.may_put(&queue) {
-                    Ok(route) => self.add_put(&route, request, || self.next_put_id()),
+                    Ok(route) => Ok(self.add_put(&route, request, || self.next_put_id())?),
                     Err(PortError::UnknownQueue(_)) if self.drops_reply_to(&queue) => {
                         Ok(self.next_put_id())
                     }
