@@ -14,6 +14,7 @@
 
 mod candidate;
 mod entry;
+mod lost_output;
 mod rollback;
 mod rollout;
 mod stalled;

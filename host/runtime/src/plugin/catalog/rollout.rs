@@ -106,6 +106,7 @@ impl Catalog {
         };
         let fault = wanted.fault(plugin, &self.capacity);
         let fault = fault.or_else(|| self.conflict(plugin, &wanted.queues()));
+        let fault = fault.or_else(|| entry.lost_output_of_file(plugin));
         if let Some(reason) = fault.or_else(unfit) {
             return refuse(
                 Code::PluginRefused,
@@ -197,7 +198,7 @@ impl PluginEntry {
     pub(super) fn begin_rollout(&mut self, plugin: &PluginName) -> Option<Action> {
         let key = self.file_key()?;
         let has_passed = matches!(self.checks.get(&key), Some(VersionCheck::Passed(_)));
-        if self.is_pinned() || !has_passed {
+        if self.is_pinned() || !has_passed || self.lost_output_of_file(plugin).is_some() {
             return None;
         }
         // Only an open rollout survives a change of file. It continues even if paused with share 0.

@@ -78,6 +78,11 @@ impl PluginEntry {
             return self.unless_refused(plugin, update, definitions, &conflict);
         };
         let status = self.check_status(plugin, &key, &wanted.file, &definitions);
+        if let CheckStatus::Passed(good) = &status
+            && let Some(reason) = self.lost_output(plugin, &wanted, good.version.style)
+        {
+            return self.refused(plugin, reason, Some(definitions), false, &conflict);
+        }
         let (status, next, job) = self.with_next(plugin, status);
         let mut target = match status {
             CheckStatus::Passed(good) => {

@@ -10,6 +10,7 @@ use super::*;
 
 mod claims;
 mod dropping;
+mod lost_output;
 mod packed;
 mod restores;
 mod rollouts;
@@ -145,7 +146,7 @@ impl Host {
     }
 
     /// Does all trials: a component whose text starts with `bad` is refused, with `late` the host
-    /// fails, all others are good.
+    /// fails, all others are good. A text that starts with `command` is in command style.
     fn work(&mut self, texts: &[&str]) {
         let known: BTreeMap<Digest, &str> = texts
             .iter()
@@ -163,8 +164,12 @@ impl Host {
                 } else if text.starts_with("late") {
                     Err(CheckError::Host("no room".to_owned()))
                 } else {
+                    let style = match text.starts_with("command") {
+                        true => Style::Command,
+                        false => Style::Message,
+                    };
                     Ok(Passed {
-                        style: Style::Message,
+                        style,
                         facts: Vec::new(),
                     })
                 };

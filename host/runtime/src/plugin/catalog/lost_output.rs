@@ -1,0 +1,52 @@
+//! Refuses a version whose output would be discarded because the plugin's manifest is gone.
+//!
+//! Without an `output` queue, a handler still consumes its messages, but its results only reach the
+//! log. A manifest that is edited to drop `output` is a decision, and is accepted. A manifest that
+//! disappears may be an accident.
+
+use oncue_core::code::Code;
+use oncue_core::definition::Style;
+use oncue_core::names::PluginName;
+
+use super::candidate::{Candidate, attributes};
+use super::entry::{PluginEntry, VersionCheck};
+
+impl PluginEntry {
+    /// Returns an error message if running `wanted` in `style` would discard the output that a
+    /// removed manifest sent to a queue.
+    pub(super) fn lost_output(
+        &self,
+        plugin: &PluginName,
+        wanted: &Candidate,
+        style: Style,
+    ) -> Option<String> {
+        if wanted.manifest_text.is_some() || !matches!(style, Style::Command | Style::WasiHttp) {
+            return None;
+        }
+        let last = self.record.versions.first()?;
+        let is_gone = wanted.manifest.is_none() || last.manifest.is_some();
+        if !is_gone || attributes(wanted.definitions.as_ref().ok()?).output.is_some() {
+            return None;
+        }
+        let output = match &self.good {
+            Some(good) => attributes(&good.definitions).output,
+            None => attributes(&Candidate::kept(plugin, last).definitions.ok()?).output,
+        }?;
+        Some(format!(
+            "\"{file}\" has lost the manifest that sent its output to queue \"{output}\", so the \
+             output would be discarded; restore the manifest, or write a \"{plugin}.toml\" without \
+             output if the output is not needed [{code}]",
+            file = wanted.file,
+            code = Code::PluginRefused
+        ))
+    }
+
+    /// Applies [`Self::lost_output`] to the version in the plugins directory, ignoring any rollback
+    /// or rollout. Returns `None` until that version has passed its check.
+    pub(super) fn lost_output_of_file(&self, plugin: &PluginName) -> Option<String> {
+        let VersionCheck::Passed(passed) = self.checks.get(&self.file_key()?)? else {
+            return None;
+        };
+        self.lost_output(plugin, self.wanted.as_ref()?, passed.style)
+    }
+}
