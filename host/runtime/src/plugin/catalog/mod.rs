@@ -468,7 +468,9 @@ impl Catalog {
             FileState::Component(digest, _) => Some(digest.clone()),
             FileState::Manifest(_) | FileState::Unreadable(_) => None,
         });
-        entries.chain(records).chain(files).collect()
+        // If a record is damaged, only the store still names the pinned version.
+        let pinned = self.stored_pins.values().map(|pin| pin.component.clone());
+        entries.chain(records).chain(files).chain(pinned).collect()
     }
 
     /// Returns the digests of the components that must stay loaded in the sandbox.

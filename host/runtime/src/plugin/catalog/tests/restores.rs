@@ -75,3 +75,16 @@ fn an_interrupted_copy_of_the_same_file_does_not_end_a_rollback() {
         host.check("p", "ready late one");
     }
 }
+
+#[test]
+fn the_pinned_version_stays_in_the_archive_if_its_record_is_lost() {
+    let mut host = restored(&rolled_back(), BTreeMap::new());
+    let pinned = Digest::of(b"late one");
+    // The archive is cleaned up after the first scan, before any file has settled.
+    host.turn();
+    assert!(host.catalog.components().contains(&pinned));
+    host.files(&[("p.wasm", "two")]);
+    host.work(&[]);
+    host.check("p", "ready late one");
+    assert!(host.catalog.components().contains(&pinned));
+}
