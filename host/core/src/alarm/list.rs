@@ -225,6 +225,11 @@ alarms! {
          bind it; if the queue is private (exclusive and server-named), drain the private queues \
          of its token, which share one size limit; this alarm clears an hour after the last \
          dropped message";
+    /// A schedule puts no messages, because of a pause or because its queue was deleted while a
+    /// manifest still declares it.
+    ScheduleStopped = "schedule-stopped",
+        "resume the queue or the host if it is paused; if the queue was deleted, run oncue queue \
+         define {name}, or remove the schedule from the plugin's manifest";
 }
 
 /// The placeholder in a suggested fix for the name of the queue or plugin.
@@ -252,6 +257,7 @@ impl Alarm {
                 | Self::StoreDamaged
                 | Self::TokensUnusable
                 | Self::ScheduleUnserved
+                | Self::ScheduleStopped
                 | Self::DuplicateHostName
         )
     }
@@ -290,6 +296,7 @@ impl Alarm {
             | Self::ShareFull
             | Self::RepeatedReturns
             | Self::MessagesDropped
+            | Self::ScheduleStopped
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

@@ -123,6 +123,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "share-full",
             "repeated-returns",
             "messages-dropped",
+            "schedule-stopped",
         ]
     );
     for alarm in Alarm::ALL {

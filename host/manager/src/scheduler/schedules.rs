@@ -33,6 +33,7 @@ use crate::queues::ManagerState;
 
 mod restored;
 pub(super) mod runs;
+mod stopped;
 
 const RUN_ROW_PREFIX: &str = "schedule-run/";
 
@@ -78,6 +79,8 @@ pub(crate) struct Schedules {
     /// The message of each schedule's latest run.
     last_runs: BTreeMap<QueueName, MessageId>,
     restored: RestoredSchedules,
+    /// The queues for which `schedule-stopped` is raised. Some of them no longer exist.
+    stopped: BTreeSet<QueueName>,
 }
 
 impl Schedules {
@@ -352,9 +355,10 @@ impl Schedules {
         }
     }
 
-    /// Raises or clears `schedule-unserved`. This is a separate check because the scheduler's
-    /// periodic check skips empty queues.
-    pub(super) fn check_alarms(&self, cx: &mut Context, now: Timestamp) {
+    /// Raises or clears `schedule-stopped` and `schedule-unserved`. This is a separate check
+    /// because the scheduler's periodic check skips empty queues.
+    pub(super) fn check_alarms(&mut self, cx: &mut Context, now: Timestamp) {
+        self.check_stopped(cx, now);
         let judged: Vec<_> = self
             .entries
             .keys()

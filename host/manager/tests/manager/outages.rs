@@ -392,6 +392,40 @@ fn a_schedule_whose_puts_are_refused_raises_an_alarm() {
 }
 
 #[test]
+fn a_schedule_that_a_pause_stops_raises_an_alarm() {
+    for is_host in [false, true] {
+        let mut rig = served(&[EVERY_MINUTE, ("alarm-oldest", "1m")]);
+        let pause = |rig: &mut Rig, paused: bool| {
+            let handle = rig.handle.clone();
+            if is_host {
+                rig.ask(handle.pause_host(paused)).expect("accepted");
+            } else {
+                let queues = handle.queues();
+                rig.ask(queues.pause(name("q"), paused)).expect("accepted");
+            }
+        };
+        pause(&mut rig, true);
+        let fix = |rig: &mut Rig| pause(rig, false);
+        check_outage(&mut rig, ("schedule-stopped", "q"), |_| {}, fix);
+    }
+}
+
+#[test]
+fn deleting_the_scheduled_queue_of_a_manifest_raises_an_alarm() {
+    let mut rig = served(&[EVERY_MINUTE]);
+    let handle = rig.handle.clone();
+    rig.ask(handle.queues().delete(name("q"), true))
+        .expect("deleted");
+    pass(&mut rig, 2, &mut |_| {});
+    let alarm = rig.alarm("schedule-stopped").expect("an alarm");
+    assert!(alarm.detail.contains("was deleted"), "{}", alarm.detail);
+    rig.define("q", &[]);
+    pass(&mut rig, 2, &mut |_| {});
+    assert_eq!(active(&rig, "schedule-stopped"), 0);
+    assert!(rig.queue("q").next_scheduled.is_some());
+}
+
+#[test]
 fn a_schedule_that_nothing_serves_raises_an_alarm() {
     let mut rig = Rig::new();
     rig.define("q", &[EVERY_MINUTE]);
