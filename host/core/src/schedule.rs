@@ -182,6 +182,25 @@ impl Schedule {
             && days.iter().any(|field| field.starts_with('*'))
             && parse_with(&self.cron, Days::Both).is_ok()
     }
+
+    /// Returns a warning if a step is longer than its field's whole cycle, such as `*/90` in the
+    /// minutes. Such an expression stays valid, because stored definitions may contain it.
+    #[must_use]
+    pub fn step_warning(&self) -> Option<String> {
+        let cycles = FIELDS.iter().zip(CYCLES).rev();
+        let mut fields = self.cron.split_whitespace().rev().zip(cycles);
+        fields.find_map(|(field, ((name, _), cycle))| {
+            let parts = field.split(',');
+            let mut steps = parts.filter_map(|part| part.split_once('/')?.1.parse::<u32>().ok());
+            let step = steps.find(|step| *step > cycle)?;
+            Some(format!(
+                "schedule \"{cron}\" runs more often than its step of {step} suggests, because \
+                 the {name} field starts again after {cycle} values; use a step of at most \
+                 {cycle}, or put the step in the field of a larger unit",
+                cron = self.cron
+            ))
+        })
+    }
 }
 
 /// Parses the name of a time zone.
@@ -221,6 +240,9 @@ const FIELDS: [(&str, &str); MAX_FIELDS] = [
     ("month", "1 to 12, or JAN to DEC"),
     ("day of week", "0 to 7, or SUN to SAT"),
 ];
+
+/// The number of distinct values of each field in [`FIELDS`].
+const CYCLES: [u32; MAX_FIELDS] = [60, 60, 24, 31, 12, 7];
 
 /// The cron shorthands such as `@daily`, as a list for use in error messages.
 const NICKNAMES: &str = "@yearly, @annually, @monthly, @weekly, @daily, @midnight or @hourly";

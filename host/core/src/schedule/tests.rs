@@ -202,3 +202,19 @@ fn every_nickname_that_an_error_names_is_one() {
         assert!(Schedule::parse(&format!("{name} Europe/Berlin")).is_ok());
     }
 }
+
+#[test]
+fn a_step_longer_than_its_field_is_valid_but_gets_a_warning() {
+    let warning = |text: &str| Schedule::parse(text).expect(text).step_warning();
+    for (text, field) in [
+        ("*/90 * * * *", "the minute field"),
+        ("*/90 * * * * *", "the second field"),
+        ("0 5,0-23/36 * * *", "the hour field"),
+        ("0 0 */45 * *", "the day of month field"),
+    ] {
+        assert!(warning(text).expect(text).contains(field), "{text}");
+    }
+    for text in ["*/60 */24 * * *", "*/15 * * * *", "0 9 1-7 * */7", "@daily"] {
+        assert_eq!(warning(text), None, "{text}");
+    }
+}

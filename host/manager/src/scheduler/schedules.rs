@@ -151,6 +151,9 @@ impl Schedules {
         now: Timestamp,
     ) {
         self.forget(queue);
+        if let Some(warning) = schedule.step_warning() {
+            tracing::warn!(%queue, "{warning}");
+        }
         let timetable = schedule.timetable();
         let position = position.resumed(&timetable, now, 0);
         let first = timetable.next(position.last);

@@ -9,6 +9,7 @@ use oncue_core::outcome::Outcome;
 use oncue_core::process_table::{ComponentState, ProcessEntry};
 use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
+use oncue_core::schedule::Schedule;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
 
@@ -164,7 +165,7 @@ impl Manager {
             stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
             alarms: self.cx.alarms.of_queue(&entry.name).collect(),
             next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),
-            warnings: Vec::from_iter(unserved_warning(&self.cx.catalog, entry)),
+            warnings: queue_warnings(&self.cx.catalog, entry),
             next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
             failures: self.shared.failures_of(&entry.name, &entry.counts),
             counts: *entry.counts,
@@ -410,6 +411,14 @@ pub(super) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessVi
         origins: origins(&entry.definition, PROCESS_ATTRIBUTES.iter().map(|a| a.name)),
         warnings: warnings.chain(style_warning(entry)).collect(),
     })
+}
+
+/// Returns the warnings about a queue definition that is valid but probably unintended.
+fn queue_warnings(catalog: &Catalog, entry: &QueueEntry) -> Vec<String> {
+    let schedule = entry.attributes.schedule.as_deref();
+    let step = schedule.and_then(Schedule::step_warning);
+    let unserved = unserved_warning(catalog, entry);
+    unserved.into_iter().chain(step).collect()
 }
 
 /// Returns whether a queue sorts after the pagination cursor `after`.

@@ -324,3 +324,12 @@ fn a_run_by_hand_puts_the_message_each_time_and_leaves_the_next_time() {
         .unwrap_err();
     assert_eq!(refusal.code, Code::NotFound);
 }
+
+#[test]
+fn a_step_of_ninety_minutes_is_stored_and_shown_with_a_warning() {
+    let mut rig = hourly(&[]);
+    alter(&mut rig, &[("schedule", "*/90 * * * *")]);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    let warnings = rig.queue("q").warnings.join("; ");
+    assert!(warnings.contains("step of 90"), "{warnings}");
+}

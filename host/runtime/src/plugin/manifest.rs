@@ -150,10 +150,16 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
 /// Returns warnings about values that are valid but probably unintended.
 pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
     let process = ProcessDefinition::from_manifest(definitions.process.clone());
+    let steps = definitions.queues.iter().filter_map(|(queue, patch)| {
+        let attributes = QueueDefinition::from_manifest(patch.clone()).resolve();
+        let warning = attributes.schedule.as_ref()?.step_warning()?;
+        Some(format!("queue \"{queue}\": {warning}"))
+    });
     process
         .warnings()
         .into_iter()
         .map(|fault| fault.under(&[PROCESS]).to_string())
+        .chain(steps)
         .collect()
 }
 
