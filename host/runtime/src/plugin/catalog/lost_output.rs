@@ -30,7 +30,10 @@ impl PluginEntry {
         }
         let output = match &self.good {
             Some(good) => attributes(&good.definitions).output,
-            None => attributes(&Candidate::kept(plugin, last).definitions.ok()?).output,
+            None => {
+                let kept = Candidate::kept(plugin, last);
+                attributes(kept.definitions.as_ref().ok()?).output
+            }
         }?;
         Some(format!(
             "\"{file}\" has lost the manifest that sent its output to queue \"{output}\", so the \

@@ -229,7 +229,7 @@ impl PluginEntry {
                 let mut versions = self.record.versions.iter();
                 versions.find(|kept| kept.component == good.key.component)?
             }
-            // The file was replaced while the host was down, or was removed before the new one came.
+            // The file was replaced while the host was down, or was removed first.
             None => newest,
         };
         let in_force = self.wanted.as_ref()?.with_version(plugin, current);

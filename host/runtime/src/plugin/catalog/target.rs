@@ -88,19 +88,8 @@ impl PluginEntry {
             CheckStatus::Passed(good) => {
                 let state = ServingState::Ready(good.version.clone());
                 let mut update = self.update(plugin, state, Some(definitions.clone()));
-                update.facts.clone_from(&good.facts);
-                let manifest = wanted.packed_fact();
-                update
-                    .facts
-                    .extend(manifest.map(|at| ("manifest".to_owned(), at)));
-                if matches!(next, Some(Next::Running(_))) {
-                    update.facts.extend(self.next_unguarded());
-                }
+                update.facts = self.facts(&good, &wanted, next.as_ref());
                 update.next = next;
-                if self.is_pinned() && update.next.is_none() {
-                    let until = "by a rollback, until the file changes".to_owned();
-                    update.facts.push((PINNED.to_owned(), until));
-                }
                 self.unless_refused(plugin, update, definitions, &conflict)
             }
             CheckStatus::Pending(job) if self.good.is_some() => Target {
@@ -123,6 +112,25 @@ impl PluginEntry {
         };
         target.jobs.extend(job);
         target
+    }
+
+    /// Returns the status details of a plugin that is ready.
+    fn facts(
+        &self,
+        good: &GoodVersion,
+        wanted: &Candidate,
+        next: Option<&Next>,
+    ) -> Vec<(String, String)> {
+        let mut facts = good.facts.clone();
+        facts.extend(wanted.packed_fact().map(|at| ("manifest".to_owned(), at)));
+        if matches!(next, Some(Next::Running(_))) {
+            facts.extend(self.next_unguarded());
+        }
+        if self.is_pinned() && next.is_none() {
+            let until = "by a rollback, until the file changes".to_owned();
+            facts.push((PINNED.to_owned(), until));
+        }
+        facts
     }
 
     /// Returns a warning for the plugin's status if the version being rolled out was built by a
