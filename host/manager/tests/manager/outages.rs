@@ -394,6 +394,7 @@ fn a_schedule_whose_puts_are_refused_raises_an_alarm() {
 #[test]
 fn a_schedule_that_a_pause_stops_raises_an_alarm() {
     for is_host in [false, true] {
+        // The first missed run and the default limit together would outlast the steps.
         let mut rig = served(&[EVERY_MINUTE, ("alarm-oldest", "1m")]);
         let pause = |rig: &mut Rig, paused: bool| {
             let handle = rig.handle.clone();

@@ -67,7 +67,11 @@ fn deleted(catalog: &Catalog) -> BTreeMap<QueueName, String> {
     for (queue, patch) in manifests.flat_map(|manifest| &manifest.queues) {
         if patch.schedule.is_some()
             && catalog.queues.get(queue).is_none()
-            && catalog.queue_of_manifest(queue).resolve().schedule.is_some()
+            && catalog
+                .queue_of_manifest(queue)
+                .resolve()
+                .schedule
+                .is_some()
         {
             let detail = format!(
                 "queue \"{queue}\" was deleted, so the schedule in its plugin's manifest does not \

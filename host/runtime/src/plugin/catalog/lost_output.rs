@@ -25,7 +25,11 @@ impl PluginEntry {
         }
         let last = self.record.versions.first()?;
         let is_gone = wanted.manifest.is_none() || last.manifest.is_some();
-        if !is_gone || attributes(wanted.definitions.as_ref().ok()?).output.is_some() {
+        if !is_gone
+            || attributes(wanted.definitions.as_ref().ok()?)
+                .output
+                .is_some()
+        {
             return None;
         }
         let output = match &self.good {

@@ -11,7 +11,9 @@ fn deploy(host: &mut Host, manifest: &str, component: &str) {
 
 fn has_output(host: &Host) -> bool {
     let definitions = host.published[&name("p")].definitions.as_ref();
-    attributes(definitions.expect("definitions")).output.is_some()
+    attributes(definitions.expect("definitions"))
+        .output
+        .is_some()
 }
 
 #[test]
