@@ -177,3 +177,21 @@ fn an_older_copy_of_the_whole_directory_is_refused_if_the_witness_is_a_link() {
     assert!(log.contains("mount the volume"), "{log}");
     assert!(!outside.exists());
 }
+
+#[test]
+fn a_linked_witness_is_refused_to_a_copy_and_follows_a_moved_directory() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    let (witness, outside) = (home.data().join("store-high-water"), home.path().join("witness"));
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    fs::rename(&witness, &outside).unwrap();
+    std::os::unix::fs::symlink(&outside, &witness).unwrap();
+    let record = fs::read(&outside).unwrap();
+    copy(&home.data().join("."), &other.data());
+    let log = other.try_start(&[], &[]).err().unwrap();
+    assert!(log.contains("belongs to the data directory"), "{log}");
+    assert_eq!(fs::read(&outside).unwrap(), record);
+
+    fs::remove_dir_all(home.data()).unwrap();
+    assert_eq!(other.start().bodies("q"), ["first"]);
+    assert_ne!(fs::read(&outside).unwrap(), record);
+}

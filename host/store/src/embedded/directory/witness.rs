@@ -3,10 +3,15 @@
 //! An older copy of the directory is consistent in itself, so only a file that was not replaced
 //! with it can reveal the lost commits. The record is checksummed with the log's salt. It therefore
 //! says nothing about another store, such as one that was restored from a backup.
+//!
+//! The file may be a symbolic link to another volume, and a copy of the data directory has the same
+//! link. The record is therefore followed by the path of the directory that wrote it and a NUL.
 
-use std::fs::File;
+use std::ffi::OsStr;
+use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -18,19 +23,58 @@ use crate::log::HighWater;
 /// The size of the record, in bytes.
 const RECORD_BYTES: u64 = 16;
 
+/// The maximum length of the path that follows the record, in bytes.
+const OWNER_BYTES_MAX: u64 = 4096;
+
 /// Writes the number of the last durable batch to a file outside the store.
 pub(crate) struct Witness {
     path: Option<PathBuf>,
+    /// The absolute path of the directory that contains `path`, or an empty path if it is unknown.
+    owner: PathBuf,
     /// The batch number that was written last, and whether it was synced.
     written: Mutex<Option<(u64, bool)>>,
 }
 
 impl Witness {
     pub(crate) fn new(path: Option<PathBuf>) -> Self {
+        let owner = path.as_deref().and_then(|it| directory_of(it).ok());
         Self {
             path,
+            owner: owner.unwrap_or_default(),
             written: Mutex::default(),
         }
+    }
+
+    /// Fails if `path` is a symbolic link to a file that another data directory wrote and still
+    /// links to. A directory that was moved passes, because nothing is left at its old path.
+    pub(crate) fn check_owner(path: &Path) -> io::Result<()> {
+        // `find_loss` reports a link whose target is missing.
+        let (true, Some(name)) = (path.is_symlink() && path.exists(), path.file_name()) else {
+            return Ok(());
+        };
+        let (file, mut bytes) = (File::open(path)?, Vec::new());
+        file.take(RECORD_BYTES + OWNER_BYTES_MAX)
+            .read_to_end(&mut bytes)?;
+        let owner = bytes.into_iter().skip(RECORD_BYTES as usize);
+        let owner: Vec<u8> = owner.take_while(|byte| *byte != 0).collect();
+        let owner = Path::new(OsStr::from_bytes(&owner));
+        let own = directory_of(path)?;
+        if !owner.is_absolute() || is_same_file(owner, &own).unwrap_or(false) {
+            return Ok(());
+        }
+        // A directory that this user cannot inspect may still use the file.
+        let is_in_use = is_same_file(&owner.join(name), path)
+            .unwrap_or_else(|error| error.kind() == io::ErrorKind::PermissionDenied);
+        if !is_in_use {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "this symbolic link points to a file that belongs to the data directory \"{owner}\"; \
+             if \"{own}\" is a copy, such as one for a rehearsal, delete this link; if it replaces \
+             that directory for good, delete the link in that directory instead",
+            owner = owner.display(),
+            own = own.display()
+        )))
     }
 
     /// Returns a description of the lost commits if the witness file at `path` records a later
@@ -81,6 +125,7 @@ impl Witness {
             return;
         }
         let record = HighWater { epoch: 0, number }.encode(engine.salt());
+        let record = [record.as_slice(), self.owner.as_os_str().as_bytes(), b"\0"].concat();
         match write(path, &record, is_synced) {
             Ok(()) => *written = Some((number, is_synced)),
             Err(error) if written.is_none() => {
@@ -90,6 +135,18 @@ impl Witness {
             Err(error) => tracing::debug!(%error, "could not write \"{}\"", path.display()),
         }
     }
+}
+
+/// Returns the absolute path of the directory that contains `path`, even if `path` is a link.
+fn directory_of(path: &Path) -> io::Result<PathBuf> {
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    fs::canonicalize(parent.unwrap_or(Path::new(".")))
+}
+
+/// Returns whether two paths lead to the same file, even through links or bind mounts.
+fn is_same_file(one: &Path, other: &Path) -> io::Result<bool> {
+    let (one, other) = (fs::metadata(one)?, fs::metadata(other)?);
+    Ok((one.dev(), one.ino()) == (other.dev(), other.ino()))
 }
 
 fn write(path: &Path, record: &[u8], is_synced: bool) -> io::Result<()> {

@@ -96,6 +96,12 @@ pub(crate) fn replay(
     options: &EmbeddedOptions,
 ) -> Result<(Engine, Findings, SuspectKeyspaces), OpenError> {
     let disk = |error| dir.disk_error(error);
+    if let Some(path) = &options.witness {
+        Witness::check_owner(path).map_err(|error| OpenError::Disk {
+            path: path.clone(),
+            error,
+        })?;
+    }
     let mut losses = Vec::new();
     let flushed = match stored(dir, tables.as_ref(), FLUSH_KEY)? {
         Some(flushed) => flushed,
