@@ -260,11 +260,18 @@ impl Progress {
             true => "messages put before this host started",
             false => "the messages of an unconfirmed batch",
         };
+        let new_keys = match cause {
+            StopCause::ReceiverRestored | StopCause::Gap => {
+                " After the reset, put any lost messages again with new idempotency keys, because \
+                 a put with an old key counts as a repeat and sends nothing."
+            }
+            _ => "",
+        };
         format!(
             "because {fact} (the last batch is number {here} on this queue manager, and number \
              {there} on the receiver \"{peer}\"). This means that {lost}{doubled} may arrive twice \
-             if they are sent again. To choose whether to resend those messages or set them aside, \
-             run \"oncue channel reset {peer}\""
+             if they are sent again.{new_keys} To choose whether to resend the doubtful messages or \
+             set them aside, run \"oncue channel reset {peer}\""
         )
     }
 }

@@ -3,6 +3,7 @@
 use oncue_core::code::Code;
 use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
 use oncue_manager::contract::link::{decode, encode};
+use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::transfer::Transfer;
 use oncue_store::backup::Reader;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
@@ -123,6 +124,31 @@ fn a_restored_receiver_stops_the_channel_and_a_batch_that_it_has_is_not_resent()
     paris.reset(Resend);
     paris.order("three", &mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
+}
+
+#[test]
+fn a_message_that_a_restored_receiver_has_lost_needs_a_new_key_and_the_alarm_says_so() {
+    let is_repeat = |site: &mut Site, key: &str| {
+        let options = PutOptions {
+            idempotency_key: Some(key.to_owned()),
+            ..PutOptions::default()
+        };
+        let puts = vec![crate::values::request("orders@berlin", "lost", options)];
+        let handle = site.rig.handle.clone();
+        let answers = site.rig.ask(async move { handle.put(puts, None).await });
+        answers.unwrap()[0].repeated
+    };
+    let (mut paris, mut berlin) = pair();
+    let mut again = restored(&berlin);
+    assert!(!is_repeat(&mut paris, "old"));
+    paris.send_to(&mut berlin);
+    paris.order("next", &mut again);
+    assert_stopped(&mut paris, "receiver-restored", "new idempotency keys");
+    paris.reset(Resend);
+    assert!(is_repeat(&mut paris, "old"));
+    assert!(!is_repeat(&mut paris, "new"));
+    paris.send_to(&mut again);
+    assert_eq!(again.rig.bodies("orders"), ["next", "lost"]);
 }
 
 #[test]
