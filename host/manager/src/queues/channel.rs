@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::canary::canary;
-use oncue_core::channel::Progress;
 use oncue_core::channel::pace::{BatchSize, FullTargets};
+use oncue_core::channel::{Origins, Progress};
 use oncue_core::code::Code;
 use oncue_core::definition::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, Origin};
 use oncue_core::message::{Message, MessageId};
@@ -215,6 +215,22 @@ impl Channel {
     pub(crate) fn awaits_reset(&self) -> bool {
         let origins = self.status.lock().progress.origins;
         origins.is_some_and(|known| known.sender != self.origin())
+    }
+
+    /// Makes a channel that had never sent a batch wait for a reset, as the others do after a
+    /// restore from the store `original`. Returns the write that makes this durable.
+    pub(crate) fn mark_restored(&self, original: u32) -> Option<StateWrite> {
+        let mut status = self.status.lock();
+        if status.progress.origins.is_some() {
+            return None;
+        }
+        // The receiver's id is never compared, because the sender's id already differs.
+        status.progress.origins = Some(Origins {
+            sender: original,
+            receiver: 0,
+        });
+        status.wants_check = true;
+        Some(write_row(SENT, self.name.as_str(), &status.progress))
     }
 
     pub(crate) fn attributes(&self) -> ChannelAttributes {

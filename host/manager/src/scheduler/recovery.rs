@@ -11,6 +11,7 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::{ControlRecord, TaskId};
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::Recovered;
+use oncue_store::backup::RESTORED_ROW;
 
 use super::databases::hold_recovered;
 use super::definitions::databases::recover_databases;
@@ -18,7 +19,8 @@ use super::exchanges::recover_exchanges;
 use super::inheritance::Inheritance;
 use super::interrupted_tasks::record_interrupted_tasks;
 use super::main_loop::Manager;
-use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, find, read, row};
+use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, delete_row, find, read, row};
+use super::staged::Staged;
 use super::upgrade::notice_upgrade;
 use crate::contract::error::ApiError;
 use crate::queues::QueueState;
@@ -64,7 +66,24 @@ impl Manager {
         self.follow_wall_clock();
         Inheritance::pass_on(&self.shared);
         self.recover_moves(recovered)?;
+        if let Some(bytes) = find(recovered, RecordKind::Host, RESTORED_ROW) {
+            let staged = self.stage_restore(read(RecordKind::Host, RESTORED_ROW, bytes)?);
+            self.carry_out_now(staged).await?;
+        }
         self.prepare(recovered, stale_bindings).await
+    }
+
+    /// Prepares the write that keeps a store that was just restored from the store `original` from
+    /// affecting other queue managers. The same write deletes the record of the restore.
+    fn stage_restore(&self, original: u32) -> Staged<()> {
+        let mut channels = self.shared.channels.all();
+        channels.retain(|it| it.name.as_str() != self.shared.name);
+        let mut staged = Staged::nothing();
+        let marks = channels.iter().filter_map(|it| it.mark_restored(original));
+        staged.unit.writes.extend(marks);
+        let done = delete_row(RecordKind::Host, RESTORED_ROW.to_owned());
+        staged.unit.records.push(done);
+        staged
     }
 
     /// Loads the stored queues and processes. This runs before the store's change sink is attached.

@@ -17,6 +17,10 @@ pub use reader::Reader;
 pub use record::{Contents, Key, MessageRecord, Record, Status, Summary};
 pub use writer::Backup;
 
+/// The name of the host record that a restore adds to the new store. Its value is the id of the
+/// backed-up store as a decimal number. The queue manager deletes the record when it first starts.
+pub const RESTORED_ROW: &str = "restored-from";
+
 use crate::StoreError;
 
 /// A cursor into a [`Snapshot`]. Only the store interprets its fields. The default value is the

@@ -46,6 +46,14 @@ impl Sender<'_> {
                 }
                 if let Some(theirs) = &stop.seen {
                     progress.accept(self.channel.origin(), theirs);
+                } else if self.channel.awaits_reset()
+                    && progress.confirmed.number == 0
+                    && progress.in_doubt.is_none()
+                {
+                    // A channel that only forwards requests may be unable to reach the comparison.
+                    // Its first batch is still preceded by one.
+                    progress.origins = None;
+                    self.channel.status.lock().wants_check = false;
                 }
                 self.resume(&mut held, progress).await?;
                 tracing::warn!(channel = %name, ?choice, set_aside, "the channel was reset");

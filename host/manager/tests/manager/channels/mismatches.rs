@@ -67,6 +67,26 @@ fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
 }
 
 #[test]
+fn a_restored_sender_that_had_never_sent_forwards_nothing_until_a_reset() {
+    let (paris, mut berlin) = pair();
+    let mut again = restored(&paris).restart();
+    assert!(!forwards(&again));
+    again.order("test", &mut berlin);
+    assert_stopped(&mut again, "sender-restored", "restored");
+    assert!(!forwards(&again) && berlin.rig.bodies("orders").is_empty());
+    again.reset(Resend);
+    let mut again = again.restart();
+    again.send_to(&mut berlin);
+    assert!(forwards(&again));
+    assert_eq!(berlin.rig.bodies("orders"), ["test"]);
+
+    let mut alone = restored(&paris);
+    alone.stop();
+    alone.reset(Resend);
+    assert!(forwards(&alone) && forwards(&paris.restart()));
+}
+
+#[test]
 fn a_store_that_has_accepted_a_loss_stops_its_channel_unasked() {
     let (mut paris, mut berlin) = pair();
     paris.order("one", &mut berlin);

@@ -5,8 +5,9 @@ use std::io::BufRead;
 use std::path::Path;
 
 use oncue_core::message::MessageId;
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 
-use crate::backup::{Key, Reader, RestoreError, Target, load};
+use crate::backup::{Key, RESTORED_ROW, Reader, RestoreError, Target, load};
 use crate::embedded::engine::Change;
 use crate::embedded::format::codec::{DedupRow, encode, seal};
 use crate::embedded::format::layout::{self, SEQUENCE_BITS, Space};
@@ -82,6 +83,17 @@ impl EmbeddedStore {
             keeps_bodies,
         };
         load(reader, &target, progress)?;
+        let origin = reader.summary().contents.next_id.origin;
+        let marked = store.commit(Unit {
+            records: vec![RecordChange {
+                kind: RecordKind::Host,
+                name: RESTORED_ROW.to_owned(),
+                value: Some(origin.to_string().into()),
+            }],
+            ..Unit::default()
+        });
+        (target.step)();
+        marked.wait().map_err(RestoreError::store)?;
         store.close();
         Ok(())
     }
