@@ -163,7 +163,7 @@ pub(crate) fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'stati
         HoldReason::ConsumerOpen { .. } => "no-consumer-open",
         HoldReason::WaitingForDepth { .. } => "depth-reached",
         HoldReason::AtMaxTasks { .. } => "below-max-tasks",
-        HoldReason::HomeElsewhere(_) | HoldReason::Moving | HoldReason::UsesMovingQueue => {
+        HoldReason::HomeElsewhere(_) | HoldReason::HomeUnconfirmed(_) | HoldReason::Moving | HoldReason::UsesMovingQueue => {
             "at-home"
         }
         HoldReason::CircuitOpen(_) => "circuit-closed",

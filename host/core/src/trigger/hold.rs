@@ -4,7 +4,7 @@
 //! Their names never change, because programs match on them. A hold reason describes a state, not
 //! an error.
 
-use crate::names::{DatabaseName, ManagerName, ProcessName, TargetName};
+use crate::names::{DatabaseName, ManagerName, ProcessName, TargetName, QueueName};
 
 /// The scope of an operator's pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -165,6 +165,9 @@ pub enum HoldReason {
     DatabaseUnavailable(String),
     /// The queue's messages are stored at this other queue manager.
     HomeElsewhere(ManagerName),
+    /// The store was restored, and this queue may have moved away since the backup. It is either
+    /// the held queue itself, or one from which the held queue's process may get.
+    HomeUnconfirmed(QueueName),
     /// The queue is being moved from or to this queue manager.
     Moving,
     /// The queue's process may put to or get from a queue that is being moved.
@@ -230,7 +233,7 @@ names! {
     Self::CircuitOpen(_) => "circuit-open",
     Self::DatabaseBusy(_) => "database-busy",
     Self::DatabaseUnavailable(_) => "database-unavailable",
-    Self::HomeElsewhere(_) => "home-elsewhere",
+    Self::HomeElsewhere(_) | Self::HomeUnconfirmed(_) => "home-elsewhere",
     Self::Moving | Self::UsesMovingQueue => "queue-moving",
 }
 

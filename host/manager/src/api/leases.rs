@@ -169,6 +169,7 @@ impl<'a> Leases<'a> {
         if attributes.get {
             self.shared.check_home(&queue_state.name, &attributes)?;
             self.shared.check_no_move(&queue_state.name)?;
+            self.shared.check_confirmed(&queue_state.name)?;
         } else {
             let text = format!(
                 "get is disabled for queue \"{queue}\"; enable it by setting the queue's attribute \

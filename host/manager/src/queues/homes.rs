@@ -9,6 +9,7 @@ use oncue_core::home::{Move, MovePhase};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
+use oncue_core::trigger::HoldReason;
 use oncue_store::{KnownKey, StoreError};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -40,6 +41,9 @@ pub(crate) struct Homes {
     /// The destination of each queue's most recent outgoing move, whether or not the move
     /// completed.
     pub(crate) shipped_to: RwLock<BTreeMap<QueueName, ManagerName>>,
+    /// The queues that deliver no messages, because they may have moved away after the backup from
+    /// which this store was restored.
+    pub(crate) unconfirmed: RwLock<BTreeSet<QueueName>>,
     /// Notified when a move changes phase or ends.
     pub(crate) changed: Notify,
 }
@@ -77,7 +81,22 @@ pub(crate) fn elsewhere(queue: &QueueName, home: &ManagerName) -> ApiError {
     ApiError::new(Code::HomeElsewhere, text)
 }
 
+#[cold]
+pub(crate) fn unconfirmed(queue: &QueueName) -> ApiError {
+    let text = HoldReason::HomeUnconfirmed(queue.clone());
+    ApiError::new(Code::HomeDisputed, text.to_string())
+}
+
 impl ManagerState {
+    /// Fails if the queue is held after a restore, because its messages may be copies.
+    #[inline]
+    pub(crate) fn check_confirmed(&self, queue: &QueueName) -> Result<(), ApiError> {
+        match self.homes.is_used() && self.homes.unconfirmed.read().contains(queue) {
+            true => Err(unconfirmed(queue)),
+            false => Ok(()),
+        }
+    }
+
     pub(crate) fn home_elsewhere(&self, queue: &QueueName) -> Option<ManagerName> {
         self.look_up(queue, |it| {
             it.attributes.load().home_elsewhere(&self.name).cloned()
@@ -205,6 +224,9 @@ impl ManagerState {
                     "the queue is stored at queue manager \"{home}\"; {}",
                     self.describe_route(other)
                 )
+            }
+            (None, None) if self.check_confirmed(&queue.name).is_err() => {
+                unconfirmed(&queue.name).message
             }
             (None, None) => format!("the queue is stored on this queue manager, \"{home}\""),
         };

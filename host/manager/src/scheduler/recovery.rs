@@ -78,7 +78,10 @@ impl Manager {
     fn stage_restore(&self, original: u32) -> Staged<()> {
         let mut channels = self.shared.channels.all();
         channels.retain(|it| it.name.as_str() != self.shared.name);
-        let mut staged = Staged::nothing();
+        let mut staged = match channels.is_empty() {
+            true => Staged::nothing(),
+            false => self.stage_unconfirmed_homes(),
+        };
         let marks = channels.iter().filter_map(|it| it.mark_restored(original));
         staged.unit.writes.extend(marks);
         let done = delete_row(RecordKind::Host, RESTORED_ROW.to_owned());

@@ -59,6 +59,13 @@ impl HoldReason {
     fn fmt_home(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::HomeElsewhere(home) => write!(f, "its home is queue manager \"{home}\""),
+            Self::HomeUnconfirmed(queue) => write!(
+                f,
+                "queue \"{queue}\" delivers no messages, because this store was restored and the \
+                 queue may have moved since the backup; wait until the other queue managers \
+                 confirm its home, or remove any copies of moved messages and run \"oncue queue \
+                 move {queue} --to HOME --force\""
+            ),
             Self::Moving => f.write_str("the queue is being moved to another queue manager"),
             _ => f.write_str(
                 "a queue that this queue's handler is allowed to use is being moved to another \
@@ -242,7 +249,7 @@ impl fmt::Display for HoldReason {
             Self::NoWorker(why) => fmt_no_worker(f, why),
             Self::NoChannel => f.write_str("no channel uses this transmission queue; define one"),
             Self::ChannelStopped(text) | Self::ChannelRetrying(text) => f.write_str(text),
-            Self::HomeElsewhere(_) | Self::Moving | Self::UsesMovingQueue => self.fmt_home(f),
+            Self::HomeElsewhere(_) | Self::HomeUnconfirmed(_) | Self::Moving | Self::UsesMovingQueue => self.fmt_home(f),
             Self::TriggerPending => {
                 f.write_str("the queue's trigger has already fired and is waiting to be processed")
             }

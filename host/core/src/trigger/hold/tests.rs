@@ -68,6 +68,7 @@ pub(crate) fn samples() -> Vec<HoldReason> {
         HoldReason::DatabaseBusy("ledger".parse().expect("a name")),
         HoldReason::DatabaseUnavailable("database ledger is down".to_owned()),
         HoldReason::HomeElsewhere("berlin".parse().expect("a name")),
+        HoldReason::HomeUnconfirmed("orders".parse().expect("a name")),
         HoldReason::Moving,
         HoldReason::UsesMovingQueue,
     ]

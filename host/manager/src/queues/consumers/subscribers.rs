@@ -215,6 +215,7 @@ impl Subscribers {
             return Err(deleted(&queue.name));
         }
         shared.check_home(&queue.name, &queue.attributes.load())?;
+        shared.check_confirmed(&queue.name)?;
         shared.check_no_move(&queue.name)
     }
 

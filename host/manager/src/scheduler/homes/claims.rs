@@ -20,6 +20,7 @@ use super::mover::{beside_loop, call};
 use crate::contract::command::Command;
 use crate::contract::home::{HomeAnswer, HomeOrder, HomeRequest};
 use crate::queues::ManagerState;
+use crate::queues::homes::unconfirmed;
 use crate::scheduler::context::Context;
 
 const PERIOD: Millis = 300_000;
@@ -39,12 +40,28 @@ pub(super) struct Claims {
     /// weak reference expires when the check ends.
     asking: Weak<Vec<QueueName>>,
     disputed: BTreeMap<ManagerName, BTreeSet<QueueName>>,
+    /// The managers that have responded to a check since this host started.
+    responded: BTreeSet<ManagerName>,
 }
 
 impl Claims {
     pub(super) fn check_soon(&mut self, now: Timestamp) {
         let soon = now.after(SOON);
         self.next = Some(self.next.map_or(soon, |next| next.min(soon)));
+    }
+
+    pub(super) fn check_now(&mut self, now: Timestamp) {
+        self.next = Some(now);
+    }
+
+    pub(super) fn is_disputed(&self, queue: &QueueName) -> bool {
+        self.disputed.values().any(|queues| queues.contains(queue))
+    }
+
+    /// Returns another manager that has not responded to any check since this host started.
+    pub(super) fn silent_manager(&self, shared: &ManagerState) -> Option<ManagerName> {
+        let mut names = shared.channels.all().into_iter().map(|it| it.name.clone());
+        names.find(|it| it.as_str() != shared.name && !self.responded.contains(it))
     }
 }
 
@@ -127,6 +144,7 @@ impl HomeTable {
                 || self.given_to(&cx.shared, queue).as_ref() == Some(&by)
         });
         let state = &mut self.claims;
+        state.responded.insert(by.clone());
         let before = state.disputed.remove(&by).unwrap_or_default();
         if !queues.is_empty() {
             state.check_soon(now);
@@ -136,6 +154,10 @@ impl HomeTable {
             let mut disputes = self.claims.disputed.iter();
             let dispute = disputes.find(|(_, queues)| queues.contains(queue));
             let text = dispute.map(|(by, _)| match self.given_to(&cx.shared, queue) {
+                None if cx.shared.check_confirmed(queue).is_err() => format!(
+                    "\"{by}\" also claims to be the queue's home, so {}",
+                    unconfirmed(queue).message
+                ),
                 None => {
                     format!(
                         "queue \"{queue}\" is stored on this queue manager, but \"{by}\" also \
@@ -153,7 +175,7 @@ impl HomeTable {
     }
 }
 
-fn is_claimed(shared: &ManagerState, entry: &QueueEntry) -> bool {
+pub(super) fn is_claimed(shared: &ManagerState, entry: &QueueEntry) -> bool {
     let home = entry.attributes.home.as_ref();
     home.is_some_and(|home| home.as_str() == shared.name)
         && shared.homes.move_of(&entry.name).is_none()

@@ -42,7 +42,7 @@ impl Manager {
             }
             HomeOrder::Disputed(by, queues) => {
                 homes.note_disputes(cx, by, queues, now);
-                Staged::nothing()
+                self.stage_confirmed_homes()
             }
         }
     }
@@ -69,7 +69,8 @@ impl Manager {
         staged.after(move |manager, now| manager.install_move(&queue, new, now))
     }
 
-    fn install_move(&mut self, queue: &QueueName, new: MoveRow, now: Timestamp) {
+    pub(super) fn install_move(&mut self, queue: &QueueName, new: MoveRow, now: Timestamp) {
+        self.install_hold(queue, new.is_unconfirmed, now);
         let current = new.current.clone();
         note_shipment(&self.shared, queue, new.shipped_to.clone());
         self.homes.rows.insert(queue.clone(), new);

@@ -35,8 +35,15 @@ pub(crate) fn home_hold(catalog: &Catalog, entry: &QueueEntry) -> Option<HoldRea
     if let Some(home) = entry.attributes.home_elsewhere(&catalog.shared.name) {
         return Some(HoldReason::HomeElsewhere(home.clone()));
     }
+    let unconfirmed = catalog.shared.homes.unconfirmed.read();
+    if unconfirmed.contains(&entry.name) {
+        return Some(HoldReason::HomeUnconfirmed(entry.name.clone()));
+    }
     let process = entry.attributes.process.as_ref()?;
     let process = &catalog.processes.get(process)?.attributes;
+    if let Some(queue) = unconfirmed.iter().find(|it| process.grants.may_get(it)) {
+        return Some(HoldReason::HomeUnconfirmed(queue.clone()));
+    }
     let is_held = moves.iter().any(|(queue, it)| {
         it.record.phase.holds_process(process, queue) || it.askers.contains(&entry.name)
     });
@@ -46,7 +53,7 @@ pub(crate) fn home_hold(catalog: &Catalog, entry: &QueueEntry) -> Option<HoldRea
 pub(crate) fn explain_home(catalog: &Catalog, entry: &QueueEntry, explanation: &mut Explanation) {
     let hold = home_hold(catalog, entry);
     let value = match (&hold, catalog.shared.queue_state(&entry.name)) {
-        (Some(reason @ HoldReason::UsesMovingQueue), _) => reason.to_string(),
+        (Some(reason @ (HoldReason::UsesMovingQueue | HoldReason::HomeUnconfirmed(_))), _) => reason.to_string(),
         (_, Some(state)) if entry.attributes.home.is_some() => {
             catalog.shared.home_view(&state).sentence
         }

@@ -51,6 +51,7 @@ impl Manager {
         match &mut row.current {
             current if order.force => {
                 row.turn += u64::from(current.take().is_some_and(|it| it.phase.is_arriving()));
+                row.is_unconfirmed = false;
                 home = order.to;
             }
             None if home == order.to => return Ok(at_once(None)),
@@ -70,6 +71,7 @@ impl Manager {
                 return Err(refused(queue, why));
             }
             None => {
+                self.shared.check_confirmed(queue)?;
                 let needs = needs_of(&self.cx.catalog, &self.targets, entry, &order)?;
                 let Some(Agreement { turn, safeguards }) = agreement else {
                     return Ok(at_once(Some(needs)));

@@ -23,6 +23,7 @@ mod commands;
 pub(super) mod holds;
 mod leaving;
 pub(crate) mod mover;
+mod restored;
 mod safeguards;
 pub(super) mod strays;
 
@@ -49,6 +50,9 @@ struct MoveRow {
     /// The pauses and limits that applied to the queue when it last began moving to another
     /// manager.
     safeguards: Safeguards,
+    /// Whether the queue is held after a restore; see [`restored`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_unconfirmed: bool,
 }
 
 /// Tracks queues that are moving to or from this manager. Also tracks disagreements with other
@@ -60,6 +64,8 @@ pub(crate) struct HomeTable {
     /// can continue once the relevant messages below this sequence number have been sent.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
+    /// When this run first found a queue that is held after a restore.
+    unconfirmed_since: Option<Timestamp>,
     /// Whether the write that stores this manager's name has been submitted.
     is_name_kept: bool,
 }
@@ -79,7 +85,10 @@ impl HomeTable {
     /// Updates the tracking of queue homes and moves after a queue was defined, altered or deleted.
     pub(super) fn update_queue(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         match cx.catalog.queues.get(queue) {
-            None if self.rows.remove(queue).is_some() => note_shipment(&cx.shared, queue, None),
+            None if self.rows.remove(queue).is_some() => {
+                note_shipment(&cx.shared, queue, None);
+                cx.shared.homes.unconfirmed.write().remove(queue);
+            }
             Some(entry) if entry.attributes.home.is_some() => {
                 cx.shared.homes.used.store(true, Ordering::Release);
                 self.claims.check_soon(now);
@@ -111,6 +120,7 @@ impl HomeTable {
             return;
         }
         self.compare_claims(cx, now);
+        self.check_unconfirmed(cx, now);
         let moves = cx.shared.homes.moves.read().clone();
         for (queue, moving) in moves {
             let state = cx.shared.queue_state(&queue);

@@ -1,5 +1,8 @@
 //! The whole life of the alarms for channels and moves, as seen at manager A.
 
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
+use oncue_store::Store as _;
+use oncue_store::backup::RESTORED_ROW;
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::home::MoveOrder;
 
@@ -120,4 +123,49 @@ fn a_dispute_stays_raised_while_the_other_home_cannot_be_asked() {
         net.cut = None;
         force_home(net, B, A);
     });
+}
+
+/// Restarts A with the record that a restore leaves in a store.
+fn restore_a(net: &mut Net) {
+    let record = RecordChange {
+        kind: RecordKind::Host,
+        name: RESTORED_ROW.to_owned(),
+        value: Some("9".into()),
+    };
+    let unit = Unit {
+        records: vec![record],
+        ..Unit::default()
+    };
+    net.at[A].memory.commit(unit).wait().unwrap();
+    net.crash(A);
+}
+
+#[test]
+fn a_restored_old_home_holds_its_copies_until_an_operator_decides() {
+    let mut net = Net::new();
+    net.at[A].put("q", "copy");
+    force_home(&mut net, B, B);
+    restore_a(&mut net);
+    super::refused(net.get(A), "[home-disputed]");
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    net.crash(A);
+    net.run(12);
+    super::refused(net.get(A), "--force");
+    assert_eq!(net.at[A].reason("q"), Some("home-elsewhere"));
+    assert!(net.get(B).is_ok());
+    force_home(&mut net, A, A);
+    assert_eq!(net.get(A).unwrap().len(), 1);
+}
+
+#[test]
+fn a_restored_home_serves_its_queue_once_no_other_manager_claims_it() {
+    let mut net = Net::new();
+    net.at[A].put("q", "m");
+    net.cut = Some((A, B));
+    restore_a(&mut net);
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    super::refused(net.get(A), "[home-disputed]");
+    net.cut = None;
+    net.until(|net| net.at[A].alarm("home-disputed").is_none());
+    assert_eq!(net.get(A).unwrap().len(), 1);
 }

@@ -1,0 +1,90 @@
+//! Holds the queues of which a restored store claims to be the home.
+//!
+//! Such a queue may have moved away after the backup, in which case its messages here are copies.
+//! The hold begins at the first start, because handlers would consume the copies before any
+//! comparison could end. It lasts until no other manager claims the queue, or an operator forces a
+//! home. Puts and removals stay possible.
+
+use oncue_core::alarm::Alarm;
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::RecordKind;
+
+use super::claims::is_claimed;
+use super::{HomeTable, ROW_PREFIX, STALLED};
+use crate::queues::homes::unconfirmed;
+use crate::scheduler::context::Context;
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::rows::row;
+use crate::scheduler::staged::Staged;
+
+impl Manager {
+    /// Prepares the write that holds every queue whose `home` attribute names this manager.
+    pub(crate) fn stage_unconfirmed_homes(&self) -> Staged<()> {
+        let queues = self.cx.catalog.queues.iter();
+        let claimed = queues.filter(|entry| is_claimed(&self.shared, entry));
+        self.stage_holds(claimed.map(|entry| entry.name.clone()).collect(), true)
+    }
+
+    /// Prepares the write that releases the held queues that no other manager claims.
+    pub(super) fn stage_confirmed_homes(&self) -> Staged<()> {
+        let claims = &self.homes.claims;
+        let mut queues = Vec::from_iter(self.shared.homes.unconfirmed.read().iter().cloned());
+        if queues.is_empty() || claims.silent_manager(&self.shared).is_some() {
+            return Staged::nothing();
+        }
+        queues.retain(|queue| !claims.is_disputed(queue));
+        self.stage_holds(queues, false)
+    }
+
+    fn stage_holds(&self, queues: Vec<QueueName>, is_held: bool) -> Staged<()> {
+        let (mut records, mut rows) = (Vec::new(), Vec::new());
+        for queue in queues {
+            let mut new = self.homes.row(&queue);
+            new.is_unconfirmed = is_held;
+            records.push(row(RecordKind::Host, &format!("{ROW_PREFIX}{queue}"), &new));
+            rows.push((queue, new));
+        }
+        Staged::write(records).after(move |manager, now| {
+            for (queue, new) in rows {
+                manager.install_move(&queue, new, now);
+            }
+        })
+    }
+
+    /// Puts the stored state of a queue's hold into effect.
+    pub(super) fn install_hold(&mut self, queue: &QueueName, is_held: bool, now: Timestamp) {
+        let held = &self.shared.homes.unconfirmed;
+        if is_held {
+            held.write().insert(queue.clone());
+            self.homes.claims.check_now(now);
+            return;
+        }
+        let was_held = held.write().remove(queue);
+        if was_held {
+            self.cx.set_queue_alarm(queue, Alarm::HomeDisputed, None, now);
+            self.evaluate_all();
+        }
+    }
+}
+
+impl HomeTable {
+    /// Raises an alarm for each queue that stays held because another manager does not respond.
+    pub(super) fn check_unconfirmed(&mut self, cx: &mut Context, now: Timestamp) {
+        let queues = Vec::from_iter(cx.shared.homes.unconfirmed.read().iter().cloned());
+        if queues.is_empty() {
+            return;
+        }
+        self.claims.check_soon(now);
+        if now.since(*self.unconfirmed_since.get_or_insert(now)) < STALLED {
+            return;
+        }
+        let silent = self.claims.silent_manager(&cx.shared);
+        let cause = silent.map(|it| format!("queue manager \"{it}\" has not responded, so "));
+        let cause = cause.unwrap_or_default();
+        for queue in queues.iter().filter(|it| !self.claims.is_disputed(it)) {
+            let text = format!("{cause}{}", unconfirmed(queue).message);
+            cx.set_queue_alarm(queue, Alarm::HomeDisputed, Some(text), now);
+        }
+    }
+}
