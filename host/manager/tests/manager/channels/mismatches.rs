@@ -80,7 +80,7 @@ fn a_restored_sender_that_had_never_sent_forwards_nothing_until_a_reset() {
     assert!(forwards(&again));
     assert_eq!(berlin.rig.bodies("orders"), ["test"]);
 
-    let mut alone = restored(&paris);
+    let mut alone = restored(&pair().0);
     alone.stop();
     alone.reset(Resend);
     assert!(forwards(&alone) && forwards(&paris.restart()));
