@@ -181,7 +181,10 @@ fn an_older_copy_of_the_whole_directory_is_refused_if_the_witness_is_a_link() {
 #[test]
 fn a_linked_witness_is_refused_to_a_copy_and_follows_a_moved_directory() {
     let (home, other) = (Dirs::new(), Dirs::new());
-    let (witness, outside) = (home.data().join("store-high-water"), home.path().join("witness"));
+    let (witness, outside) = (
+        home.data().join("store-high-water"),
+        home.path().join("witness"),
+    );
     assert_eq!(start_with_a_message(&home).stop(), 0);
     fs::rename(&witness, &outside).unwrap();
     std::os::unix::fs::symlink(&outside, &witness).unwrap();

@@ -270,8 +270,8 @@ impl Progress {
         format!(
             "because {fact} (the last batch is number {here} on this queue manager, and number \
              {there} on the receiver \"{peer}\"). This means that {lost}{doubled} may arrive twice \
-             if they are sent again.{new_keys} To choose whether to resend the doubtful messages or \
-             set them aside, run \"oncue channel reset {peer}\""
+             if they are sent again.{new_keys} To choose whether to resend the doubtful messages \
+             or set them aside, run \"oncue channel reset {peer}\""
         )
     }
 }

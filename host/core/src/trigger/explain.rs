@@ -163,9 +163,10 @@ pub(crate) fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'stati
         HoldReason::ConsumerOpen { .. } => "no-consumer-open",
         HoldReason::WaitingForDepth { .. } => "depth-reached",
         HoldReason::AtMaxTasks { .. } => "below-max-tasks",
-        HoldReason::HomeElsewhere(_) | HoldReason::HomeUnconfirmed(_) | HoldReason::Moving | HoldReason::UsesMovingQueue => {
-            "at-home"
-        }
+        HoldReason::HomeElsewhere(_)
+        | HoldReason::HomeUnconfirmed(_)
+        | HoldReason::Moving
+        | HoldReason::UsesMovingQueue => "at-home",
         HoldReason::CircuitOpen(_) => "circuit-closed",
         HoldReason::DatabaseBusy(_) | HoldReason::DatabaseUnavailable(_) => "database-connection",
         HoldReason::NoChannel | HoldReason::ChannelStopped(_) | HoldReason::ChannelRetrying(_) => {

@@ -4,7 +4,7 @@
 //! Their names never change, because programs match on them. A hold reason describes a state, not
 //! an error.
 
-use crate::names::{DatabaseName, ManagerName, ProcessName, TargetName, QueueName};
+use crate::names::{DatabaseName, ManagerName, ProcessName, QueueName, TargetName};
 
 /// The scope of an operator's pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

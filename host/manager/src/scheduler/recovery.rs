@@ -19,7 +19,9 @@ use super::exchanges::recover_exchanges;
 use super::inheritance::Inheritance;
 use super::interrupted_tasks::record_interrupted_tasks;
 use super::main_loop::Manager;
-use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, delete_row, find, read, row};
+use super::rows::{
+    HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, delete_row, find, read, row,
+};
 use super::staged::Staged;
 use super::upgrade::notice_upgrade;
 use crate::contract::error::ApiError;

@@ -249,7 +249,10 @@ impl fmt::Display for HoldReason {
             Self::NoWorker(why) => fmt_no_worker(f, why),
             Self::NoChannel => f.write_str("no channel uses this transmission queue; define one"),
             Self::ChannelStopped(text) | Self::ChannelRetrying(text) => f.write_str(text),
-            Self::HomeElsewhere(_) | Self::HomeUnconfirmed(_) | Self::Moving | Self::UsesMovingQueue => self.fmt_home(f),
+            Self::HomeElsewhere(_)
+            | Self::HomeUnconfirmed(_)
+            | Self::Moving
+            | Self::UsesMovingQueue => self.fmt_home(f),
             Self::TriggerPending => {
                 f.write_str("the queue's trigger has already fired and is waiting to be processed")
             }

@@ -53,7 +53,9 @@ pub(crate) fn home_hold(catalog: &Catalog, entry: &QueueEntry) -> Option<HoldRea
 pub(crate) fn explain_home(catalog: &Catalog, entry: &QueueEntry, explanation: &mut Explanation) {
     let hold = home_hold(catalog, entry);
     let value = match (&hold, catalog.shared.queue_state(&entry.name)) {
-        (Some(reason @ (HoldReason::UsesMovingQueue | HoldReason::HomeUnconfirmed(_))), _) => reason.to_string(),
+        (Some(reason @ (HoldReason::UsesMovingQueue | HoldReason::HomeUnconfirmed(_))), _) => {
+            reason.to_string()
+        }
         (_, Some(state)) if entry.attributes.home.is_some() => {
             catalog.shared.home_view(&state).sentence
         }

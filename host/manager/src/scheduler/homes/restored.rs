@@ -62,7 +62,8 @@ impl Manager {
         }
         let was_held = held.write().remove(queue);
         if was_held {
-            self.cx.set_queue_alarm(queue, Alarm::HomeDisputed, None, now);
+            self.cx
+                .set_queue_alarm(queue, Alarm::HomeDisputed, None, now);
             self.evaluate_all();
         }
     }

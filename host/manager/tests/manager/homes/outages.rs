@@ -1,10 +1,10 @@
 //! The whole life of the alarms for channels and moves, as seen at manager A.
 
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
-use oncue_store::Store as _;
-use oncue_store::backup::RESTORED_ROW;
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::home::MoveOrder;
+use oncue_store::Store as _;
+use oncue_store::backup::RESTORED_ROW;
 
 use super::{A, B, Net, to};
 use crate::outages::{Scene, check_outage};
