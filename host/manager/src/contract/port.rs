@@ -135,8 +135,8 @@ pub enum PortError {
     /// counting a failed attempt.
     #[error("{0}")]
     Cancelled(String),
-    /// A fault injected by a test terminated the handler. This counts as a failed attempt, like a
-    /// WebAssembly trap.
+    /// The handler is terminated, because of an injected fault or a call that cannot safely
+    /// continue. This counts as a failed attempt, like a WebAssembly trap.
     #[error("{0}")]
     Cut(String),
     /// The host is stopping. The handler is terminated without counting a failed attempt.

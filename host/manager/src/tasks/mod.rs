@@ -30,6 +30,7 @@ mod reads;
 mod recorder;
 pub(crate) mod remote;
 pub mod replay;
+pub(crate) mod request_marks;
 pub(crate) mod rollout;
 mod round_trips;
 pub(crate) mod seats;

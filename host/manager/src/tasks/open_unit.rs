@@ -15,6 +15,7 @@ use oncue_core::unit_of_work::{
 };
 
 use super::reads::CallReads;
+use super::request_marks;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
 use crate::queues::state_expiry;
@@ -30,6 +31,8 @@ pub(crate) struct TakenMessage {
     pub(crate) in_flight: Option<u32>,
     /// Whether the message is the reply to a request of this unit of work.
     pub(crate) is_reply: bool,
+    /// Whether the handler made a request for this message, so that the message has a request mark.
+    pub(crate) has_requests: bool,
     /// Whether the handler call for this message succeeded. If so, the message counts as committed
     /// once the unit of work is durable.
     pub(crate) is_done: bool,
@@ -163,6 +166,7 @@ impl OpenUnit {
             disposition: None,
             in_flight,
             is_reply: false,
+            has_requests: false,
             is_done: false,
             trace: None,
         });
@@ -185,6 +189,14 @@ impl OpenUnit {
         self.got(delivered, None);
         if let Some(taken) = self.taken.last_mut() {
             taken.is_reply = true;
+        }
+    }
+
+    /// Notes that the handler has made a request for the message `input`.
+    pub(crate) fn note_request(&mut self, input: MessageId) {
+        let mut taken = self.taken.iter_mut();
+        if let Some(taken) = taken.rfind(|taken| taken.delivered.message.header.id == input) {
+            taken.has_requests = true;
         }
     }
 
@@ -242,8 +254,12 @@ impl OpenUnit {
     #[must_use]
     pub(crate) fn take_commit(&mut self, namespace: &str) -> Unit {
         let mut settles = Vec::with_capacity(self.taken.len());
+        let (mut reads, mut writes) = (Vec::new(), Vec::new());
         for taken in &self.taken {
             if let Some(disposition) = &taken.disposition {
+                if taken.has_requests && matches!(disposition, Disposition::Remove) {
+                    writes.push(request_marks::deletion(taken.delivered.message.header.id));
+                }
                 let (queue, sequence) = taken.place();
                 settles.push(Settle {
                     queue,
@@ -271,7 +287,6 @@ impl OpenUnit {
             value,
         };
         // Most units use no state, and even collecting an empty map is costly.
-        let (mut reads, mut writes) = (Vec::new(), Vec::new());
         if !self.reads.is_empty() {
             reads.extend(std::mem::take(&mut self.reads).into_iter().map(read));
         }

@@ -10,6 +10,7 @@ use oncue_manager::ManagerConfig;
 use oncue_manager::contract::port::{GetOptions, Got, PortError, PutOptions};
 use oncue_manager::contract::task::{Delivered, TaskCost};
 use oncue_manager::tasks::TaskSession;
+use oncue_store::Store as _;
 
 use crate::rig::Rig;
 use crate::steps::room_for;
@@ -216,7 +217,7 @@ fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
     rig.put("side", "shared");
     let inputs = rig.browse("ask");
     // Every attempt gets the same message last. The third attempt is a retry of the second.
-    for (input, question) in [(0, "about a"), (1, "about b"), (1, "about b again")] {
+    for (input, question) in [(0, "about a"), (1, "about b"), (1, "about b")] {
         let task = rig.next_task();
         let own = GetOptions {
             id: Some(inputs[input].message.header.id),
@@ -236,6 +237,85 @@ fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
         rig.advance(60_000);
     }
     assert_eq!(rig.bodies("serve"), ["about a", "about b"]);
+}
+
+/// Returns a manager with one message on `ask`, and no handler for `serve`.
+fn unanswered() -> Rig {
+    let mut rig = Rig::new();
+    rig.define("serve", &[("trigger", "none")]);
+    rig.trigger_plugin("ask", &[("grants.put", "serve")], &[("ask", &[])]);
+    rig.put("ask", "one");
+    rig
+}
+
+/// Makes one request in an attempt that the host stops. Returns the reason if it was refused.
+fn stopped_attempt(rig: &mut Rig, body: &str, key: Option<&str>) -> Option<String> {
+    let task = rig.next_task();
+    rig.got(&task);
+    let options = PutOptions {
+        idempotency_key: key.map(str::to_owned),
+        ..PutOptions::default()
+    };
+    let answer = rig.ask(task.request(request("serve", body, options), 1));
+    rig.end(&task, CallEnd::HostFailed("stopped".to_owned()));
+    match answer {
+        Err(PortError::NoReply(_)) => None,
+        Err(PortError::Cut(reason)) => Some(reason),
+        other => panic!("unexpected result {other:?}"),
+    }
+}
+
+#[test]
+fn a_retry_may_change_its_request_only_under_the_same_idempotency_key() {
+    let mut rig = unanswered();
+    for (body, key, is_refused) in [
+        ("first", Some("k"), false),
+        ("second", None, true),
+        ("second", Some("other"), true),
+        ("second", Some("k"), false),
+        ("first", Some("other"), false),
+    ] {
+        let refusal = stopped_attempt(&mut rig, body, key);
+        let is_changed = refusal.map(|it| it.ends_with("[request-changed]"));
+        assert_eq!(is_changed, is_refused.then_some(true), "{body} {key:?}");
+        rig.advance(600_000);
+    }
+    assert_eq!(rig.bodies("serve"), ["first"]);
+}
+
+#[test]
+fn a_retry_after_the_requests_key_has_expired_is_refused() {
+    const EIGHT_DAYS: Millis = 8 * 24 * 3_600_000;
+    let wait = |rig: &mut Rig| {
+        rig.define("ask", &[("trigger-control", "off")]);
+        rig.advance(EIGHT_DAYS);
+        rig.define("ask", &[("trigger-control", "on")]);
+        rig.settle();
+    };
+    let marks = |rig: &Rig| {
+        let keys = rig.memory.state_keys("oncue/requests", None, 2);
+        keys.expect("the store is readable").len()
+    };
+    let mut rig = unanswered();
+    assert_eq!(stopped_attempt(&mut rig, "question", None), None);
+    wait(&mut rig);
+    let reason = stopped_attempt(&mut rig, "question", None).expect("a refusal");
+    assert!(reason.ends_with("[request-expired]"), "{reason}");
+    assert_eq!((rig.depth("serve"), marks(&rig)), (1, 1));
+
+    rig.advance(600_000);
+    let task = rig.next_task();
+    rig.got(&task);
+    assert!(rig.ask(asks(&task, 1)).is_err());
+    rig.end(&task, CallEnd::Ok);
+    assert_eq!(marks(&rig), 0, "the mark is removed with its message");
+
+    // The first attempt at an old message may send its request.
+    rig.define("ask", &[("trigger-control", "off")]);
+    rig.put("ask", "two");
+    wait(&mut rig);
+    assert_eq!(stopped_attempt(&mut rig, "question", None), None);
+    assert_eq!(rig.depth("serve"), 2);
 }
 
 #[test]

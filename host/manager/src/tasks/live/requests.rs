@@ -14,7 +14,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_duration;
 use oncue_core::time::Millis;
-use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
+use oncue_core::unit_of_work::{IdempotencyKey, Put, StateWrite, Unit};
 use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
@@ -28,11 +28,13 @@ use crate::observe::traces::{Sending, Span, What};
 use crate::queues::event::Event;
 use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState};
+use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::puts::check_accepts;
+use crate::tasks::request_marks::RequestMark;
 use crate::tasks::task::Task;
 
-/// How long a request's idempotency key is kept, in milliseconds. Seven days is far longer than any
-/// retry of the message that caused the request.
+/// How long a request's idempotency key is kept, in milliseconds. A later retry is recognized by
+/// its message's [`RequestMark`], and is refused.
 const REQUEST_KEY_LIFE: Millis = 7 * 24 * 3_600_000;
 
 /// The minimum interval between two searches for a reply, in milliseconds. A search is needed when
@@ -58,7 +60,8 @@ enum Search {
 }
 
 enum PreparedRequest {
-    Put(Box<Put>, Option<Sending>),
+    /// The put, its span, and the write that marks the message being handled.
+    Put(Box<Put>, Option<Sending>, Option<StateWrite>),
     /// An earlier attempt has already put the request.
     Known(MessageId),
 }
@@ -109,7 +112,7 @@ impl LiveSession {
     /// # Errors
     /// The errors of a put; [`PortError::NoReply`] after `wait` milliseconds, at most a minute;
     /// [`PortError::Cancelled`] if the replying handler cannot start while this task runs, or its
-    /// queue is moving.
+    /// queue is moving; [`PortError::Cut`] if a retry can neither reuse nor repeat its request.
     pub(super) async fn request_live(
         &self,
         request: PutRequest,
@@ -166,13 +169,14 @@ impl LiveSession {
         route: &Route,
         request: PutRequest,
     ) -> Result<MessageId, PortError> {
-        let (put, sending) = match self.build_request(route, request)? {
-            PreparedRequest::Put(put, sending) => (*put, sending),
+        let (put, sending, mark) = match self.build_request(route, request)? {
+            PreparedRequest::Put(put, sending, mark) => (*put, sending, mark),
             PreparedRequest::Known(id) => return Ok(id),
         };
         let span = sending.map(|sending| request_span(self, sending, &put));
         let unit = Unit {
             puts: vec![put],
+            writes: Vec::from_iter(mark),
             ..Unit::default()
         };
         let receipt = self
@@ -207,6 +211,7 @@ impl LiveSession {
     ) -> Result<PreparedRequest, PortError> {
         let (queue_state, attributes) = (&route.queue, &route.attributes);
         request.options.reply_to = Some(QueueName::replies());
+        let label = request_keys::label_hash(&request);
         request.options.idempotency_key = None;
         let content = request_keys::content_hash(&request);
         let mut unit = self.unit.lock();
@@ -220,21 +225,13 @@ impl LiveSession {
         }
         let (mut put, sending) =
             self.build_put(&unit, route, request, true, || self.next_put_id())?;
-        let name = match unit.input {
-            Some(input) => {
-                unit.requests += 1;
-                format!("{input}/{}", unit.requests)
-            }
-            None => {
-                let ordinal = self.requests.fetch_add(1, Ordering::Relaxed);
-                format!("task/{}/{ordinal}", self.spec.id)
-            }
-        };
+        let name = self.next_request_name(&mut unit);
         let requester = Requester {
             process: self.spec.process.as_str(),
             queue: self.spec.queue.as_str(),
             gets: request_keys::gets_hash(&unit),
             content,
+            label,
         };
         // Moving a queue changes its route, but a key stays on the queue that accepted the put.
         let (shared, target) = (&self.shared, route.target().local());
@@ -243,9 +240,13 @@ impl LiveSession {
             true => shared.find_key_on_any_route(&target, key),
             false => shared.store.key(&put.queue, &route.key(key), shared.now()),
         })?;
-        if let Some(known) = known.as_ref().filter(|it| requester.has_changed(it)) {
-            warn_of_changed_request(requester.process, known.id);
+        if let Some(known) = known.as_ref().filter(|it| requester.conflicts_with(it)) {
+            return Err(changed_request(known.id));
         }
+        let mark = match unit.input {
+            Some(input) if known.is_none() => self.check_mark(input, &requester)?,
+            _ => None,
+        };
         match &known {
             Some(known) if has_home => return Ok(PreparedRequest::Known(known.id)),
             // An earlier attempt may have put the request before the queue was altered.
@@ -263,7 +264,49 @@ impl LiveSession {
         }
         // Past the hop limit the request is a dead letter, to which no depth limit applies.
         put.max_depth = (put.queue == queue_state.name).then_some(attributes.max_depth);
-        Ok(PreparedRequest::Put(Box::new(put), sending))
+        if known.is_some() {
+            // The key may expire before the commit, and a retry must never create a message.
+            put.max_depth = Some(0);
+        }
+        Ok(PreparedRequest::Put(Box::new(put), sending, mark))
+    }
+
+    /// Counts a request, and returns the name that it also has in a retry.
+    fn next_request_name(&self, unit: &mut OpenUnit) -> String {
+        match unit.input {
+            Some(input) => {
+                unit.requests += 1;
+                unit.note_request(input);
+                format!("{input}/{}", unit.requests)
+            }
+            None => {
+                let ordinal = self.requests.fetch_add(1, Ordering::Relaxed);
+                format!("task/{}/{ordinal}", self.spec.id)
+            }
+        }
+    }
+
+    /// Checks that a request without a stored key is new. Returns the write that marks the message
+    /// if this is the handler's first request for it.
+    fn check_mark(
+        &self,
+        input: MessageId,
+        requester: &Requester<'_>,
+    ) -> Result<Option<StateWrite>, PortError> {
+        let mark = RequestMark::read(&*self.shared.store, input)?;
+        let now = self.shared.now();
+        match mark.first_expiry(|digest| requester.is_own(digest)) {
+            None => {
+                let until = now.after(REQUEST_KEY_LIFE);
+                Ok(Some(mark.add(&requester.digest(), until)))
+            }
+            Some(until) if now < until => Ok(None),
+            Some(_) => Err(PortError::Cut(format!(
+                "the handler sent a request for message {input} more than seven days ago, so this \
+                 request could repeat it; check whether the first request took effect, then \
+                 discard the message, or resend it to send new requests [request-expired]"
+            ))),
+        }
     }
 
     fn take_reply(&self, awaited: &Awaited<'_>) -> Result<Search, PortError> {
@@ -355,15 +398,14 @@ impl LiveSession {
     }
 }
 
-/// Logs that a retry gets the reply to a request with other content. Refusing the retry would break
-/// every handler whose requests contain a timestamp.
-fn warn_of_changed_request(process: &str, first: MessageId) {
-    tracing::warn!(
-        process,
-        "a retried handler changed the content of its request; the new request is not sent, and \
-         the handler receives the reply to the first attempt's request {first}; keep timestamps \
-         and random values out of requests"
-    );
+/// Returns the error for a retry whose request has other content. The error terminates the handler,
+/// which could otherwise conclude that the first request had no effect.
+fn changed_request(first: MessageId) -> PortError {
+    PortError::Cut(format!(
+        "an earlier attempt sent request {first} with different content, so its reply may not \
+         apply; give requests that contain timestamps or random values a stable idempotency-key, \
+         or resend the message to send new requests [request-changed]"
+    ))
 }
 
 /// Begins the send span of a request.

@@ -1,0 +1,66 @@
+//! Remembers that a handler has sent requests for a message, for as long as the message exists.
+//!
+//! A request's idempotency key expires, but a dead letter or a paused queue can keep its message
+//! for longer. The message's mark then shows that a request without a key may not be new. The mark
+//! is written in the same commit as the handler's first request, and is deleted in the commit that
+//! removes the message.
+
+use oncue_core::message::MessageId;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::StateWrite;
+use oncue_store::{Store, StoreError};
+
+/// The state namespace of the marks. The key is the message's id.
+const NAMESPACE: &str = "oncue/requests";
+
+/// The size of one handler's entry: a key's digest, then the key's expiry time.
+const ENTRY_BYTES: usize = 32 + 8;
+
+/// The mark of one message. It has an entry for each handler that sent requests for the message.
+pub(crate) struct RequestMark {
+    message: MessageId,
+    entries: Vec<u8>,
+}
+
+impl RequestMark {
+    /// Reads a message's mark, which is empty if no request was sent for the message.
+    pub(crate) fn read(store: &dyn Store, message: MessageId) -> Result<Self, StoreError> {
+        let stored = store.state(NAMESPACE, &message.to_string())?;
+        let entries = stored.map_or_else(Vec::new, |(bytes, _)| bytes.to_vec());
+        Ok(Self { message, entries })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns when the key of a handler's first request expires. `is_own` recognizes the digests
+    /// of that handler.
+    pub(crate) fn first_expiry(&self, is_own: impl Fn(&[u8; 32]) -> bool) -> Option<Timestamp> {
+        self.entries.chunks(ENTRY_BYTES).find_map(|entry| {
+            let (digest, until) = entry.split_first_chunk::<32>()?;
+            let until = Timestamp(u64::from_be_bytes(until.try_into().ok()?));
+            is_own(digest).then_some(until)
+        })
+    }
+
+    /// Returns the write that adds a handler's first request to the mark.
+    pub(crate) fn add(mut self, digest: &[u8; 32], until: Timestamp) -> StateWrite {
+        self.entries.extend_from_slice(digest);
+        self.entries.extend_from_slice(&until.0.to_be_bytes());
+        StateWrite {
+            value: Some(self.entries.into()),
+            ..deletion(self.message)
+        }
+    }
+}
+
+/// Returns the write that deletes a message's mark.
+#[cold]
+pub(crate) fn deletion(message: MessageId) -> StateWrite {
+    StateWrite {
+        namespace: NAMESPACE.to_owned(),
+        key: message.to_string(),
+        value: None,
+    }
+}
