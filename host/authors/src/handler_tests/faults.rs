@@ -23,7 +23,7 @@ use super::job::Job;
 use super::observed::{InputMessage, Observed};
 use super::probe::InjectedFault;
 use super::trial::{Trial, describe_failure};
-use super::{fuel, verdict};
+use super::{fuel, reordering, verdict};
 
 /// The maximum number of test runs for one kind of fault. If there are more injection points than
 /// this, evenly spaced points are chosen.
@@ -42,6 +42,8 @@ pub(super) struct Rig<'a> {
     pub(super) job: Job,
     /// The results of the run without faults.
     pub(super) golden: Expected,
+    /// The results of runs without faults in other message orders. They are made only when needed.
+    pub(super) reordered: Option<Vec<Expected>>,
     /// Whether the input messages are put one at a time instead of together.
     one_by_one: bool,
     /// Whether the handler puts messages to the queue that triggers it.
@@ -118,6 +120,7 @@ impl<'a> Rig<'a> {
             has_delayed_follow_ups,
             failing_follow_ups: seen.failed_follow_ups().map(|(_, put)| put).collect(),
             golden: seen.expected(),
+            reordered: None,
             one_by_one: !style.works_the_queue()
                 && attributes.trigger != TriggerType::Depth
                 && here,
@@ -298,6 +301,7 @@ impl<'a> Rig<'a> {
                 }
             };
             let fault_run = self.run_with_fault(injected, true)?;
+            self.reorder_if_needed(&fault_run.last)?;
             match verdict::judge(self, kind, &fault_run) {
                 Ok(note) => notes.extend(note),
                 Err(lines) => {
@@ -316,6 +320,21 @@ impl<'a> Rig<'a> {
         notes.dedup();
         trial.remarks = notes;
         Ok(trial)
+    }
+
+    /// Runs the case in other message orders, if the order might explain the results in `last`.
+    fn reorder_if_needed(&mut self, last: &Observed) -> Result<(), Failure> {
+        // Reordering the input cannot produce every order of a handler's own follow-up messages.
+        if self.is_exact() || self.has_follow_ups || self.reordered.is_some() {
+            return Ok(());
+        }
+        let got = last.expected();
+        let is_replaced = !verdict::missing(&self.golden.puts, &got.puts).is_empty()
+            && !verdict::missing(&got.puts, &self.golden.puts).is_empty();
+        if is_replaced || got.state != self.golden.state {
+            self.reordered = Some(reordering::run_reordered(self.bench, &self.job)?);
+        }
+        Ok(())
     }
 
     /// Describes how the final results of a run differ from those of the run without faults.

@@ -142,7 +142,7 @@ impl Job {
         job
     }
 
-    fn set_queue(&mut self, name: &str, value: &str) {
+    pub(super) fn set_queue(&mut self, name: &str, value: &str) {
         let flags = [(name.to_owned(), value.to_owned())];
         let patch = QueuePatch::parse_flags(&flags).expect("an attribute that there is");
         self.overrides.merge(&patch);

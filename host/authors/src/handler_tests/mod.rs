@@ -40,6 +40,7 @@ mod plugin;
 mod probe;
 mod profile;
 mod refusals;
+mod reordering;
 pub mod replay;
 mod report;
 mod responses;

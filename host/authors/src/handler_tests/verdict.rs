@@ -8,6 +8,7 @@ use super::case::{Expected, ExpectedPut};
 use super::fault_kind::FaultKind;
 use super::faults::{FaultRun, Injection, Rig};
 use super::observed::Observed;
+use super::reordering::unexplained;
 
 /// Checks a run with an injected fault. Returns an optional note if the handler behaved correctly,
 /// or the lines that describe the problem.
@@ -128,13 +129,22 @@ fn same_end(rig: &Rig<'_>, last: &Observed) -> Result<Option<String>, Vec<String
     // With several messages queued, a retry changes their order, and the units after a failed one
     // are smaller. Each put must still be made exactly once.
     let got = last.expected();
+    if let Some(reordered) = &rig.reordered {
+        let lines = unexplained(&rig.golden, reordered, &got);
+        if !lines.is_empty() {
+            return Err(with_heading(
+                "the final result differs, and reordering the messages does not explain it:",
+                [lines, wrong].concat(),
+            ));
+        }
+    }
     let (lost, new) = (
         missing(&rig.golden.puts, &got.puts),
         missing(&got.puts, &rig.golden.puts),
     );
     match (lost.as_slice(), new.as_slice()) {
         ([], []) if outcomes(&rig.golden) == outcomes(&got) => {
-            // State may rightly depend on the order of the messages, so only the author can judge.
+            // This state can depend on the order of the messages, so only the author can judge.
             let note = "the final state differs from the run without the fault. This is not a \
                         failure, because a retry can reorder messages. Check that message order \
                         explains the difference";
@@ -209,7 +219,7 @@ pub(super) fn missing(wanted: &[ExpectedPut], got: &[ExpectedPut]) -> Vec<Expect
 }
 
 /// Formats a put as one line of JSON, truncated for display.
-fn shown(put: &ExpectedPut) -> String {
+pub(super) fn shown(put: &ExpectedPut) -> String {
     const SHOWN: usize = 200;
     let text = serde_json::to_string(put).expect("a put can be written");
     oncue_terminal::render::text::cut_line(&text, SHOWN)
