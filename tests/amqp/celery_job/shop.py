@@ -4,7 +4,14 @@ from typing import Any
 
 from celery import Celery
 
-app = Celery("shop", backend="rpc://")
+
+class PrefixedCelery(Celery):
+    @property
+    def thread_oid(self) -> str:
+        return f"celery.result.{super().thread_oid}"
+
+
+app = PrefixedCelery("shop", backend="rpc://")
 app.conf.task_routes = {"shop.invoice": {"queue": "invoices"}}
 
 

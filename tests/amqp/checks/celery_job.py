@@ -18,8 +18,13 @@ BUILD_TIMEOUT = 600
 # The minimal token of host/docs/operate/rabbitmq.md, with the application's own queue added.
 # Celery declares an exchange with the name of each queue.
 GRANTS = {
-    "*celery*": ("define", "put", "get", "define-exchange", "publish", "subscribe"),
-    "*-*-*-*-*": ("define", "put", "get"),
+    "celery": ("define", "put", "get", "define-exchange", "publish", "subscribe"),
+    "celery.result.*": ("define", "put", "get"),
+    "*.celery.pidbox": ("define", "put", "get"),
+    "celeryev.*": ("define", "put", "get"),
+    "celery.pidbox": ("define-exchange", "publish", "subscribe"),
+    "reply.celery.pidbox": ("define-exchange", "publish", "subscribe"),
+    "celeryev": ("define-exchange", "publish", "subscribe"),
     "invoices": ("define", "put", "get", "define-exchange", "publish", "subscribe"),
 }
 
