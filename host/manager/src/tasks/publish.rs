@@ -5,6 +5,7 @@ use oncue_core::code::Code;
 use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::redact;
 
 use super::puts::PutError;
 use super::task::Task;
@@ -111,6 +112,9 @@ fn without_queue(mut error: PutError, exchange: &ExchangeName) -> PortError {
         PutError::Port(PortError::UnknownQueue(text)) => (Code::UnknownQueue, text),
         PutError::Disabled(text) => (Code::PutDisabled, text),
         PutError::DuplicateKey(text) => (Code::DuplicateKey, text),
+        PutError::Port(PortError::Other(text)) => {
+            return PortError::Other(redact::queues(text, |_| false));
+        }
         PutError::Port(_) => return error.into(),
     };
     if let Some((problem, fix)) = refusal_of_copy(exchange, code) {

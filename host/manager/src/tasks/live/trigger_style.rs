@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use oncue_core::definition::Grants;
 use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::redact::{self, HIDDEN};
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::CommitError;
 
@@ -77,6 +78,10 @@ impl LiveSession {
 #[cold]
 fn port_error(error: &CommitError, grants: &Grants) -> PortError {
     match error {
+        // The idempotency key of a copy for a remote queue starts with `QUEUE@MANAGER`.
+        CommitError::Conflict(key) if !grants.publish.is_empty() && key.contains('@') => {
+            PortError::Conflict(CommitError::Conflict(HIDDEN.to_owned()).to_string())
+        }
         CommitError::Conflict(_) => PortError::Conflict(error.to_string()),
         CommitError::QueueFull { queue, .. }
             if grants.may_reach(queue) && !grants.may_put(queue) =>
@@ -86,7 +91,9 @@ fn port_error(error: &CommitError, grants: &Grants) -> PortError {
             PortError::Full(text.to_owned())
         }
         CommitError::QueueFull { .. } => PortError::Full(error.to_string()),
-        _ => PortError::Other(error.to_string()),
+        _ => PortError::Other(redact::queues(&error.to_string(), |queue| {
+            grants.may_put(queue) || !grants.may_reach(queue)
+        })),
     }
 }
 
@@ -143,6 +150,24 @@ mod tests {
                 panic!("the error is not queue-full");
             };
             assert_eq!(text.contains(name), is_named, "{text}");
+
+            let queue = || oncue_core::names::QueueName::new(name).expect("a name");
+            for error in [
+                CommitError::UnknownQueue(queue()),
+                CommitError::ShareFull {
+                    queue: queue(),
+                    resource: "disk",
+                },
+                CommitError::KeyReused {
+                    queue: queue(),
+                    key: "k".to_owned(),
+                },
+            ] {
+                let text = port_error(&error, &grants).to_string();
+                assert_eq!(text.contains(&format!("\"{name}\"")), is_named, "{text}");
+            }
         }
+        let conflict = CommitError::Conflict("bound@paris/k".to_owned());
+        assert!(!port_error(&conflict, &grants).to_string().contains("bound"));
     }
 }
