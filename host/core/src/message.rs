@@ -219,6 +219,16 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
+    /// Hides queue names in the error message and the log, unless `is_visible` returns true for
+    /// them. The source queue is the message's own address, and always stays visible.
+    #[cold]
+    pub fn hide_queues(&mut self, is_visible: &dyn Fn(&QueueName) -> bool) {
+        let source = &self.queue;
+        for text in std::iter::once(&mut self.detail).chain(&mut self.log_tail) {
+            *text = crate::redact::queues(text, |queue| queue == source || is_visible(queue));
+        }
+    }
+
     /// Creates the record for a message that a channel could not deliver to `queue`.
     #[must_use]
     pub fn of_channel(

@@ -1,6 +1,7 @@
 //! Case-insensitive text search in messages, and previews of message bodies for lists.
 
 use crate::message::Message;
+use crate::redact;
 
 /// The maximum length of a search text, in characters.
 pub const MAX_SEARCH: usize = 200;
@@ -16,7 +17,10 @@ const LEAD: usize = 24;
 
 /// A search text, normalised to lower case.
 #[derive(Clone, Debug)]
-pub struct SearchText(String);
+pub struct SearchText {
+    folded: String,
+    skips_queue_names: bool,
+}
 
 impl SearchText {
     /// Creates a search text.
@@ -25,9 +29,18 @@ impl SearchText {
     /// Returns the problem and the fix if the text is empty or too long.
     pub fn new(text: &str) -> Result<Self, String> {
         match text.chars().count() {
-            1..=MAX_SEARCH => Ok(Self(fold_case(text))),
+            1..=MAX_SEARCH => Ok(Self {
+                folded: fold_case(text),
+                skips_queue_names: false,
+            }),
             length => Err(format!("has {length} characters; use 1 to {MAX_SEARCH}")),
         }
+    }
+
+    /// Stops the search from matching other queues' names in a dead letter's error message. A
+    /// caller could otherwise confirm a guess at a hidden name.
+    pub fn skip_queue_names(&mut self) {
+        self.skips_queue_names = true;
     }
 
     /// Returns whether the text occurs in a message's header fields, properties or dead-letter
@@ -35,7 +48,7 @@ impl SearchText {
     #[must_use]
     pub fn is_in_fields(&self, message: &Message) -> bool {
         let header = &message.header;
-        let has = |field: &str| fold_case(field).contains(&self.0);
+        let has = |field: &str| fold_case(field).contains(&self.folded);
         let fields = [
             &header.correlation_id,
             &header.group,
@@ -49,7 +62,11 @@ impl SearchText {
             || properties.any(|(name, value)| has(&format!("{name}={value}")))
             || message.dead_letter.as_ref().is_some_and(|record| {
                 let (reason, outcome) = record.reason.words();
-                has(&record.detail) || has(record.queue.as_str()) || has(outcome.unwrap_or(reason))
+                let is_in_detail = match self.skips_queue_names {
+                    true => has(&redact::queues(&record.detail, |it| *it == record.queue)),
+                    false => has(&record.detail),
+                };
+                is_in_detail || has(record.queue.as_str()) || has(outcome.unwrap_or(reason))
             })
     }
 
@@ -58,7 +75,7 @@ impl SearchText {
     #[must_use]
     pub fn find(&self, part: &[u8], offset: u64) -> Option<String> {
         let text = String::from_utf8_lossy(part);
-        let folded_at = fold_case(&text).find(&self.0)?;
+        let folded_at = fold_case(&text).find(&self.folded)?;
         let at = if text.is_ascii() {
             folded_at
         } else {

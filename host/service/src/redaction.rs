@@ -8,6 +8,7 @@ use oncue_access::identity::{Identity, Right};
 use oncue_api_types::BuildView;
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, Grants};
+use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::redact::{self, HIDDEN};
 use oncue_core::time::Timestamp;
@@ -168,6 +169,16 @@ pub(crate) fn last_error(identity: &Identity, error: &mut LastFailure, names_no_
         error.words = redact::queues(&error.words, |queue| *queue == error.queue);
     }
     handler_text(identity, &mut error.words);
+}
+
+/// Redacts the caller's copy of a message's dead-letter record. The stored record is unchanged.
+#[inline]
+pub(crate) fn message(identity: &Identity, message: &mut Message) {
+    if let Some(record) = &mut message.dead_letter
+        && !identity.may(Right::Observe)
+    {
+        record.hide_queues(&|queue| identity.sees(queue));
+    }
 }
 
 /// Redacts an explanation. The last failure's error message is included only if the identity may

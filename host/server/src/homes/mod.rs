@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_access::identity::Right;
 use oncue_core::code::Code;
-use oncue_core::message::{Header, MessageId};
+use oncue_core::message::{Header, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 use oncue_manager::api::Repeatable;
@@ -45,9 +45,20 @@ pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(VIA)
 }
 
+/// Adapts a message for the client of a forwarded request. That client's rights are unknown here,
+/// so a dead-letter record names no queue except its source.
+pub(crate) fn adapt_message(session: &Session, request: &HeaderMap, message: &mut Message) {
+    name_reply_for(session, request, &mut message.header);
+    if let Some(record) = &mut message.dead_letter
+        && is_forwarded(request)
+    {
+        record.hide_queues(&|_| false);
+    }
+}
+
 /// Rewrites a message's `reply-to` in the response to a forwarded request. The client will send its
 /// reply through the forwarding queue manager, so the name must be valid there.
-pub(crate) fn name_reply_for(session: &Session, request: &HeaderMap, header: &mut Header) {
+fn name_reply_for(session: &Session, request: &HeaderMap, header: &mut Header) {
     if let Some(queue) = &mut header.reply_to
         && let Some(Ok(via)) = request.get(VIA).map(HeaderValue::to_str)
     {

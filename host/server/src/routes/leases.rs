@@ -102,7 +102,7 @@ async fn get_messages(
         .get(request, max_bytes, caller(&headers))
         .await?;
     for one in &mut got.leased {
-        crate::homes::name_reply_for(&session, &headers, &mut one.message.header);
+        crate::homes::adapt_message(&session, &headers, &mut one.message);
     }
     // With the queue in the lease token, any manager can forward the ack.
     let names_queue = is_forwarded || got.has_home;

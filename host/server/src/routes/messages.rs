@@ -294,12 +294,17 @@ async fn browse_messages(
         }
         Ok(())
     })?;
+    if let Some(wanted) = &mut search.text
+        && crate::homes::is_forwarded(&headers)
+    {
+        wanted.skip_queue_names();
+    }
     let reads_bodies = preview || search.text.is_some();
     let (reader, name) = (session.clone(), queue.clone());
     let encode = move |page: SearchPage| {
         let is_forwarded = crate::homes::is_forwarded(&headers);
         let messages = page.messages.into_iter().map(|(mut browsed, preview)| {
-            crate::homes::name_reply_for(&reader, &headers, &mut browsed.message.header);
+            crate::homes::adapt_message(&reader, &headers, &mut browsed.message);
             let error = reader
                 .messages()
                 .last_error(&browsed.message, browsed.state, is_forwarded);
@@ -347,7 +352,7 @@ async fn show_message(
     headers: HeaderMap,
 ) -> RouteResult<Response> {
     let mut browsed = session.messages().show(&queue, id).await?;
-    crate::homes::name_reply_for(&session, &headers, &mut browsed.message.header);
+    crate::homes::adapt_message(&session, &headers, &mut browsed.message);
     let context = MessageContext {
         queue: &queue,
         state: Some(browsed.state),

@@ -119,6 +119,43 @@ async fn a_last_error_names_no_queue_that_its_reader_does_not_see() {
 }
 
 #[tokio::test]
+async fn a_dead_letters_error_names_no_queue_that_its_reader_does_not_see() {
+    let tokens = [("reader", Role::Application, grants(&[], &["b"], &["b"]))];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    let set = json!({"queue": {"a": {"backout-queue": "b"}}});
+    let defined = guarded.json(&admin, "POST", "/v1/definitions", set).await;
+    defined.is(200);
+    let put = guarded.call(&admin, "POST", "/v1/queues/a/messages").await;
+    put.is(201);
+    let got = guarded.call(&admin, "POST", "/v1/queues/a/get").await;
+    let got = got.is(200);
+    let (id, lease) = (got.header("oncue-id"), got.header("oncue-lease"));
+    let reject = format!("/v1/leases/{lease}/reject?reason=queue%20%22payroll%22");
+    guarded.call(&admin, "POST", &reject).await.is(204);
+    let shown = async |token: &str, method: &str, path: &str, is_forwarded: bool| {
+        let bearer = format!("Bearer {token}");
+        let mut headers = vec![("authorization", bearer.as_str())];
+        headers.push(("accept", "application/json"));
+        headers.extend(is_forwarded.then_some(("x-oncue-via", "paris")));
+        let answered = guarded.server.call(method, path, &headers, "").await;
+        String::from_utf8_lossy(&answered.is(200).body).into_owned()
+    };
+    let is_redacted = |text: String| text.contains("(hidden)") && !text.contains("payroll");
+    let list = "/v1/queues/b/messages";
+    let (one, guess) = (format!("{list}/{id}"), format!("{list}?search=payroll"));
+    for path in [list, one.as_str()] {
+        assert!(is_redacted(shown(&made[0], "GET", path, false).await));
+        assert!(is_redacted(shown(&admin, "GET", path, true).await));
+        assert!(shown(&admin, "GET", path, false).await.contains("payroll"));
+    }
+    let matches = |text: String| text.contains("dead-letter");
+    assert!(matches(shown(&admin, "GET", &guess, false).await));
+    assert!(!matches(shown(&made[0], "GET", &guess, false).await));
+    let get = "/v1/queues/b/get";
+    assert!(is_redacted(shown(&made[0], "POST", get, false).await));
+}
+
+#[tokio::test]
 async fn a_grant_of_all_queues_opens_no_page_on_the_managers_own() {
     let all = Grants {
         put: patterns(&["*"]),

@@ -14,6 +14,7 @@ use oncue_manager::contract::status::Leased;
 use super::facet::facet;
 use crate::error::{Result, internal};
 use crate::operation::Operation::*;
+use crate::redaction;
 use crate::session::Subject::*;
 
 facet!(Leases, leases, "leases");
@@ -66,7 +67,7 @@ impl Leases<'_> {
         }
         let credentials = self.waiting_caller();
         let get = handle.leases().get_within(request, max_bytes);
-        let leased = tokio::select! {
+        let mut leased = tokio::select! {
             // First, so that messages that are already leased are not dropped for a stop.
             biased;
             got = get => got.map_err(|it| self.redact(it))?,
@@ -75,6 +76,9 @@ impl Leases<'_> {
         };
         if leased.is_empty() {
             permit?;
+        }
+        for one in &mut leased {
+            redaction::message(self.identity(), &mut one.message);
         }
         Ok(Got {
             leased,

@@ -1,10 +1,11 @@
 //! Puts, browses and repairs messages.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_access::audit::Entry;
-use oncue_access::identity::Right;
+use oncue_access::identity::{Identity, Right};
 use oncue_core::code::Code;
 use oncue_core::message::{Body, Message, MessageId};
 use oncue_core::names::QueueName;
@@ -40,6 +41,24 @@ impl Contents {
     pub fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes> {
         self.0.messages().read_body(body, offset, length)
     }
+}
+
+/// Redacts the dead-letter records of a page.
+fn redacted(identity: &Identity, mut page: SearchPage) -> SearchPage {
+    for (browsed, _) in &mut page.messages {
+        redaction::message(identity, &mut browsed.message);
+    }
+    page
+}
+
+/// Keeps a search from matching queue names that may be hidden from the caller.
+fn restricted(identity: &Identity, mut search: Search) -> Search {
+    if let Some(text) = &mut search.text
+        && !identity.may(Right::Observe)
+    {
+        text.skip_queue_names();
+    }
+    search
 }
 
 impl Messages<'_> {
@@ -158,7 +177,10 @@ impl Messages<'_> {
         encode: impl FnOnce(SearchPage) -> T + Send + 'static,
     ) -> Result<T> {
         let name = queue.clone();
+        let identity = Arc::clone(&self.0.principal.identity);
+        let search = restricted(&identity, search);
         let work = self.scanning(move |handle| {
+            let encode = |page: SearchPage| encode(redacted(&identity, page));
             if reads_bodies {
                 return handle.messages().search(&name, &search).map(encode);
             }
@@ -183,9 +205,11 @@ impl Messages<'_> {
         encode: impl FnOnce(SearchPage, Vec<QueueName>) -> T + Send + 'static,
     ) -> Result<T> {
         let browsable = self.queues_with(Right::Browse);
+        let identity = Arc::clone(&self.0.principal.identity);
+        let search = restricted(&identity, search);
         let work = self.scanning(move |handle| {
             let (page, queues) = handle.messages().search_all(&browsable, &search)?;
-            Ok(encode(page, queues))
+            Ok(encode(redacted(&identity, page), queues))
         });
         self.perform(SearchMessages, OnHost, work).await
     }
@@ -199,18 +223,33 @@ impl Messages<'_> {
             let preview = handle.messages().preview(&found.message);
             Ok((queue, found, preview))
         });
-        self.perform(FindMessage, OnHost, work).await
+        let (queue, mut found, preview) = self.perform(FindMessage, OnHost, work).await?;
+        redaction::message(self.identity(), &mut found.message);
+        Ok((queue, found, preview))
     }
 
     /// Returns a message's lineage, limited to the queues that the caller may browse.
     pub async fn lineage(self, id: MessageId) -> Result<Lineage> {
         let browsable = self.queues_with(Right::Browse);
         let work = self.scanning(move |handle| handle.messages().lineage(id, &browsable));
-        self.perform(ShowLineage, OnHost, work).await
+        let mut lineage = self.perform(ShowLineage, OnHost, work).await?;
+        for relative in &mut lineage.messages {
+            if let Some(detail) = &mut relative.detail {
+                redaction::handler_text(self.identity(), detail);
+            }
+        }
+        Ok(lineage)
     }
 
     /// Returns one message, leaving it on the queue.
     pub async fn show(self, queue: &QueueName, id: MessageId) -> Result<Browsed> {
+        let mut browsed = self.peek(queue, id).await?;
+        redaction::message(self.identity(), &mut browsed.message);
+        Ok(browsed)
+    }
+
+    /// Returns one message with its dead-letter record as it is stored.
+    async fn peek(self, queue: &QueueName, id: MessageId) -> Result<Browsed> {
         let name = queue.clone();
         let work = self.blocking(move |handle| handle.messages().peek(&name, id));
         self.perform(ShowMessage, OnQueue(queue), work).await
@@ -262,7 +301,7 @@ impl Messages<'_> {
         if remove {
             self.require(Right::Operate, queue)?;
         }
-        let original = self.show(queue, id).await?.message;
+        let original = self.peek(queue, id).await?.message;
         self.require(
             Right::Put,
             edit.to.as_ref().unwrap_or(resend_target(queue, &original)),
