@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
-use oncue_core::amqp::{Properties, Publication, USER_ID};
+use oncue_core::amqp::{EXCHANGE, Properties, Publication, ROUTING_KEY, USER_ID};
 use oncue_core::definition::{
     Layered, Patch as _, ProcessPatch, QueueAttributes, QueuePatch, Raw, TriggerType,
 };
@@ -272,15 +272,25 @@ pub(super) fn fuel_patch(fuel: u64) -> ProcessPatch {
     ProcessPatch::parse(&table).expect("fuel within its bounds")
 }
 
-/// Returns the AMQP properties of a test message that names its publisher. A put drops the plain
-/// property, so the message must look like one that was published over AMQP.
+/// Returns the publication of a test message that names its publisher, exchange or routing key. A
+/// put drops those plain properties, so the message must look like one that was published.
 fn publication(properties: &[(String, String)]) -> Option<Publication> {
-    let (_, user) = properties.iter().find(|(name, _)| name == USER_ID)?;
+    let named = |wanted: &str| {
+        let (_, value) = properties.iter().find(|(name, _)| name == wanted)?;
+        Some(value.as_str())
+    };
+    let key = named(ROUTING_KEY);
+    // A handler sees no routing key on a message from the default exchange.
+    let exchange = named(EXCHANGE).or(key.and(Some("amq.direct")));
+    let key = key.unwrap_or_default();
+    let Some(user) = named(USER_ID) else {
+        return Publication::routed(exchange?, key).ok();
+    };
     let basic = Properties {
         user_id: Some(user.as_bytes()).filter(|it| u8::try_from(it.len()).is_ok()),
         ..Properties::default()
     };
-    Publication::new("", "", &basic.encode()).ok()
+    Publication::new(exchange.unwrap_or_default(), key, &basic.encode()).ok()
 }
 
 /// Validates a test message's header fields and converts them to put options.

@@ -14,8 +14,12 @@ use super::value::{FieldValue, write_string};
 use crate::message::Header;
 use crate::names::QueueName;
 
-const EXCHANGE: &str = "amqp-exchange";
-const ROUTING_KEY: &str = "amqp-routing-key";
+/// The property that shows the exchange to which a message was published.
+pub const EXCHANGE: &str = "amqp-exchange";
+
+/// The property that shows the routing key with which a message was published.
+pub const ROUTING_KEY: &str = "amqp-routing-key";
+
 const CONTENT_ENCODING: &str = "amqp-content-encoding";
 const MESSAGE_ID: &str = "amqp-message-id";
 const TIMESTAMP: &str = "amqp-timestamp";
@@ -64,7 +68,7 @@ pub fn text_properties(header: &Header) -> Cow<'_, [(String, String)]> {
 fn merged(own: &[(String, String)], publication: &Publication) -> Vec<(String, String)> {
     let mut all = own.to_vec();
     if !publication.exchange().is_empty() {
-        // A handler may have copied these two from the message that it was handling.
+        // An older version may have stored copies of these two.
         all.retain(|(name, _)| name != EXCHANGE && name != ROUTING_KEY);
         all.push((EXCHANGE.to_owned(), publication.exchange().to_owned()));
         all.push((ROUTING_KEY.to_owned(), publication.routing_key().to_owned()));

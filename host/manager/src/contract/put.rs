@@ -2,7 +2,7 @@
 //!
 //! Puts of applications and of handlers both use this module. The caller checks permissions.
 
-use oncue_core::amqp::{Publication, USER_ID};
+use oncue_core::amqp::{EXCHANGE, Publication, ROUTING_KEY, USER_ID};
 use oncue_core::channel::envelope::TARGET;
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, QueueAttributes};
@@ -84,8 +84,9 @@ pub(crate) fn is_oversized(publication: &Publication) -> bool {
 pub const MAX_DELAY: u64 = 366 * 24 * 3_600_000;
 
 /// Validates a put request and converts it to a store operation. An invalid trace context is
-/// dropped, because tracing must never make a put fail. The property [`USER_ID`] is dropped too,
-/// because readers trust it, and a sender may merely have copied it from another message.
+/// dropped, because tracing must never make a put fail. The properties [`USER_ID`],
+/// [`EXCHANGE`] and [`ROUTING_KEY`] are dropped too, because readers trust them, and a sender may
+/// merely have copied them from another message.
 ///
 /// # Errors
 /// `invalid-message`, listing every invalid option.
@@ -98,7 +99,7 @@ pub fn build(
 ) -> Result<Put, ApiError> {
     let properties = &mut request.options.properties;
     if !properties.is_empty() {
-        properties.retain(|(name, _)| name != USER_ID);
+        properties.retain(|(name, _)| ![USER_ID, EXCHANGE, ROUTING_KEY].contains(&name.as_str()));
         super::trace_headers::clean(properties);
     }
     let mut faults = faults(&request.options);
@@ -298,13 +299,13 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_cannot_claim_an_amqp_user_id() {
+    fn a_sender_cannot_claim_an_amqp_user_id_or_route() {
         let pair = |name: &str| (name.to_owned(), "admin".to_owned());
         let request = PutRequest {
             queue: oncue_core::names::QueueName::replies(),
             body: bytes::Bytes::new(),
             options: PutOptions {
-                properties: vec![pair(USER_ID), pair("role")],
+                properties: [USER_ID, EXCHANGE, ROUTING_KEY, "role"].map(pair).to_vec(),
                 ..PutOptions::default()
             },
         };
