@@ -83,9 +83,11 @@ fn http_gives_no_way_around_the_guards_of_amqp() {
         sent.expect("a response")
     };
     let json = ("content-type", "application/json");
-    let chosen = "amq.rabbitmq.reply-to.chosen";
-    for queue in ["mine", "billing", chosen] {
+    for queue in ["mine", "billing"] {
         send("PUT", queue, json, "{}").expect(201);
+    }
+    for chosen in ["amq.rabbitmq.reply-to.chosen", "amq.gen-chosen"] {
+        send("PUT", chosen, json, "{}").expect(403);
     }
 
     let user_id = "oncue-property-amqp-user-id";
@@ -97,6 +99,7 @@ fn http_gives_no_way_around_the_guards_of_amqp() {
     let own = client.declare("", Kind::Exclusive).expect("a queue").name;
     send("POST", &format!("{own}/get"), json, "").expect(409);
     send("PUT", &own, json, r#"{"backout-queue": "billing"}"#).expect(403);
-    client.put(chosen, "forbidden");
+    send("DELETE", &own, json, "").expect(409);
+    client.put("billing", "forbidden");
     assert_refused(client.declare("mine", Kind::Passive));
 }

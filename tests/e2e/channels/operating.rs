@@ -51,7 +51,9 @@ fn stopped_retrying_and_idle_are_told_apart_everywhere() {
     );
     shows(&berlin, "/channels", "from-paris");
     paris.says("exchange bind amq.fanout orders@berlin", 0, "is added");
-    paris.says("channel delete berlin", 0, "is deleted\nwarning: bindings");
+    paris.says("channel delete berlin", 4, "[queue-in-use]");
+    paris.says("exchange unbind amq.fanout orders@berlin", 0, "");
+    paris.says("channel delete berlin", 0, "is deleted");
     paris.says("channel show berlin", 3, "[unknown-channel]");
 }
 

@@ -108,11 +108,41 @@ impl Definitions<'_> {
     pub async fn delete_queue(self, queue: &QueueName, force: bool) -> Result<u64> {
         let work = async {
             self.check_deletion(queue).await?;
+            self.check_not_exclusive(queue)?;
             self.handle().queues().delete(queue.clone(), force).await
         };
         let count = |count: &u64, entry: &mut Entry| entry.messages = Some(*count);
         self.perform_with(DeleteQueue, OnQueue(queue), work, count)
             .await
+    }
+
+    /// Refuses to delete a connection's exclusive queue, except for operators and administrators.
+    fn check_not_exclusive(self, queue: &QueueName) -> Result<()> {
+        let declaration = self.handle().declared().declaration(queue);
+        let is_exclusive = declaration.is_some_and(|it| it.exclusive);
+        if !is_exclusive || self.identity().role.gives(Right::Define) {
+            return Ok(());
+        }
+        let text = format!(
+            "queue \"{queue}\" is exclusive to an AMQP connection; close that connection, or ask \
+             an operator to delete the queue"
+        );
+        Err(ApiError::new(Code::QueueLocked, text))
+    }
+
+    /// Refuses to create a queue with a name like those that the host generates. Handlers may reply
+    /// to such a queue without a grant, which is safe only if its name is random.
+    async fn check_not_server_named(self, queues: &BTreeSet<QueueName>) -> Result<()> {
+        for queue in queues {
+            if queue.is_server_named() && self.handle().queues().get(queue.clone()).await.is_err() {
+                let text = format!(
+                    "queue \"{queue}\" has a prefix that is reserved for names that the host \
+                     generates; choose a name without \"amq.\""
+                );
+                return Err(ApiError::new(Code::ReservedName, text));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the caller has any right besides `define` that is needed to delete this queue.
@@ -186,13 +216,14 @@ impl Definitions<'_> {
         Ok(changes)
     }
 
-    /// Checks that creating the `new` queues would not exceed the caller's queue quota. Hold the
-    /// returned guard until they are created; it blocks other callers that have a quota.
+    /// Checks that the `new` queues may be created, and would not exceed the caller's queue quota.
+    /// Hold the returned guard until they are created; it blocks other callers that have a quota.
     /// Administrators and operators have no quota and get no guard.
     ///
     /// The store does not record who created a queue. A queue therefore counts against the quota of
     /// every token that has the right to define it.
     async fn reserve(&self, mut new: BTreeSet<QueueName>) -> Result<Option<MutexGuard<'_, ()>>> {
+        self.check_not_server_named(&new).await?;
         let (identity, limits) = (self.identity(), self.limits());
         if identity.role.gives(Right::Define) {
             return Ok(None);

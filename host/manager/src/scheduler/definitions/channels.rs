@@ -1,12 +1,14 @@
 //! Defines, alters and deletes channels, each in one write with its transmission queue.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use oncue_core::channel::StopCause;
 use oncue_core::code::Code;
 use oncue_core::definition::{
     Change, ChannelDefinition, ChannelPatch, Delivery, Fault, QueueDefinition, QueuePatch, Usage,
 };
+use oncue_core::exchange::Destination;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::RecordKind;
@@ -86,6 +88,7 @@ impl Manager {
             );
             return Err(ApiError::new(Code::QueueInUse, text));
         }
+        check_unbound(&self.shared, &name)?;
         let mut staged = match self.cx.catalog.queues.get(&queue) {
             Some(entry) if entry.gate.running() > 0 => {
                 let text = format!(
@@ -115,6 +118,26 @@ impl Manager {
             manager.cx.announce("channel", name.as_str(), now);
         }))
     }
+}
+
+/// Checks that no binding needs the channel. Without the channel, such a binding would fail every
+/// publish that matches it, also for the exchange's other queues.
+fn check_unbound(shared: &ManagerState, name: &ManagerName) -> Result<(), ApiError> {
+    let table = shared.exchanges.read();
+    for (source, exchange) in table.range(Bound::Unbounded) {
+        for (binding, _) in exchange.bindings() {
+            if let Destination::Queue(queue) = &binding.destination
+                && queue.manager().as_ref() == Some(name)
+            {
+                let text = format!(
+                    "the binding from exchange \"{source}\" to queue \"{queue}\" needs channel \
+                     \"{name}\"; remove the binding with \"oncue exchange unbind\" first"
+                );
+                return Err(ApiError::new(Code::QueueInUse, text));
+            }
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn channel_definition(
