@@ -15,7 +15,9 @@ mod tests;
 mod value;
 
 pub use cursor::Malformed;
-pub use mapping::{EXCHANGE, ROUTING_KEY, USER_ID, correlation_bytes, correlation_text, text_properties};
+pub use mapping::{
+    EXCHANGE, ROUTING_KEY, USER_ID, correlation_bytes, correlation_text, text_properties,
+};
 pub use properties::Properties;
 pub use publication::{BCC, CC, IDEMPOTENCY_KEY, MAX_ENCODED_PROPERTIES, Publication};
 pub use table::{RawValue, TableRef};
