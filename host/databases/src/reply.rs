@@ -123,7 +123,10 @@ fn is_about_replication(notice: &[u8]) -> bool {
 fn changes_format(status: &[u8]) -> bool {
     let encoding = status.strip_prefix(b"client_encoding\0");
     let style = status.strip_prefix(b"DateStyle\0");
-    encoding.is_some_and(|it| it != b"UTF8\0") || style.is_some_and(|it| !it.starts_with(b"ISO"))
+    let intervals = status.strip_prefix(b"IntervalStyle\0");
+    encoding.is_some_and(|it| it != b"UTF8\0")
+        || style.is_some_and(|it| !it.starts_with(b"ISO"))
+        || intervals.is_some_and(|it| it != b"postgres\0")
 }
 
 fn parameter_types(mut body: Bytes) -> Option<Vec<u32>> {

@@ -108,9 +108,18 @@ fn it_leaves_nothing_on_the_connection(scene: &Scene) {
             .unwrap_err();
         assert_eq!(scene.run(json!([state])), clean, "{end}");
     }
-    for sql in ["SET client_encoding = 'SJIS'", "SET DateStyle = 'German'"] {
-        assert_eq!(scene.try_step(json!(sql))["error"], "refused");
+    for sql in [
+        "SET client_encoding = 'SJIS'",
+        "SET DateStyle = 'German'",
+        "SET IntervalStyle = 'sql_standard'",
+        "SET extra_float_digits = 0",
+        "SELECT set_config('extra_float_digits', '-9', true), pi()",
+    ] {
+        assert_eq!(scene.try_step(json!(sql))["error"], "refused", "{sql}");
     }
+    let draw_then_seed = || scene.run(json!(["SELECT random()", "SELECT setseed(0.5)"]));
+    draw_then_seed();
+    assert_ne!(draw_then_seed()[0], draw_then_seed()[0]);
 }
 
 fn it_commits_as_durably_as_the_server_now_requires(scene: &Scene) {

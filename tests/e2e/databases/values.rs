@@ -11,10 +11,15 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
     scene.server.psql(
         "ALTER ROLE app SET DateStyle = 'German'; ALTER ROLE app SET TimeZone = 'Asia/Kolkata';
          ALTER ROLE app SET bytea_output = 'escape'; ALTER ROLE app SET extra_float_digits = -5;
+         ALTER ROLE app SET IntervalStyle = 'iso_8601';
          CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN blob AS bytea;
          CREATE DOMAIN label AS text;
          SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
     );
+    for setting in ["extra_float_digits", "DateStyle", "IntervalStyle", "ALL"] {
+        let reset = scene.try_step(json!(format!("RESET {setting}")));
+        assert_eq!(reset["error"], "refused", "{setting}");
+    }
     every_type_makes_the_round_trip(&scene);
     other_types_arrive_as_text(&scene);
     bytes_take_the_expected_type(&scene);

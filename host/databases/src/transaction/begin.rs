@@ -17,17 +17,20 @@ use crate::wire::Parameter;
 /// The settings that make the text format of values independent of the server's defaults. Like all
 /// settings, they apply to one transaction, as a connection pooler requires. Each costs the server
 /// less than half as much as a call of `set_config`.
-const FORMATS: [&str; 3] = [
+const FORMATS: [&str; 4] = [
     "SET LOCAL client_encoding = 'UTF8'",
     "SET LOCAL DateStyle = 'ISO'",
+    "SET LOCAL IntervalStyle = 'postgres'",
     "SET LOCAL extra_float_digits = 1",
 ];
 
 /// The query that reads the server session's identity and settings, and the inbox table's file node
-/// number. It runs after the claim, whose lock keeps the table from being replaced.
+/// number. It runs after the claim, whose lock keeps the table from being replaced. It also
+/// reseeds `random()`, because `DISCARD ALL` does not undo an earlier handler's `setseed`.
 const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filenode($1),
     current_setting('transaction_read_only'), current_setting('transaction_isolation'),
-    current_setting('synchronous_commit')";
+    current_setting('synchronous_commit'),
+    setseed(uuid_hash_extended(gen_random_uuid(), 0) / 2 ^ 63::float8)";
 
 /// The SQLSTATE for a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";

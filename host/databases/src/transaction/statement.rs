@@ -28,6 +28,11 @@ const CANCEL_DELAY: Duration = Duration::from_millis(500);
 /// A statement that always fails.
 const ABORT: &str = "SELECT 'oncue refused the result of the previous statement'::integer";
 
+/// The query that returns a row if the server rounds floating-point results. It is sent with each
+/// statement of a handler, because the server does not report changes of this setting.
+const ROUNDS_FLOATS: &str =
+    "SELECT WHERE pg_catalog.current_setting('extra_float_digits')::integer < 1";
+
 impl OpenTransaction {
     pub(super) async fn perform(&mut self, action: SqlAction) -> Result<Rows, Failure> {
         match action {
@@ -118,7 +123,13 @@ impl OpenTransaction {
         let earlier = connection.queued();
         let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
         connection.query(statement, &parameters, stop_after)?;
+        connection.query(ROUNDS_FLOATS, &[], 0)?;
         let mut reply = self.exchange(earlier).await?;
+        let rounding = reply.results.pop().ok_or(Fault::Unexpected)?;
+        if !rounding.rows.is_empty() {
+            self.abort_on_server().await?;
+            return Err(self.refuse_result(Violation::Format));
+        }
         Ok(reply.results.pop().ok_or(Fault::Unexpected)?)
     }
 
@@ -141,14 +152,9 @@ impl OpenTransaction {
         }
         if let Some(violation) = reply.violation {
             if reply.error.is_none() {
-                // The statement may have changed rows, which must not commit unnoticed.
-                connection.command(ABORT)?;
-                let mut ignored = Connection::host_reply();
-                connection.send(&mut ignored, HOST_TIMEOUT).await?;
+                self.abort_on_server().await?;
             }
-            let error = self.explain(violation);
-            self.aborted_by = Some(error.to_string());
-            return Err(error.into());
+            return Err(self.refuse_result(violation));
         }
         match reply.error.take() {
             Some(error) if reply.results.len() < earlier => {
@@ -158,6 +164,21 @@ impl OpenTransaction {
             Some(error) => Err(self.abort(error)),
             None => Ok(reply),
         }
+    }
+
+    /// Aborts the transaction after a statement whose result is refused. The statement may have
+    /// changed rows, which must not commit unnoticed.
+    async fn abort_on_server(&mut self) -> Result<(), Fault> {
+        let connection = self.lease.connection()?;
+        connection.command(ABORT)?;
+        let mut ignored = Connection::host_reply();
+        connection.send(&mut ignored, HOST_TIMEOUT).await
+    }
+
+    fn refuse_result(&mut self, violation: Violation) -> Failure {
+        let error = self.explain(violation);
+        self.aborted_by = Some(error.to_string());
+        error.into()
     }
 
     fn check_size(&self, text: &str, parameters: &[Value], limit: usize) -> Result<(), SqlError> {
@@ -192,8 +213,9 @@ impl OpenTransaction {
             Violation::Rows => too_large(format!("{} rows", attributes.max_rows), "max-rows"),
             Violation::Bytes => too_large(format_bytes(attributes.max_bytes), "max-bytes"),
             Violation::Format => SqlError::Refused(
-                "the statement was rolled back, because it changed client_encoding or DateStyle, \
-                 or returned text that is not UTF-8; handlers must not change those two settings"
+                "the statement was rolled back, because it changed client_encoding, DateStyle, \
+                 IntervalStyle or extra_float_digits, or returned text that is not UTF-8; handlers \
+                 must not change those settings"
                     .to_owned(),
             ),
         }
