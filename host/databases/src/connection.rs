@@ -30,6 +30,9 @@ const HOST_RESULT_BYTES: usize = 1 << 30;
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) version: String,
+    /// The time at which the server started, or `None` for a standby. It changes if a connection
+    /// pooler switches to another server.
+    pub(crate) started: Option<String>,
     /// The inbox table, which records the messages that were handled, or `None` until this
     /// connection has looked it up.
     pub(crate) inbox: Option<Inbox>,

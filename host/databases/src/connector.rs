@@ -13,7 +13,9 @@ use crate::values::parameter;
 
 const FACTS: &str = "SELECT current_setting('server_version'),
     current_setting('server_version_num')::integer / 10000,
-    current_setting('transaction_read_only')::boolean";
+    current_setting('transaction_read_only')::boolean,
+    CASE WHEN NOT pg_is_in_recovery()
+    THEN extract(epoch FROM pg_postmaster_start_time())::text END";
 
 /// The statement that terminates a server session if the session is still in the same transaction.
 /// It returns whether the session was computing or waiting for a lock. A commit that waits for a
@@ -90,6 +92,7 @@ impl Connector {
         }
         connection.facts = Facts {
             version,
+            started: text(facts, 3)?,
             inbox: None,
         };
         Ok((connection, *field(facts, 2)? == Scalar::Boolean(true)))

@@ -60,6 +60,8 @@ pub(crate) enum Fault {
         transaction was starting, so the transaction was not started"
     )]
     InboxReplaced,
+    #[error("the connection now leads to another server, so the transaction was not started")]
+    ServerReplaced,
     #[error(
         "the database server sent a response that the host did not expect; check that the URL \
         names a PostgreSQL server"
@@ -113,6 +115,7 @@ impl Fault {
             | Self::Unconfirmed
             | Self::PoolEmpty(_)
             | Self::InboxReplaced
+            | Self::ServerReplaced
             | Self::Unexpected
             | Self::Thread(_) => return DatabaseError::unavailable(text),
         };

@@ -283,13 +283,13 @@ pub(crate) fn read(
 }
 
 /// Queues the query for the positions in `keys` of the rows that are not complete. It returns no
-/// rows on a standby, which may lag, or if the table is not the one that `inbox` describes.
+/// rows on a standby, which may lag, or if the table's identity is not `expected`.
 pub(crate) fn missing(
     connection: &mut Connection,
-    inbox: &Inbox,
+    table: &str,
+    expected: &str,
     keys: &[InboxKey],
 ) -> Result<(), Fault> {
-    let table = &inbox.table;
     let statement = format!(
         "SELECT number - 1 FROM unnest($1::text[], $2::text[], $3::bigint[])
          WITH ORDINALITY key (queue, message, put_time, number)
@@ -299,7 +299,7 @@ pub(crate) fn missing(
     );
     let columns = Vec::from_iter(key_columns(keys).into_iter().map(Value::Array));
     let mut parameters = Vec::from_iter(columns.iter().map(encode));
-    parameters.push(parameter(&inbox.identity));
+    parameters.push(parameter(expected));
     connection.query(&statement, &parameters, 0)
 }
 

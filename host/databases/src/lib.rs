@@ -38,7 +38,7 @@ use std::sync::Arc;
 use oncue_core::definition::DatabaseAttributes;
 use oncue_core::names::DatabaseName;
 use oncue_manager::contract::database::{
-    Begin, Begun, DatabaseFuture, Databases, InboxKey, Lookup, PoolStatus,
+    Begin, Begun, DatabaseFuture, Databases, InboxKey, Lookup, PastCommit, PoolStatus,
 };
 use oncue_postgres::{ConnectError, Endpoint};
 use parking_lot::RwLock;
@@ -139,6 +139,15 @@ impl Databases for PostgresDatabases {
 
     fn pool(&self, name: &DatabaseName) -> PoolStatus {
         self.find(name).map(|it| it.status()).unwrap_or_default()
+    }
+
+    fn expect_commits(&self, name: &DatabaseName, commits: Vec<PastCommit>) {
+        let Ok(pool) = self.find(name) else {
+            return;
+        };
+        for commit in commits {
+            (pool.commits).record(&commit.inbox, &commit.key, commit.keep_for, commit.age);
+        }
     }
 
     fn lost_commits(&self, name: &DatabaseName) -> Option<String> {

@@ -1,8 +1,9 @@
 //! Detects that a database has lost commits, for example in a failover to an asynchronous standby.
 //!
 //! A server loses the end of its history, so the host remembers one inbox row of each of its latest
-//! commits, and each new connection checks that those rows still exist. The record is kept only in
-//! memory. This module reports a loss, but cannot repair it, because the messages are gone.
+//! commits, and each new connection checks that those rows still exist. After a restart, the
+//! manager supplies the rows from its store. This module reports a loss, but cannot repair it,
+//! because the messages are gone.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::connection::{Connection, HOST_TIMEOUT};
 use crate::fault::Fault;
-use crate::inbox::{self, Inbox};
+use crate::inbox;
 
 /// The number of commits that are remembered.
 const REMEMBERED: usize = 256;
@@ -33,8 +34,8 @@ struct Commit {
 
 #[derive(Default)]
 struct State {
-    /// The table that holds the rows of `commits`.
-    inbox: Option<Inbox>,
+    /// The identity of the table that holds the rows of `commits`.
+    inbox: String,
     /// The latest commits, oldest first.
     commits: VecDeque<Commit>,
     /// The description of the last loss, and when it was found.
@@ -46,11 +47,11 @@ struct State {
 pub(crate) struct RecentCommits(Mutex<State>);
 
 impl RecentCommits {
-    /// Remembers a commit by one of its inbox rows, which is kept for `keep_for`.
-    pub(crate) fn record(&self, inbox: &Inbox, key: &InboxKey, keep_for: Millis) {
+    /// Remembers a commit that is `age` old by one of its inbox rows, which is kept for `keep_for`.
+    pub(crate) fn record(&self, inbox: &str, key: &InboxKey, keep_for: Millis, age: Millis) {
         let mut state = self.0.lock();
-        if (state.inbox.as_ref()).is_none_or(|it| it.identity != inbox.identity) {
-            state.inbox = Some(inbox.clone());
+        if state.inbox != inbox {
+            inbox.clone_into(&mut state.inbox);
             state.commits.clear();
         }
         if state.commits.len() == REMEMBERED {
@@ -60,7 +61,7 @@ impl RecentCommits {
             key: key.clone(),
             time: Instant::now(),
             // The margin allows for a server whose clock runs ahead.
-            lifetime: Duration::from_millis(keep_for / 2),
+            lifetime: Duration::from_millis((keep_for / 2).saturating_sub(age)),
         });
     }
 
@@ -80,9 +81,12 @@ impl RecentCommits {
         let Some((inbox, keys)) = self.expected() else {
             return Ok(());
         };
-        inbox::missing(connection, &inbox, &keys)?;
+        let (_, Some((table, _))) = inbox::find(connection).await? else {
+            return Ok(());
+        };
+        inbox::missing(connection, &table, &inbox, &keys)?;
         let results = match connection.run(HOST_TIMEOUT).await {
-            // The URL may now lead to a database without this table.
+            // The URL may now lead to a table that the user cannot read.
             Err(Fault::Server(_)) => return Ok(()),
             results => results?,
         };
@@ -96,12 +100,11 @@ impl RecentCommits {
     }
 
     /// Returns the rows that must exist, or `None` if there are none.
-    fn expected(&self) -> Option<(Inbox, Vec<InboxKey>)> {
+    fn expected(&self) -> Option<(String, Vec<InboxKey>)> {
         let mut state = self.0.lock();
         state.commits.retain(|it| it.time.elapsed() < it.lifetime);
         let keys = Vec::from_iter(state.commits.iter().map(|it| it.key.clone()));
-        let inbox = state.inbox.clone()?;
-        (!keys.is_empty()).then_some((inbox, keys))
+        (!keys.is_empty()).then(|| (state.inbox.clone(), keys))
     }
 
     /// Logs and forgets the lost commits that another connection has not reported already.

@@ -70,6 +70,43 @@ fn failures_of_the_database_cost_no_attempt() {
     });
 }
 
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn lost_commits_are_reported_behind_a_pooler_and_after_a_restart() {
+    let mut scene = Scene::start("", &[]);
+    // This function hides PostgreSQL's own, so that the server can appear to change under an open
+    // connection, as it does behind a pooler.
+    let start_server_in = |year: u32| {
+        scene.server.psql(&format!(
+            "CREATE OR REPLACE FUNCTION public.pg_postmaster_start_time() RETURNS timestamptz
+             LANGUAGE sql AS $$SELECT '{year}-01-01'::timestamptz$$"
+        ))
+    };
+    start_server_in(2001);
+    scene.server.psql(
+        "ALTER ROLE app SET search_path = public, pg_catalog;
+         SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
+    );
+    let lose_commits = "UPDATE oncue_inbox SET value = NULL WHERE queue <> ''";
+    scene.run(json!(["SELECT 1"]));
+    scene.server.psql(lose_commits);
+    start_server_in(2002);
+    scene.run(json!(["SELECT 1"]));
+    until("the first loss to be reported", || {
+        scene.host.log().contains("has lost at least 1 of")
+    });
+
+    scene.host.signal("KILL");
+    until("the host to end", || !scene.host.is_running());
+    scene.server.psql(lose_commits);
+    let secret = [("ONCUE_SECRET_APP", PASSWORD)];
+    scene.host = scene.home.start_with(&[], &secret);
+    succeed(&scene.host, &["database", "ping", "main"]);
+    until("both losses to be reported", || {
+        scene.host.log().contains("has lost at least 2 of")
+    });
+}
+
 fn a_commit_with_an_unknown_outcome_is_looked_up(scene: &Scene) {
     scene.server.psql(
         "SET ROLE app; CREATE SEQUENCE commits; CREATE TABLE late (id integer);

@@ -29,7 +29,7 @@ const FORMATS: [&str; 4] = [
 /// reseeds `random()`, because `DISCARD ALL` does not undo an earlier handler's `setseed`.
 const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filenode($1),
     current_setting('transaction_read_only'), current_setting('transaction_isolation'),
-    current_setting('synchronous_commit'),
+    current_setting('synchronous_commit'), extract(epoch FROM pg_postmaster_start_time())::text,
     setseed(uuid_hash_extended(gen_random_uuid(), 0) / 2 ^ 63::float8)";
 
 /// The SQLSTATE for a table that does not exist.
@@ -43,7 +43,8 @@ pub(crate) async fn begin(pool: &Arc<Pool>, begin: &Begin) -> Result<Begun, Faul
     };
     // A pooled connection may have broken, lost its primary, or remember a table that is gone.
     let is_stale = match &fault {
-        Fault::Lost(_) | Fault::Timeout(_) | Fault::ReadOnly | Fault::InboxReplaced => true,
+        Fault::Lost(_) | Fault::Timeout(_) | Fault::ReadOnly => true,
+        Fault::InboxReplaced | Fault::ServerReplaced => true,
         Fault::Server(error) => error.sqlstate == UNDEFINED_TABLE,
         _ => false,
     };
@@ -117,6 +118,11 @@ impl OpenTransaction {
         };
         if *field(session, 2)? != inbox.file {
             return Err(Fault::InboxReplaced);
+        }
+        // A pooler keeps connections open through a failover, but only a new connection checks for
+        // lost commits.
+        if self.lease.is_reused && text(session, 6)? != self.lease.connection()?.facts.started {
+            return Err(Fault::ServerReplaced);
         }
         let claimed = results.get(claim_step);
         let completed = match keys {

@@ -69,7 +69,7 @@ impl OpenTransaction {
                 && let Some(inbox) = &connection.facts.inbox
                 && let Some((key, _)) = completion.rows.first()
             {
-                commits.record(inbox, key, completion.keep_for);
+                commits.record(&inbox.identity, key, completion.keep_for, 0);
             }
             if sent.is_ok() && reply.error.is_none() {
                 self.lease.backend = None;

@@ -114,6 +114,18 @@ pub struct Completion {
     pub keep_for: Millis,
 }
 
+/// A committed transaction, identified by one of its inbox rows.
+#[derive(Clone, Debug)]
+pub struct PastCommit {
+    /// The identity of the inbox table, as in [`Begun::inbox`].
+    pub inbox: String,
+    pub key: InboxKey,
+    /// How long the row is kept after the commit, in milliseconds.
+    pub keep_for: Millis,
+    /// The time since the commit, in milliseconds. It may be overestimated.
+    pub age: Millis,
+}
+
 /// The result of [`Databases::look_up`].
 #[derive(Clone, Debug)]
 pub struct Lookup {
@@ -185,6 +197,10 @@ pub trait Databases: Send + Sync + 'static {
 
     /// Returns the current numbers of a database's connections.
     fn pool(&self, name: &DatabaseName) -> PoolStatus;
+
+    /// Adds commits from before the database was defined on this manager to those that
+    /// [`Self::lost_commits`] covers. They are given oldest first. This must not block.
+    fn expect_commits(&self, _name: &DatabaseName, _commits: Vec<PastCommit>) {}
 
     /// Returns the description for an alarm if the database has recently been found to have lost
     /// transactions that it had committed.

@@ -6,6 +6,7 @@
 pub(crate) mod effects;
 pub(crate) mod identity;
 pub mod intent;
+pub(crate) mod last_commits;
 pub(crate) mod unsettled;
 
 use std::collections::BTreeMap;

@@ -21,7 +21,7 @@ use crate::contract::database::DatabaseError;
 use crate::observe::metrics::By;
 use crate::queues::databases::effects::{Cipher, Effects};
 use crate::queues::databases::intent::{Doubt, NAMESPACE, deletion, record_name};
-use crate::queues::databases::unsettled;
+use crate::queues::databases::{last_commits, unsettled};
 use crate::queues::{ManagerState, Settler};
 
 /// The result of one attempt to settle some messages.
@@ -181,6 +181,9 @@ fn settlement(
         _ if !is_open => None,
         Verdict::Committed(effects) => {
             let is_own = (doubt.records).contains(&record_name(&effects.token, key.message));
+            if is_own {
+                unit.writes.push(last_commits::record(&doubt.intent));
+            }
             // If the message is gone and another task committed the row, that task's puts are done.
             is_recovered = is_own || message.is_some();
             if is_recovered && !canary("recovery-drops-puts") {

@@ -14,6 +14,7 @@ use crate::contract::database_command::{DatabaseCommand, DatabaseView, MAX_DATAB
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::queues::databases::identity::record_retention;
+use crate::queues::databases::last_commits;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::databases::{relays, store_secret};
@@ -176,6 +177,9 @@ fn install(cx: &mut Context, name: &DatabaseName, definition: Option<DatabaseDef
     }
     if let Some(pools) = &cx.shared.databases.pools {
         pools.define(name, after);
+        if before.is_none() {
+            pools.expect_commits(name, last_commits::read(&cx.shared, name));
+        }
     }
     // Tasks end after their unit of work, and their successors start under the new definition.
     let users: BTreeSet<_> = users(&cx.catalog, name).map(|(it, _)| it.clone()).collect();

@@ -20,6 +20,7 @@ use crate::contract::database::{Completion, DatabaseError, InboxKey};
 use crate::contract::port::PortError;
 use crate::queues::databases::effects::{Cipher, Effects, StoredPut};
 use crate::queues::databases::intent::{Doubt, deletion};
+use crate::queues::databases::last_commits;
 use crate::tasks::live::session::LiveSession;
 use crate::tasks::live::submitted::leave_in_doubt;
 use crate::tasks::open_unit::OpenUnit;
@@ -105,18 +106,19 @@ impl LiveSession {
             }
         };
         let is_certain = !doubts.is_empty();
-        let mut deletions = state.intents.retire(&self.prefetched_keys());
+        let mut writes = state.intents.retire(&self.prefetched_keys());
         let records = doubts
             .iter()
             .flat_map(|doubt| doubt.records.iter().cloned());
-        deletions.extend(records.map(deletion));
+        writes.extend(records.map(deletion));
+        writes.extend(doubts.first().map(|it| last_commits::record(&it.intent)));
         drop(state);
         if is_certain {
             (self.unit.lock().puts.iter_mut()).for_each(|put| put.max_depth = None);
             // No await may come between the database's commit and this call.
-            self.pipeline.submit_certain(self, deletions, doubts);
+            self.pipeline.submit_certain(self, writes, doubts);
         } else {
-            self.pipeline.submit_deleting(self, deletions).await;
+            self.pipeline.submit_deleting(self, writes).await;
         }
         Ok(is_certain)
     }
