@@ -109,6 +109,12 @@ impl Parameters {
         }
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        if percent_decode_str(user).any(|byte| byte == b':') {
+            return Err(invalid(
+                "has %3A in its user name, so a password may have become part of the name; give \
+                 the password separately. If the name really has a colon, write ?user=NAME",
+            ));
+        }
         self.set_part("user", user);
         self.set_part("password", password);
         let hosts: io::Result<Vec<_>> = hosts.split(',').map(host_and_port).collect();
@@ -121,6 +127,12 @@ impl Parameters {
                 .split_once('=')
                 .ok_or_else(|| invalid(format!("has a parameter without =; {FORM}")))?;
             let key = percent_decode_str(key).decode_utf8_lossy();
+            // The value would swallow the parameter after the `#`, which may be `sslmode`.
+            if value.contains('#') && key != "password" {
+                return Err(invalid(
+                    "has a # in a parameter; separate parameters with &, and write # as %23",
+                ));
+            }
             self.set(&key, percent_decode_str(value).collect());
         }
         Ok(())

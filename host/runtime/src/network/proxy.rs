@@ -50,8 +50,8 @@ impl Proxies {
             }
             Some(url) => builder = builder.all(checked("handler-proxy", url.to_owned())?),
         }
-        // The matcher knows `.example.com`, but not the equally common `*.example.com`.
-        Ok(Self(Some(builder.no(direct.replace("*.", ".")).build())))
+        let direct = Vec::from_iter(direct.split(',').map(bypass_rule));
+        Ok(Self(Some(builder.no(direct.join(",")).build())))
     }
 
     /// Returns the proxy for a request. A request to a loopback address never uses a proxy. The
@@ -59,10 +59,28 @@ impl Proxies {
     /// to reach.
     pub(crate) fn for_request(&self, uri: &Uri) -> Option<Intercept> {
         let matcher = self.0.as_ref()?;
-        let host = uri.host()?.trim_matches(['[', ']']);
+        let name = uri.host()?;
+        // A trailing dot does not change which server a name means, but the matcher compares it.
+        if let Some(relative) = name.strip_suffix('.') {
+            let relative = relative.trim_end_matches('.');
+            if let Ok(uri) = format!("{}://{relative}/", uri.scheme_str()?).parse::<Uri>() {
+                return self.for_request(&uri);
+            }
+        }
+        let host = name.trim_matches(['[', ']']);
         let is_local = host.eq_ignore_ascii_case("localhost")
             || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         matcher.intercept(uri).filter(|_| !is_local)
+    }
+}
+
+/// Translates an entry of the list of hosts that bypass the proxy into the matcher's syntax.
+fn bypass_rule(entry: &str) -> String {
+    match entry.trim() {
+        // The matcher applies `*` only to names.
+        "*" => "*,0.0.0.0/0,::/0".to_owned(),
+        // The matcher knows `.example.com`, but not the equally common `*.example.com`.
+        entry => entry.trim_end_matches('.').replace("*.", "."),
     }
 }
 
@@ -122,6 +140,23 @@ mod tests {
         assert_eq!(named("http://a.test/").expect("a proxy"), "proxy.test");
         for url in ["http://a.corp.test/", "http://localhost/", "https://[::1]/"] {
             assert_eq!(named(url), None, "{url}");
+        }
+    }
+
+    #[test]
+    fn a_wildcard_covers_addresses_and_trailing_dots_are_ignored() {
+        for (list, url, is_direct) in [
+            ("a.test, *", "http://192.0.2.1/", true),
+            ("*", "https://[2001:db8::1]/", true),
+            ("*", "http://b.test/", true),
+            ("a.test.", "http://a.test/", true),
+            ("*.a.test", "https://b.a.test.:8443/x", true),
+            ("a.test.", "http://b.test./", false),
+            (".", "http://b.test./", false),
+        ] {
+            let proxies = Proxies::new(Some("http://proxy.test"), list, variable).expect(list);
+            let proxy = proxies.for_request(&Uri::from_static(url));
+            assert_eq!(proxy.is_none(), is_direct, "{list}: {url}");
         }
     }
 
