@@ -50,6 +50,18 @@ fn put(address: &str) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
+/// Returns the response to a status request on a new connection. The client's pool is not used,
+/// because a host at its limit closes the idle connections in it.
+fn status(address: &str) -> String {
+    let request = b"GET /v1/status HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+    let mut stream = TcpStream::connect(address).expect("a connection");
+    stream.write_all(request).expect("the request is sent");
+    stream.set_read_timeout(Some(BOUND)).expect("a timeout");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("a response");
+    response
+}
+
 #[test]
 fn memory_is_bounded_under_many_puts_at_once() {
     let home = Dirs::new();
@@ -88,9 +100,8 @@ fn memory_is_bounded_under_many_puts_at_once() {
         }
         until("every answer", || {
             most = most.max(host.resident());
-            // The host closes idle connections to admit new ones, so none is kept for reuse.
-            let status = host.request("GET", "/v1/status", &[("connection", "close")], &[]);
-            status.expect("the host answers").expect(200);
+            let response = status(&address);
+            assert!(response.starts_with("HTTP/1.1 200 "), "{response:?}");
             done.load(Ordering::SeqCst) == CONNECTIONS
         });
     });
