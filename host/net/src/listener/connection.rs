@@ -25,10 +25,28 @@ pub struct Connection {
     rejected_preface: &'static [u8],
     /// The number of bytes of `rejected_preface` matched so far, or `None` after a mismatch.
     preface_matched: Option<usize>,
+    input: Input,
     idle_time: Duration,
     idle: Pin<Box<Sleep>>,
     asked_to_close: Pin<Box<OwnedNotified>>,
     slot: ConnectionSlot,
+}
+
+/// What has been read from a connection since it became idle.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Input {
+    Nothing,
+    /// Bytes were read, and the protocol may be about to start a request.
+    Read,
+    /// Closing was postponed once to let the protocol start a request.
+    Overdue,
+}
+
+/// The operation that is waiting for the socket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Waiting {
+    Read,
+    Other,
 }
 
 impl Connection {
@@ -47,6 +65,7 @@ impl Connection {
             refusal: protocol.refusal_when_full.clone(),
             rejected_preface: protocol.rejected_preface,
             preface_matched: Some(0),
+            input: Input::Nothing,
             idle_time: limits.idle_time,
             idle: Box::pin(tokio::time::sleep(first)),
             asked_to_close: Box::pin(slot.activity.asked_to_close()),
@@ -70,7 +89,7 @@ impl Connection {
             }
             Poll::Ready(Ok(false)) => {}
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-            Poll::Pending => return self.poll_timeout(context).map(Err),
+            Poll::Pending => return self.poll_timeout(Waiting::Other, context).map(Err),
         }
         Poll::Ready(Ok(()))
     }
@@ -93,15 +112,17 @@ impl Connection {
     fn restart_idle_timer(&mut self) {
         let now = Instant::now();
         self.slot.activity.sent(now);
+        self.input = Input::Nothing;
         self.idle.as_mut().reset(now + self.idle_time);
     }
 
     /// Resolves to an error when the connection has timed out or must close. Called when I/O is
     /// pending.
-    fn poll_timeout(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+    fn poll_timeout(&mut self, waiting: Waiting, context: &mut Context<'_>) -> Poll<io::Error> {
         while self.asked_to_close.as_mut().poll(context).is_ready() {
-            let activity = &self.slot.activity;
-            if activity.must_close() {
+            if self.slot.activity.must_close() {
+                ready!(self.poll_no_request(waiting, context));
+                let activity = &self.slot.activity;
                 if activity.awaits_first_response() {
                     let (stream, has_begun) = (self.stream.take(), self.preface_matched != Some(0));
                     let refusal = self.refusal.clone();
@@ -115,9 +136,29 @@ impl Connection {
         loop {
             ready!(self.idle.as_mut().poll(context));
             if !self.slot.activity.is_working() {
+                ready!(self.poll_no_request(waiting, context));
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
             self.restart_idle_timer();
+        }
+    }
+
+    /// Postpones closing if a request may have arrived that has not started yet. On a busy host,
+    /// Tokio reports a socket as readable long after the bytes arrived, and hyper reads again after
+    /// a request's head before it starts the request. The delay is one poll of the task, so a
+    /// client gains nothing by sending slowly.
+    fn poll_no_request(&mut self, waiting: Waiting, context: &mut Context<'_>) -> Poll<()> {
+        match self.input {
+            // The pending read has registered the waker.
+            Input::Nothing if waiting == Waiting::Read && self.stream.has_unread_input() => {
+                Poll::Pending
+            }
+            Input::Read => {
+                self.input = Input::Overdue;
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }
+            Input::Nothing | Input::Overdue => Poll::Ready(()),
         }
     }
 
@@ -127,7 +168,7 @@ impl Connection {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         match polled {
-            Poll::Pending => self.poll_timeout(context).map(Err),
+            Poll::Pending => self.poll_timeout(Waiting::Other, context).map(Err),
             done => done,
         }
     }
@@ -146,10 +187,16 @@ impl AsyncRead for Connection {
             ready!(self.poll_handshake(context))?;
             self.stream.open().poll_read(context, buffer)
         };
-        if self.preface_matched.is_some() && polled.is_ready() {
+        if polled.is_pending() {
+            return self.poll_timeout(Waiting::Read, context).map(Err);
+        }
+        if self.input == Input::Nothing {
+            self.input = Input::Read;
+        }
+        if self.preface_matched.is_some() {
             self.check_protocol(&buffer.filled()[before..])?;
         }
-        self.or_timeout(polled, context)
+        polled
     }
 }
 
@@ -199,5 +246,69 @@ impl AsyncWrite for Connection {
             self.slot.activity.closing().linger(stream);
         }
         self.or_timeout(polled, context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::task::Waker;
+
+    use tokio::io::AsyncReadExt as _;
+
+    use super::super::Listener;
+    use super::*;
+
+    /// Returns a connection that has been asked to make room, and whose client has then sent bytes.
+    async fn evicted_as_bytes_arrive() -> (Connection, std::net::TcpStream) {
+        let limits = Limits {
+            max_connections: 1,
+            max_connections_per_address: None,
+            max_closing: 0,
+            idle_time: Duration::from_hours(1),
+            crowded_idle_time: Duration::ZERO,
+            handshake_time: Duration::from_hours(1),
+        };
+        let protocol = Protocol {
+            alpn: b"",
+            rejected_preface: b"",
+            refusal_when_full: Bytes::new(),
+            refusal_per_address: Bytes::new(),
+        };
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let mut listener = Listener::new(socket, limits, protocol, None).expect("a listener");
+        let address = listener.local_addr().expect("an address");
+        let mut client = std::net::TcpStream::connect(address).expect("a connection");
+        let (mut connection, _) = listener.accept().await;
+        listener.connections.make_room();
+        client.write_all(b"x").expect("sent");
+        while !connection.stream.has_unread_input() {
+            std::thread::yield_now();
+        }
+        assert_eq!(connection.read_u8().await.expect("not evicted"), b'x');
+        (connection, client)
+    }
+
+    fn read_once(connection: &mut Connection) -> Poll<io::Result<()>> {
+        let context = &mut Context::from_waker(Waker::noop());
+        Pin::new(connection).poll_read(context, &mut ReadBuf::new(&mut [0]))
+    }
+
+    #[tokio::test]
+    async fn a_request_that_has_arrived_cancels_an_eviction() {
+        let (mut connection, _client) = evicted_as_bytes_arrive().await;
+        assert!(read_once(&mut connection).is_pending());
+        let activity = Arc::clone(connection.activity());
+        let _request = activity.work();
+        assert!(read_once(&mut connection).is_pending());
+    }
+
+    #[tokio::test]
+    async fn an_incomplete_request_postpones_an_eviction_only_once() {
+        let (mut connection, mut client) = evicted_as_bytes_arrive().await;
+        assert!(read_once(&mut connection).is_pending());
+        client.write_all(b"y").expect("sent");
+        let _ = read_once(&mut connection);
+        assert!(matches!(read_once(&mut connection), Poll::Ready(Err(_))));
     }
 }

@@ -134,7 +134,7 @@ impl Connections {
 
     /// Asks the connection that has been idle longest to close. Connections that are still sending
     /// a response are chosen last.
-    fn make_room(&self) {
+    pub(super) fn make_room(&self) {
         if self.warnings.is_due() {
             tracing::warn!(
                 "all {limit} connections are in use, so idle ones are closed to admit new ones; \

@@ -50,6 +50,16 @@ impl Stream {
         Poll::Ready(Ok(true))
     }
 
+    /// Returns whether the kernel holds input for an open stream that has not been read.
+    pub(crate) fn has_unread_input(&self) -> bool {
+        let socket = match self {
+            Self::Plain(socket) => socket,
+            Self::Secure(stream) => stream.get_ref().0,
+            Self::Handshake(_) | Self::Closed => return false,
+        };
+        rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0)
+    }
+
     /// Returns the stream for reading and writing. Panics if the handshake is pending or it is
     /// closed.
     #[inline]
