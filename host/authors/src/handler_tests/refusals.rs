@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
 use oncue_core::definition::nearest;
+use oncue_manager::contract::task_record::SOCKET_IN_TEST;
 use oncue_runtime::plugin::SinglePlugin;
 
 use super::case::{Case, EXPECTED};
@@ -57,7 +58,7 @@ fn hint(plugin: &SinglePlugin, what: &str) -> String {
         "connect" | "resolve" | "start" => {
             return "add the server's host and port to grants.sockets in the manifest".to_owned();
         }
-        "open" if target.ends_with("in a test") => {
+        "open" if what == SOCKET_IN_TEST => {
             return "oncue test never opens a socket, even a granted one; try the handler against \
                     a server with oncue run"
                 .to_owned();

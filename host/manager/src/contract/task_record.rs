@@ -4,6 +4,9 @@ pub use oncue_api_types::{MessageOutcome, PutCount, TaskRecord};
 
 use super::task::TaskId;
 
+/// The refusal that a task's record lists if its handler opens a socket in a handler test.
+pub const SOCKET_IN_TEST: &str = "open a socket in a test";
+
 /// A snapshot of the running tasks.
 #[derive(Debug)]
 pub struct RunningTasks {

@@ -8,6 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 
+use oncue_manager::contract::task_record::SOCKET_IN_TEST;
 use oncue_manager::tasks::TaskSession;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource, ResourceTable};
@@ -196,7 +197,7 @@ fn is_online(guest: &Guest) -> bool {
              replay cannot open them",
         );
     } else if network.forbids_sockets {
-        session.refused("open a socket in a test");
+        session.refused(SOCKET_IN_TEST);
     }
     !session.is_replay() && !network.forbids_sockets
 }
