@@ -1,6 +1,7 @@
 //! The `oncue` program: runs the command line and returns its exit code.
 
 mod allocator;
+mod closed_stdout;
 
 fn main() -> std::process::ExitCode {
     allocator::keep_memory();

@@ -315,3 +315,25 @@ fn an_export_and_an_import_keep_a_group_in_order() {
         assert_eq!(done(&host, &["get", "q"]).trim_end(), step);
     }
 }
+
+#[test]
+fn a_closed_stdout_is_refused_and_a_discarded_one_is_not() {
+    let (_home, host) = with_queues();
+    done(&host, &["put", "q", "a", "--count", "2"]);
+    let shell = |line: &str| {
+        let output = Command::new("sh")
+            .args(["-c", &format!("\"$0\" {line}"), env!("CARGO_BIN_EXE_oncue")])
+            .env("ONCUE_URL", &host.url)
+            .output()
+            .expect("a shell");
+        let talk = String::from_utf8_lossy(&output.stderr);
+        (output.status.success(), talk.contains("stdout is closed"))
+    };
+    for line in ["get q >&-", "get q <&- >&-", "backup - >&-", "dlq export >&-"] {
+        assert_eq!(shell(line), (false, true), "{line}");
+    }
+    // The second form is how Python and daemon(3) open the device.
+    for line in ["get q >/dev/null", "get q 1<>/dev/null"] {
+        assert_eq!(shell(line), (true, false), "{line}");
+    }
+}

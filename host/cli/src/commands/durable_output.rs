@@ -4,11 +4,21 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 
-use oncue_terminal::exit::Failure;
+use oncue_terminal::exit::{Exit, Failure};
 use rustix::fs::{OFlags, fcntl_getfl};
 use rustix::io::Errno;
 
 use super::Context;
+
+/// Fails if stdout is closed or read-only. Call this before doing anything whose result would be
+/// lost with the output.
+pub(super) fn require_open() -> Result<(), Failure> {
+    check_writable(io::stdout().as_fd()).map_err(|_| {
+        let message = "the output cannot be written, because stdout is closed or read-only, so \
+            nothing was done; to discard the output, redirect it to /dev/null";
+        Failure::new(Exit::Failed, message)
+    })
+}
 
 /// Flushes stdout, and syncs it if it is a regular file.
 pub(super) fn sync(context: &Context) -> Result<(), Failure> {
@@ -17,14 +27,18 @@ pub(super) fn sync(context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns whether the output was synced. Pipes and terminals cannot be.
-///
-/// Fails if the output is not open for writing, because `io::Stdout` reports a write that fails
-/// with `EBADF` as successful.
-fn sync_if_regular(output: BorrowedFd<'_>) -> io::Result<bool> {
+/// Fails if the output is not open for writing. This needs its own check, because `io::Stdout`
+/// reports a write that fails with `EBADF` as successful.
+fn check_writable(output: BorrowedFd<'_>) -> io::Result<()> {
     if !fcntl_getfl(output)?.intersects(OFlags::WRONLY | OFlags::RDWR) {
         return Err(Errno::BADF.into());
     }
+    Ok(())
+}
+
+/// Returns whether the output was synced. Pipes and terminals cannot be.
+fn sync_if_regular(output: BorrowedFd<'_>) -> io::Result<bool> {
+    check_writable(output)?;
     let file = File::from(output.try_clone_to_owned()?);
     let is_regular = file.metadata()?.is_file();
     if is_regular {

@@ -27,6 +27,7 @@ const LEAST_TRY: u64 = 1_000;
 
 /// Gets messages, prints them, and acknowledges them unless `--keep` is given.
 pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
+    durable_output::require_open()?;
     let Some(answer) = wait_for(context, args)? else {
         return Err(nothing(args));
     };

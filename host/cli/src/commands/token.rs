@@ -14,8 +14,8 @@ use oncue_terminal::render::table::{Cell, Table};
 use oncue_terminal::render::time::format_timestamp;
 use serde_json::{Value, json};
 
-use super::Context;
 use super::data_dir::{Effect, refuse_other_host};
+use super::{Context, durable_output};
 use crate::args::Cli;
 use crate::args::token::{CreateArgs, DataArgs, TokenCommand};
 
@@ -61,6 +61,7 @@ fn failed(error: &TokensError) -> Failure {
 }
 
 fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failure> {
+    durable_output::require_open()?;
     let data = path.parent().unwrap_or(Path::new("."));
     make_data(data).map_err(|error| {
         let message = format!(

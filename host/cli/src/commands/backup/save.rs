@@ -48,6 +48,7 @@ fn to_stdout(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
             "a backup cannot be written to a terminal; give a file name, or pipe the output";
         return Err(Failure::new(Exit::Usage, message));
     }
+    durable_output::require_open()?;
     let mut source = begin(context, args)?;
     let whole = Transfer::new(&mut source, 0, io::stdout(), Path::new("stdout"))
         .run(io::empty(), &context.screen);

@@ -19,6 +19,7 @@ use crate::commands::{Context, done, durable_output, message, messages};
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let exported = match &args.out {
         None => {
+            durable_output::require_open()?;
             let exported = write_all(context, args, |line| context.screen.line(line))?;
             durable_output::sync(context)?;
             exported
