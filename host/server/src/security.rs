@@ -1,4 +1,5 @@
-//! The server's security settings, and the task that reloads tokens and certificates.
+//! The server's security settings, and the task that reloads tokens and certificates and syncs the
+//! audit log.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,6 +13,9 @@ use tokio::sync::Notify;
 
 /// The interval at which the token and certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The interval at which audit entries that no request has waited for are synced.
+const AUDIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The server's settings for authentication, TLS and the audit log.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +59,37 @@ impl Security {
     }
 
     pub(crate) async fn watch_files(self, service: Option<Service>) {
+        let service = service.as_ref();
+        // The loops are separate so that a slow sync cannot delay the revocation of a token.
+        tokio::join!(self.watch_credentials(service), self.maintain_audit(service));
+    }
+
+    async fn maintain_audit(&self, service: Option<&Service>) {
+        let Some(audit) = &self.audit else {
+            return;
+        };
+        // The first result is always reported, because the alarm may be left from an earlier run.
+        let mut reported = None;
+        let mut ticks = tokio::time::interval(AUDIT_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let mut fault = None;
+            if audit.needs_maintenance() {
+                let audit = audit.clone();
+                let maintained = tokio::task::spawn_blocking(move || audit.maintain()).await;
+                fault = maintained.unwrap_or_else(|error| Some(error.to_string()));
+            }
+            if let Some(service) = service
+                && reported.as_ref() != Some(&fault)
+                && service.report_audit(fault.clone()).await
+            {
+                reported = Some(fault);
+            }
+        }
+    }
+
+    async fn watch_credentials(&self, service: Option<&Service>) {
         let mut reported = None;
         let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -69,7 +104,7 @@ impl Security {
                 tracing::error!("reloading tokens and certificates panicked");
             }
             let fault = self.access.fault();
-            if let Some(service) = &service
+            if let Some(service) = service
                 && fault != reported
                 && service.report_tokens(fault.clone()).await
             {

@@ -187,6 +187,12 @@ impl Service {
         self.0.handle.alarms().report_tokens(fault).await.is_ok()
     }
 
+    /// Raises the alarm that the audit log is failing, or clears the alarm if `fault` is `None`.
+    /// Returns whether the queue manager received the report.
+    pub async fn report_audit(&self, fault: Option<String>) -> bool {
+        self.0.handle.alarms().report_audit(fault).await.is_ok()
+    }
+
     /// Records changes made through the plugins directory in the audit log, until the manager ends.
     pub async fn audit_plugin_files(&self) {
         let Some(audit) = &self.0.config.audit else {

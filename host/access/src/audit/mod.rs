@@ -5,8 +5,10 @@
 //! The log contains names, but never message bodies, tokens or secrets. Puts and gets are not
 //! logged, because each message records who put it. An entry is written before the response.
 //! The response to a change also waits for [`Audit::sync`], so its entry survives a power failure.
+//! Other entries are synced by the next call to [`Audit::maintain`].
 
 mod backward;
+mod checkpoint;
 mod in_progress;
 mod read;
 mod retention;
@@ -78,6 +80,8 @@ struct Open {
     may_be_torn: bool,
     /// The number of entries that could not be written and have not been reported in the log yet.
     missed: u64,
+    /// The error of the last write or rotation, if it failed.
+    fault: Option<io::Error>,
     /// Whether an entry was written since the last sync began.
     has_unsynced_entries: bool,
     /// Whether the file's directory entry may not be on disk yet.
@@ -133,6 +137,11 @@ impl Audit {
     /// Fails if the directory or the file cannot be created.
     pub fn open(data: &Path) -> io::Result<Self> {
         let audit = Self::with(data.join(DIRECTORY), FILE_BYTES)?;
+        let [oldest, newer] = oldest_two(audit.directory());
+        if let Err(error) = retention::finish(&oldest, &newer) {
+            tracing::error!("an interrupted merge of audit files cannot be completed: {error}");
+        }
+        audit.note_lost();
         audit.note_interrupted();
         Ok(audit)
     }
@@ -148,6 +157,19 @@ impl Audit {
         })))
     }
 
+    /// Reports it if entries that were on disk have disappeared from the end of the log.
+    fn note_lost(&self) {
+        if checkpoint::is_lost(self.directory()) {
+            tracing::error!(
+                "audit file \"{path}\" was truncated, edited or removed after the host last wrote \
+                 to it, so entries are missing; the host rotates this file itself, so exclude it \
+                 from tools such as logrotate",
+                path = path_of(self.directory(), 0).display()
+            );
+            self.note_host("entries-lost", FILE);
+        }
+    }
+
     /// Records an action that the host took by itself.
     pub fn note_host(&self, action: &str, object: &str) {
         self.note(&host_entry(action, object));
@@ -157,20 +179,55 @@ impl Audit {
     /// is logged, and the audit log records the number of missed entries when it works again.
     pub fn note(&self, entry: &Entry) {
         let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut missed = open.missed;
-        if missed > 0 {
-            let gap = host_entry("entries-missed", &missed.to_string());
-            if self.write(&mut open, &gap).is_ok() {
-                missed = 0;
-            }
-        }
+        let missed = self.write_missed(&mut open);
         let written = self.write(&mut open, entry);
         open.missed = missed + u64::from(written.is_err());
+        let Err(error) = written else {
+            return;
+        };
+        let reason = error.to_string();
+        open.fault = Some(error);
         drop(open);
-        if let (Err(error), 0) = (written, missed) {
+        if missed == 0 {
             let directory = self.0.directory.display();
-            tracing::error!("the audit log in \"{directory}\" cannot be written: {error}");
+            tracing::error!("the audit log in \"{directory}\" cannot be written: {reason}");
         }
+    }
+
+    /// Records the number of missed entries, if there are any. Returns how many remain unrecorded.
+    fn write_missed(&self, open: &mut Open) -> u64 {
+        let missed = open.missed;
+        if missed > 0 {
+            let gap = host_entry("entries-missed", &missed.to_string());
+            let written = self.write(open, &gap);
+            open.missed = if written.is_ok() { 0 } else { missed };
+            if let Err(error) = written {
+                open.fault = Some(error);
+            }
+        }
+        open.missed
+    }
+
+    /// Returns whether [`Self::maintain`] has anything to do or to report.
+    pub fn needs_maintenance(&self) -> bool {
+        let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.has_unsynced_entries || open.fault.is_some()
+    }
+
+    /// Records the number of missed entries and syncs the log. The host calls this periodically.
+    /// Returns the text for an alarm if the log cannot be written, rotated or synced.
+    pub fn maintain(&self) -> Option<String> {
+        let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let what = match self.write_missed(&mut open) {
+            0 => "rotated",
+            _ => "written",
+        };
+        let fault = open.fault.as_ref().map(|error| format!("{what}: {error}"));
+        drop(open);
+        let synced = self.sync();
+        let fault = fault.or_else(|| synced.err().map(|error| format!("synced: {error}")))?;
+        let directory = self.0.directory.display();
+        Some(format!("the audit log in \"{directory}\" cannot be {fault}"))
     }
 
     fn write(&self, open: &mut Open, entry: &Entry) -> io::Result<()> {
@@ -181,13 +238,21 @@ impl Audit {
             *open = reopen(&self.0.directory, &path)?;
         }
         open.check_truncation(&path);
+        open.fault = None;
         let length = line.len() as u64;
         if open.length > 0 && open.length + length > self.0.file_bytes {
             // Later syncs reach only the new file.
             if let Err(error) = open.file.sync_data() {
                 tracing::error!("the audit file cannot be synced before its rotation: {error}");
             }
-            *open = rotate(&self.0.directory, self.0.file_bytes)?;
+            match rotate(&self.0.directory, self.0.file_bytes) {
+                Ok(rotated) => *open = rotated,
+                // The file may grow to twice its size, which gives an operator time to act.
+                Err(error) if open.length + length <= 2 * self.0.file_bytes => {
+                    open.fault = Some(error);
+                }
+                Err(error) => return Err(error),
+            }
         }
         if std::mem::replace(&mut open.may_be_torn, true) {
             open.end_partial_line()?;
@@ -211,7 +276,7 @@ impl Audit {
         if !open.has_unsynced_entries {
             return Ok(());
         }
-        let file = open.file.try_clone()?;
+        let (file, length) = (open.file.try_clone()?, open.length);
         open.has_unsynced_entries = false;
         let is_new = std::mem::take(&mut open.has_unsynced_name);
         drop(open);
@@ -223,6 +288,8 @@ impl Audit {
             let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
             open.has_unsynced_entries = true;
             open.has_unsynced_name |= is_new;
+        } else if let Err(error) = checkpoint::record(&self.0.directory, &file, length) {
+            tracing::debug!("the audit log's checkpoint cannot be updated: {error}");
         }
         synced
     }
@@ -249,6 +316,7 @@ fn open(path: &Path) -> io::Result<Open> {
         length,
         may_be_torn: true,
         missed: 0,
+        fault: None,
         has_unsynced_entries: false,
         has_unsynced_name: true,
     })
@@ -278,6 +346,11 @@ fn path_of(directory: &Path, number: usize) -> PathBuf {
     }
 }
 
+/// Returns the paths of the oldest and the second-oldest file of a full audit log.
+fn oldest_two(directory: &Path) -> [PathBuf; 2] {
+    [FILES - 1, FILES - 2].map(|number| path_of(directory, number))
+}
+
 /// Rotates the audit files and opens a new current file. If all numbers are in use, the two oldest
 /// files are merged into one of at most `file_bytes`.
 fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
@@ -287,10 +360,12 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
     if !current.try_exists()? {
         return open(&current);
     }
+    let [oldest, newer] = oldest_two(directory);
+    // No file may move while an earlier merge is unfinished.
+    retention::finish(&oldest, &newer)?;
     // Only the files before the first unused number move. Otherwise a rotation that keeps failing,
     // for example on an append-only current file, would drop one old file at every attempt.
     let unused = (1..FILES).find(|number| !path_of(directory, *number).exists());
-    let [oldest, newer] = [FILES - 1, FILES - 2].map(|number| path_of(directory, number));
     if unused.is_none()
         && let Err(error) = retention::merge(&oldest, &newer, file_bytes)
     {
@@ -301,6 +376,7 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
              all its entries are dropped: {error}"
         );
     }
+    retention::finish(&oldest, &newer)?;
     for number in (0..unused.unwrap_or(FILES - 1)).rev() {
         let moved = std::fs::rename(path_of(directory, number), path_of(directory, number + 1));
         match moved {

@@ -34,8 +34,11 @@ fn account_of(line: &[u8]) -> Account {
     (entry.identity, entry.result == DONE)
 }
 
-/// Merges the audit files `oldest` and `newer` into `newer`, keeping at most `max_bytes` of
-/// entries. Does nothing unless both files exist. The caller then discards `oldest`.
+/// The extension of a merged file that is complete, but has not replaced its two sources yet.
+const MERGED: &str = "merged";
+
+/// Writes the merge of the audit files `oldest` and `newer` to a third file, keeping at most
+/// `max_bytes` of entries. Does nothing unless both files exist. The caller then calls [`finish`].
 pub(super) fn merge(oldest: &Path, newer: &Path, max_bytes: u64) -> io::Result<()> {
     if !oldest.exists() || !newer.exists() {
         return Ok(());
@@ -55,11 +58,30 @@ pub(super) fn merge(oldest: &Path, newer: &Path, max_bytes: u64) -> io::Result<(
         // A query by time skips files that were last modified before that time.
         file.set_modified(fs::metadata(newer)?.modified()?)?;
         file.sync_all()?;
-        fs::rename(&temporary, newer)
+        fs::rename(&temporary, newer.with_extension(MERGED))
     };
     replace().inspect_err(|_| {
         let _ = fs::remove_file(&temporary);
     })
+}
+
+/// Replaces `oldest` and `newer` with their merged file, if there is one. No entry is in two audit
+/// files at any step, and the call can be repeated after a crash.
+pub(super) fn finish(oldest: &Path, newer: &Path) -> io::Result<()> {
+    let merged = newer.with_extension(MERGED);
+    if !merged.try_exists()? {
+        return Ok(());
+    }
+    // The syncs keep the steps in order across a power failure.
+    let directory = File::open(newer.with_file_name("."))?;
+    directory.sync_all()?;
+    match fs::remove_file(oldest) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    directory.sync_all()?;
+    fs::rename(&merged, newer)?;
+    directory.sync_all()
 }
 
 /// Selects the audit lines to keep within `max_bytes`. Each [`Account`] keeps its most recent

@@ -407,3 +407,70 @@ fn a_query_counts_the_damaged_lines_that_it_skips() {
         assert_eq!(page.damaged, 1);
     }
 }
+
+#[test]
+fn a_file_that_was_cut_at_a_line_end_is_reported_at_the_next_start() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let restart = || {
+        let audit = Audit::open(folder.path()).expect("opened");
+        assert_eq!(audit.maintain(), None);
+        objects(&read(audit.directory(), &query(9)).expect("readable"))
+    };
+    let audit = Audit::open(folder.path()).expect("opened");
+    audit.note(&entry(1));
+    let first = std::fs::read(audit.directory().join(FILE)).expect("readable");
+    audit.note(&entry(2));
+    assert!(audit.needs_maintenance());
+    assert_eq!(audit.maintain(), None);
+    assert!(!audit.needs_maintenance());
+    rotate(audit.directory(), FILE_BYTES).expect("rotated");
+    assert_eq!(restart(), ["q-1", "q-2"]);
+    std::fs::write(path_of(audit.directory(), 1), first).expect("cut");
+    for _ in 0..2 {
+        assert_eq!(restart(), ["q-1", FILE]);
+    }
+}
+
+#[test]
+fn a_crash_during_a_merge_neither_repeats_nor_loses_entries() {
+    for is_oldest_removed in [false, true] {
+        let folder = tempfile::tempdir().expect("a directory");
+        let directory = folder.path().join(DIRECTORY);
+        std::fs::create_dir(&directory).expect("created");
+        let [oldest, newer] = oldest_two(&directory);
+        for (path, time) in [(&oldest, 1), (&newer, 2)] {
+            let line = serde_json::to_string(&entry(time)).expect("encoded") + "\n";
+            std::fs::write(path, line).expect("written");
+        }
+        retention::merge(&oldest, &newer, FILE_BYTES).expect("merged");
+        if is_oldest_removed {
+            std::fs::remove_file(&oldest).expect("removed");
+        }
+        Audit::open(folder.path()).expect("opened");
+        let page = read(&directory, &query(9)).expect("readable");
+        assert_eq!(objects(&page), ["q-1", "q-2"]);
+    }
+}
+
+#[test]
+fn a_failing_rotation_is_reported_before_entries_are_missed() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let line = serde_json::to_vec(&entry(1)).expect("encoded").len() as u64 + 1;
+    let audit = Audit::with(folder.path().to_owned(), line).expect("opened");
+    for number in 1..FILES - 1 {
+        File::create(path_of(folder.path(), number)).expect("created");
+    }
+    // No file can be renamed over a directory.
+    let obstacle = path_of(folder.path(), FILES - 1);
+    std::fs::create_dir(&obstacle).expect("created");
+    let fault = || audit.maintain().expect("a fault");
+    audit.note(&entry(1));
+    audit.note(&entry(2));
+    assert!(fault().contains("cannot be rotated"), "{}", fault());
+    audit.note(&entry(3));
+    assert!(fault().contains("cannot be written"), "{}", fault());
+    std::fs::remove_dir(&obstacle).expect("removed");
+    assert_eq!(audit.maintain(), None);
+    let page = read(audit.directory(), &query(9)).expect("readable");
+    assert_eq!(objects(&page), ["q-1", "q-2", "1"]);
+}

@@ -104,6 +104,10 @@ alarms! {
     /// The tokens file exists but cannot be read or parsed.
     TokensUnusable = "tokens-unusable",
         "fix the owner, permissions or content of tokens.toml; the host rereads it automatically";
+    /// The audit log cannot be written, rotated or synced.
+    AuditFailing = "audit-failing",
+        "free disk space, or fix the owner, permissions or attributes of the files in the audit \
+         directory; the host retries automatically";
     /// The wall clock was set within the last hour.
     ClockStepped = "clock-stepped",
         "check that the clock is right, and let a time service adjust it gradually; this alarm \
@@ -272,6 +276,7 @@ impl Alarm {
             | Self::StoreStopped
             | Self::StoreDamaged
             | Self::TokensUnusable
+            | Self::AuditFailing
             | Self::QueueDeadLetters
             | Self::QueueFailing
             | Self::NoProgress

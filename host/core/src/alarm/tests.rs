@@ -96,6 +96,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "store-stopped",
             "store-damaged",
             "tokens-unusable",
+            "audit-failing",
             "clock-stepped",
             "schedule-unserved",
             "circuit-open",

@@ -1,5 +1,6 @@
 //! Metrics and alarms, for a monitoring system.
 
+use oncue_core::alarm::Alarm;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 
@@ -69,7 +70,16 @@ impl Alarms<'_> {
     /// # Errors
     /// Fails only if the manager has stopped.
     pub async fn report_tokens(self, fault: Option<String>) -> Result<(), ApiError> {
-        self.ask(|answer| Command::TokensFault(fault, answer)).await
+        self.ask(|answer| Command::FileFault(Alarm::TokensUnusable, fault, answer)).await
+    }
+
+    /// Raises the `audit-failing` alarm with `fault` as its reason, or clears the alarm if `fault`
+    /// is `None`.
+    ///
+    /// # Errors
+    /// Fails only if the manager has stopped.
+    pub async fn report_audit(self, fault: Option<String>) -> Result<(), ApiError> {
+        self.ask(|answer| Command::FileFault(Alarm::AuditFailing, fault, answer)).await
     }
 
     /// Returns the counters of every kind of alarm, without querying the scheduler.

@@ -89,8 +89,8 @@ pub enum Command {
     Plugin(Box<PluginUpdate>, Answer<Result<(), PluginRefusal>>),
     /// Reports that the first scan of the plugins directory has finished.
     PluginsRead(Answer<()>),
-    /// Reports why the tokens file is unusable, or `None` once the file is usable again.
-    TokensFault(Option<String>, Answer<()>),
+    /// Raises a host alarm about a file that the manager does not own, or clears it with `None`.
+    FileFault(oncue_core::alarm::Alarm, Option<String>, Answer<()>),
     /// Lists the queues that match a filter.
     Queues(QueueFilter, Answer<QueuePage>),
     Queue(QueueName, Answer<Result<QueueView, ApiError>>),
@@ -163,7 +163,7 @@ impl Command {
                 | Self::Circuit(..)
                 | Self::Plugin(..)
                 | Self::PluginsRead(..)
-                | Self::TokensFault(..)
+                | Self::FileFault(..)
         )
     }
 }

@@ -7,7 +7,6 @@
 
 use std::task::Poll;
 
-use oncue_core::alarm::Alarm;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 use oncue_store::Commit;
@@ -113,8 +112,8 @@ impl Manager {
                 self.plugins_read();
                 return reply(answer, ());
             }
-            Command::TokensFault(fault, answer) => {
-                cx.set_alarm(Subject::Host, Alarm::TokensUnusable, fault, now);
+            Command::FileFault(alarm, fault, answer) => {
+                cx.set_alarm(Subject::Host, alarm, fault, now);
                 return reply(answer, ());
             }
             Command::Circuit(target, action, answer) => {
