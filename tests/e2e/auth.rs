@@ -469,7 +469,7 @@ fn a_repair_addressed_to_a_url_is_refused() {
 }
 
 #[test]
-fn a_token_command_warns_before_it_replaces_a_linked_tokens_file() {
+fn a_token_command_writes_through_a_linked_tokens_file() {
     let home = Dirs::new();
     let data = home.data().display().to_string();
     let create = |name: &str| {
@@ -484,11 +484,13 @@ fn a_token_command_warns_before_it_replaces_a_linked_tokens_file() {
         ];
         let (code, _, err) = run(&home, &words, &[]);
         assert_eq!(code, 0, "{err}");
-        err.contains("symbolic link")
     };
-    assert!(!create("first"));
+    create("first");
     let (file, target) = (home.data().join("tokens.toml"), home.data().join("kept"));
     std::fs::rename(&file, &target).unwrap();
     std::os::unix::fs::symlink(&target, &file).unwrap();
-    assert!(create("second"));
+    create("second");
+    assert!(file.is_symlink());
+    let text = std::fs::read_to_string(&target).expect("the target");
+    assert!(text.contains("\"first\"") && text.contains("\"second\""), "{text}");
 }

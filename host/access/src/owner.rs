@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 
-const ROOT: u32 = 0;
+pub(crate) const ROOT: u32 = 0;
 
 /// The operating system user under which the host runs in a given data directory.
 #[derive(Clone, Copy, Debug)]

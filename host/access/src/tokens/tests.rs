@@ -149,3 +149,10 @@ fn a_truncated_file_never_widens_a_token() {
         }
     }
 }
+
+#[test]
+fn root_does_not_write_through_the_link_of_another_user() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let error = link_target(&Tokens::path(folder.path()), 1_000, ROOT).expect_err("refused");
+    assert!(error.to_string().contains("only user 1000"), "{error}");
+}

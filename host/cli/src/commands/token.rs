@@ -34,16 +34,7 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Resul
                 "you can also manage tokens in the host's web console".to_owned(),
             ])
         })?;
-        let path = Tokens::path(Path::new(config.text("data-dir")));
-        // The link is not followed, because root could be tricked into writing to another file.
-        if path.is_symlink() && !matches!(command, TokenCommand::List(_)) {
-            context.screen.say(&format!(
-                "warning: \"{}\" is a symbolic link, which this command replaces with a regular \
-                 file; the host then ignores changes to the link's target, including revocations",
-                path.display()
-            ));
-        }
-        Ok(path)
+        Ok(Tokens::path(Path::new(config.text("data-dir"))))
     };
     match command {
         TokenCommand::Create(args) => create(context, args, &path(&args.data)?),
