@@ -337,3 +337,18 @@ fn a_closed_stdout_is_refused_and_a_discarded_one_is_not() {
         assert_eq!(shell(line), (true, false), "{line}");
     }
 }
+
+#[test]
+fn the_status_counts_dead_letters_on_backout_queues() {
+    let (_home, host) = with_queues();
+    let attributes = json!({ "trigger": "none", "backout-threshold": 1, "backout-queue": "r" });
+    host.define("s", attributes);
+    dead_letter(&host, "q", "no", b"a");
+    dead_letter(&host, "s", "no", b"b");
+    host.put("r", b"not a dead letter");
+    let status = json_of(&host, &["status"]);
+    assert_eq!(status["dead-letters"], 1);
+    assert_eq!(status["backout-dead-letters"], 1);
+    let ready = done(&host, &["check", "ready"]);
+    assert!(ready.contains("'dead-letters'=2"), "{ready}");
+}

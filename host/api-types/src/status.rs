@@ -38,6 +38,9 @@ api_types! {
         pub failing_queues: u64,
         /// The number of messages on the dead-letter queue.
         pub dead_letters: u64,
+        /// The number of dead letters on backout queues. Only the first 10 000 messages of each
+        /// queue are counted.
+        pub backout_dead_letters: u64,
         /// The number of active alarms.
         pub alarms: u64,
         /// The store's health: `ok`, or a code that says why it is not accepting writes.

@@ -85,6 +85,7 @@ pub(crate) fn status(identity: &Identity, view: StatusView) -> StatusView {
         outcomes: BTreeMap::new(),
         failing_queues: 0,
         dead_letters: 0,
+        backout_dead_letters: 0,
         alarms: 0,
         store: HIDDEN,
         hosts: HIDDEN.to_owned(),

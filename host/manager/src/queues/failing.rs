@@ -92,6 +92,16 @@ impl FailingQueues {
         }
     }
 
+    /// Returns the number of dead letters on backout queues, as of their last count.
+    pub(crate) fn backout_dead_letters(&self) -> u64 {
+        let origins = self.dead_letters.lock();
+        let counts = origins.values().flatten();
+        counts
+            .filter(|(holder, _)| !holder.is_dead_letter())
+            .map(|(_, view)| view.dead_letters)
+            .sum()
+    }
+
     /// Returns every queue that has recorded failed attempts or dead letters.
     pub(crate) fn queues(&self) -> BTreeSet<QueueName> {
         let mut queues: BTreeSet<_> = self.attempts.lock().keys().cloned().collect();

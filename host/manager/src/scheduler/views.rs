@@ -274,6 +274,7 @@ impl Manager {
         let depth = |entry: &QueueEntry| u64::try_from(entry.counts.depth()).unwrap_or(0);
         let queues = &self.cx.catalog.queues;
         let dead_letters = queues.get(&QueueName::dead_letter()).map_or(0, depth);
+        let backout_dead_letters = self.shared.failing.backout_dead_letters();
         let failing = queue_failures(&self.cx.catalog).filter(|(_, it)| it.failing);
         StatusView {
             name: self.cx.catalog.host.manager.clone(),
@@ -294,6 +295,7 @@ impl Manager {
             outcomes: self.stats.outcomes.clone(),
             failing_queues: failing.count() as u64,
             dead_letters,
+            backout_dead_letters,
             alarms: self.shared.alarm_counts.active(),
             store: crate::contract::status::store_word(store.stopped),
             hosts: self.shared.hosts().summary,

@@ -157,10 +157,11 @@ fn judge_alarms(alarms: &[AlarmView]) -> Line {
 
 fn dead_letters(status: &StatusView, queues: &[QueueView]) -> Line {
     const NAME: &str = "dead letters";
-    // The status omits backout queues, and the queues' counts omit deleted queues.
+    // An older host's status omits backout queues, and the queues' counts omit deleted
+    // queues.
     let of_queue = |queue: &QueueView| queue.failures.as_ref().map(|it| it.dead_letters);
     let by_origin: u64 = queues.iter().filter_map(of_queue).sum();
-    match by_origin.max(status.dead_letters) {
+    match by_origin.max(status.dead_letters + status.backout_dead_letters) {
         0 => Line::ok(NAME, "none"),
         count => Line::warn(
             NAME,
