@@ -3,7 +3,10 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::os::fd::AsFd as _;
 use std::path::Path;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::time::{Duration, Instant};
 
 use oncue_api_types::client::{PutAnswerJson, UnitAnswerJson};
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
@@ -312,15 +315,23 @@ impl Putter<'_> {
     }
 
     fn lines(&mut self, args: &PutArgs) -> Result<(), Failure> {
-        let mut reader = open_lines(&args.source)?;
-        skip_byte_order_mark(&mut *reader)?;
+        let lines = Lines::read(open_lines(&args.source)?)?;
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        while let Some(line) = next_line(&mut *reader)? {
-            bytes += line.len();
-            batch.push(line);
-            if bytes >= MAX_UNIT_BYTES || batch.len() >= MAX_UNIT_MESSAGES {
+        let mut oldest = None;
+        while let Some(arrived) = lines.next_lines(oldest)? {
+            let is_input_idle = arrived.is_empty();
+            for line in arrived {
+                oldest.get_or_insert_with(Instant::now);
+                bytes += line.len();
+                batch.push(line);
+                if bytes >= MAX_UNIT_BYTES || batch.len() >= MAX_UNIT_MESSAGES {
+                    self.batch(&std::mem::take(&mut batch))?;
+                    (bytes, oldest) = (0, None);
+                }
+            }
+            if is_input_idle {
                 self.batch(&std::mem::take(&mut batch))?;
-                bytes = 0;
+                (bytes, oldest) = (0, None);
             }
         }
         self.batch(&batch)
@@ -386,19 +397,78 @@ fn too_long(name: &str) -> Failure {
     Failure::coded(oncue_core::code::Code::TooLarge, message)
 }
 
-fn open_lines(source: &BodyArgs) -> Result<Box<dyn BufRead>, Failure> {
+fn open_lines(source: &BodyArgs) -> Result<File, Failure> {
     match (&source.body, &source.file) {
         (Some(body), _) if body != "-" => {
             let message = "--lines takes its lines from --file or stdin, not from an argument";
             Err(Failure::new(Exit::Usage, message))
         }
-        (_, Some(path)) => Ok(Box::new(BufReader::new(open(path)?))),
+        (_, Some(path)) => open(path),
         (None, None) if io::stdin().is_terminal() => {
             let message = "--lines has no input; use --file, or pass - to read them from stdin";
             Err(Failure::new(Exit::Usage, message))
         }
-        _ => Ok(Box::new(BufReader::new(io::stdin()))),
+        _ => {
+            let stdin = io::stdin().as_fd().try_clone_to_owned();
+            stdin.map(File::from).map_err(|error| unreadable("stdin", &error))
+        }
     }
+}
+
+/// How long a line from a pipe waits for further lines to share its unit of work.
+const LINGER: Duration = Duration::from_millis(200);
+
+/// Lines that were read together, or the error that ended the input.
+type Chunk = Result<Vec<Vec<u8>>, Failure>;
+
+/// The input of `--lines`. A thread reads it, so that a wait for the next line can time out.
+struct Lines {
+    chunks: Receiver<Chunk>,
+    /// Whether the input is a regular file, whose units of work must not depend on timing.
+    is_file: bool,
+}
+
+impl Lines {
+    fn read(input: File) -> Result<Self, Failure> {
+        let is_file = input.metadata().is_ok_and(|it| it.is_file());
+        let (sender, chunks) = mpsc::sync_channel(0);
+        let reader = std::thread::Builder::new().spawn(move || {
+            if let Err(failure) = send_lines(input, &sender) {
+                let _ = sender.send(Err(failure));
+            }
+        });
+        reader.map_err(|error| unreadable("the lines", &error))?;
+        Ok(Self { chunks, is_file })
+    }
+
+    /// Returns the next lines, or `None` at the end of the input. `oldest` is the arrival time of
+    /// the oldest line that has not been put. The list is empty if that line should wait no longer.
+    fn next_lines(&self, oldest: Option<Instant>) -> Result<Option<Vec<Vec<u8>>>, Failure> {
+        let Some(oldest) = oldest.filter(|_| !self.is_file) else {
+            return self.chunks.recv().ok().transpose();
+        };
+        match self.chunks.recv_timeout(LINGER.saturating_sub(oldest.elapsed())) {
+            Ok(chunk) => chunk.map(Some),
+            Err(RecvTimeoutError::Timeout) => Ok(Some(Vec::new())),
+            Err(RecvTimeoutError::Disconnected) => Ok(None),
+        }
+    }
+}
+
+/// Sends the lines of `input` until it ends or the receiver is dropped.
+fn send_lines(input: File, sender: &SyncSender<Chunk>) -> Result<(), Failure> {
+    let mut reader = BufReader::new(input);
+    skip_byte_order_mark(&mut reader)?;
+    let mut chunk = Vec::new();
+    while let Some(line) = next_line(&mut reader)? {
+        chunk.push(line);
+        // Unless another non-empty line is buffered, the next read may block.
+        let may_block = !reader.buffer().trim_ascii_start().contains(&b'\n');
+        if may_block && sender.send(Ok(std::mem::take(&mut chunk))).is_err() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Skips a UTF-8 byte order mark, which belongs to the file and not to its first message.
@@ -529,6 +599,20 @@ mod tests {
             lines.push(line);
         }
         assert_eq!(lines, [&b"one"[..], b" two ", b"\xff", b"last"]);
+    }
+
+    #[test]
+    fn lines_of_an_open_pipe_do_not_wait_for_more() {
+        let (reader, mut writer) = io::pipe().expect("a pipe");
+        let lines = Lines::read(std::os::fd::OwnedFd::from(reader).into()).expect("a thread");
+        let next = |oldest| lines.next_lines(oldest).expect("read");
+        io::Write::write_all(&mut writer, b"one\n\ntw").expect("written");
+        assert_eq!(next(None), Some(vec![b"one".to_vec()]));
+        assert_eq!(next(Some(Instant::now())), Some(Vec::new()));
+        io::Write::write_all(&mut writer, b"o\n").expect("written");
+        drop(writer);
+        assert_eq!(next(None), Some(vec![b"two".to_vec()]));
+        assert_eq!(next(None), None);
     }
 
     #[test]
