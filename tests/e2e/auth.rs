@@ -492,5 +492,8 @@ fn a_token_command_writes_through_a_linked_tokens_file() {
     create("second");
     assert!(file.is_symlink());
     let text = std::fs::read_to_string(&target).expect("the target");
-    assert!(text.contains("\"first\"") && text.contains("\"second\""), "{text}");
+    assert!(
+        text.contains("\"first\"") && text.contains("\"second\""),
+        "{text}"
+    );
 }

@@ -329,7 +329,12 @@ fn a_closed_stdout_is_refused_and_a_discarded_one_is_not() {
         let talk = String::from_utf8_lossy(&output.stderr);
         (output.status.success(), talk.contains("stdout is closed"))
     };
-    for line in ["get q >&-", "get q <&- >&-", "backup - >&-", "dlq export >&-"] {
+    for line in [
+        "get q >&-",
+        "get q <&- >&-",
+        "backup - >&-",
+        "dlq export >&-",
+    ] {
         assert_eq!(shell(line), (false, true), "{line}");
     }
     // The second form is how Python and daemon(3) open the device.

@@ -61,7 +61,10 @@ impl Security {
     pub(crate) async fn watch_files(self, service: Option<Service>) {
         let service = service.as_ref();
         // The loops are separate so that a slow sync cannot delay the revocation of a token.
-        tokio::join!(self.watch_credentials(service), self.maintain_audit(service));
+        tokio::join!(
+            self.watch_credentials(service),
+            self.maintain_audit(service)
+        );
     }
 
     async fn maintain_audit(&self, service: Option<&Service>) {

@@ -227,7 +227,9 @@ impl Audit {
         let synced = self.sync();
         let fault = fault.or_else(|| synced.err().map(|error| format!("synced: {error}")))?;
         let directory = self.0.directory.display();
-        Some(format!("the audit log in \"{directory}\" cannot be {fault}"))
+        Some(format!(
+            "the audit log in \"{directory}\" cannot be {fault}"
+        ))
     }
 
     fn write(&self, open: &mut Open, entry: &Entry) -> io::Result<()> {

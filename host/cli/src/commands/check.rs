@@ -187,7 +187,10 @@ fn ready(context: &Context) -> Verdict {
             data: [
                 ("depth", status.depth),
                 ("running", status.running),
-                ("dead-letters", status.dead_letters + status.backout_dead_letters),
+                (
+                    "dead-letters",
+                    status.dead_letters + status.backout_dead_letters,
+                ),
                 ("alarms", status.alarms),
             ]
             .map(|(label, value)| Measure {

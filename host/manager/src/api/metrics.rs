@@ -70,7 +70,8 @@ impl Alarms<'_> {
     /// # Errors
     /// Fails only if the manager has stopped.
     pub async fn report_tokens(self, fault: Option<String>) -> Result<(), ApiError> {
-        self.ask(|answer| Command::FileFault(Alarm::TokensUnusable, fault, answer)).await
+        self.ask(|answer| Command::FileFault(Alarm::TokensUnusable, fault, answer))
+            .await
     }
 
     /// Raises the `audit-failing` alarm with `fault` as its reason, or clears the alarm if `fault`
@@ -79,7 +80,8 @@ impl Alarms<'_> {
     /// # Errors
     /// Fails only if the manager has stopped.
     pub async fn report_audit(self, fault: Option<String>) -> Result<(), ApiError> {
-        self.ask(|answer| Command::FileFault(Alarm::AuditFailing, fault, answer)).await
+        self.ask(|answer| Command::FileFault(Alarm::AuditFailing, fault, answer))
+            .await
     }
 
     /// Returns the counters of every kind of alarm, without querying the scheduler.

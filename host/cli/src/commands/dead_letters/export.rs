@@ -11,7 +11,8 @@ use oncue_core::printable::escape_json;
 use oncue_terminal::exit::{Exit, Failure};
 use serde_json::{Value, json};
 
-use super::{each, holders};
+use super::holders;
+use super::selection::each;
 use crate::args::dead_letters::{ExportArgs, SelectionArgs};
 use crate::client::Request;
 use crate::commands::{Context, done, durable_output, message, messages};

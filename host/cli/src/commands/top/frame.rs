@@ -228,7 +228,10 @@ fn head(snapshot: &TopSnapshot) -> String {
         number_of(status.queues, "queue"),
         number_of(status.depth, "message"),
         number_of(status.running, "task"),
-        number_of(status.dead_letters + status.backout_dead_letters, "dead letter"),
+        number_of(
+            status.dead_letters + status.backout_dead_letters,
+            "dead letter"
+        ),
         format_number(ledger.reserved.slots),
         format_number(ledger.capacity.slots),
         format_bytes(ledger.reserved.memory),

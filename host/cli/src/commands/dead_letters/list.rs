@@ -1,0 +1,167 @@
+//! `dlq list`: shows dead letters, grouped by cause or one by one.
+
+use oncue_api_types::client::{DeadLettersView, PageJson};
+use oncue_core::cause::words_first;
+use oncue_core::names::QueueName;
+use oncue_terminal::cells;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::text::fit_line;
+use oncue_terminal::render::time::{duration_cell, format_number};
+use serde_json::{Value, json};
+
+use super::holders;
+use super::selection::{each, is_selected};
+use crate::args::dead_letters::ListArgs;
+use crate::client::{Request, decode};
+use crate::commands::browse::{self, DETAIL_LENGTH};
+use crate::commands::{Context, messages};
+
+/// The number of messages that `dlq list --messages` shows by default.
+const LISTED: usize = 100;
+
+pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
+    if args.filter.detail.is_some() || args.filter.max.is_some() {
+        let message = "--detail and --max apply to individual messages; add --messages";
+        return Err(Failure::new(Exit::Usage, message));
+    }
+    let holders = holders::find(context, &args.holder, args.filter.from.as_ref())?;
+    let (mut total, mut views) = (Value::Null, Vec::new());
+    for queue in &holders {
+        let request = Request::get(&["dead-letters"]).query("queue", Some(queue));
+        let mut view = context.client.ask(request)?;
+        if let Some(groups) = view.get_mut("groups").and_then(Value::as_array_mut) {
+            // A group has the same filterable fields as a dead-letter record.
+            groups.retain(|group| decode(group).is_ok_and(|it| is_selected(&it, &args.filter)));
+            for group in groups.iter_mut().filter_map(Value::as_object_mut) {
+                group.insert("holder".to_owned(), queue.as_str().into());
+            }
+        }
+        views.push(decode(&view)?);
+        holders::add(&mut total, view);
+    }
+    let screen = &context.screen;
+    if screen.is_json() {
+        return screen.json(&total);
+    }
+    screen.table(&groups(&views), &none_in(&holders, args.filter.is_some()))?;
+    for view in &views {
+        report_uncounted(context, view);
+    }
+    Ok(())
+}
+
+/// Prints a note if the dead-letter summary leaves out some of the queue's messages, because they
+/// have no dead-letter record or the scan limit was reached.
+fn report_uncounted(context: &Context, view: &DeadLettersView) {
+    let (screen, queue) = (&context.screen, &view.queue);
+    if view.without_record > 0 {
+        screen.say(&format!(
+            "messages not listed: {count} (they were put on the queue directly and have no \
+             dead-letter record); see \"oncue browse {queue}\"",
+            count = format_number(view.without_record)
+        ));
+    }
+    if view.more {
+        let scanned = match view.scanned {
+            1 => "message was".to_owned(),
+            count => format!("{} were", messages(count)),
+        };
+        screen.say(&format!(
+            "queue \"{queue}\": only the first {scanned} scanned, so the queue may hold more dead \
+             letters than these counts show"
+        ));
+    }
+}
+
+fn groups(views: &[DeadLettersView]) -> Table {
+    let is_backed_out = |view: &DeadLettersView| {
+        !view.groups.is_empty() && view.queue != QueueName::dead_letter().as_str()
+    };
+    let shows_holder = views.iter().any(is_backed_out);
+    let mut titles = vec![">COUNT", "REASON", "FROM"];
+    titles.extend(shows_holder.then_some("IN"));
+    titles.extend(["PROCESS", ">OLDEST", ">NEWEST", "LATEST", "DETAIL"]);
+    let mut table = Table::new(&titles);
+    for view in views {
+        let age = |time: u64| duration_cell(view.now.saturating_sub(time));
+        for it in &view.groups {
+            // For a backed-out message, show the outcome of its last attempt as the reason.
+            let reason = Cell::new(it.outcome.as_ref().unwrap_or(&it.reason)).tone(Tone::Bad);
+            let mut row = cells![it.count, reason, it.queue];
+            row.extend(shows_holder.then(|| Cell::new(&view.queue)));
+            row.extend(cells![it.process, age(it.oldest), age(it.last), it.message]);
+            row.push(Cell::new(fit_line(&words_first(&it.detail), DETAIL_LENGTH)));
+            table.row(row);
+        }
+    }
+    table
+}
+
+pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Failure> {
+    let holders = holders::find(context, &args.holder, args.filter.from.as_ref())?;
+    let most = args.filter.max.map_or(LISTED, |max| max as usize);
+    let mut found = Vec::new();
+    let mut more = false;
+    holders::each(context, &holders, |queue| {
+        let request = || browse::request(context, queue, args.search.as_deref());
+        each(context, request, &args.filter, |json, _| {
+            more = found.len() == most;
+            if !more {
+                found.push(json.clone());
+            }
+            Ok(!more)
+        })
+    })?;
+    let list = json!({ "messages": found, "more": more });
+    context.present(&list, |page: PageJson| {
+        let table = browse::table(&page.messages, false);
+        context.screen.table(&table, &none_in(&holders, true))?;
+        if more {
+            context
+                .screen
+                .say("there are more messages; raise --max to see them");
+        }
+        Ok(())
+    })
+}
+
+/// Returns the text to print when no dead letters are found.
+fn none_in(holders: &[String], is_filtered: bool) -> String {
+    let what = match is_filtered {
+        true => "no matching dead letters",
+        false => "no dead letters",
+    };
+    match holders {
+        [queue] => format!("queue \"{queue}\" has {what}"),
+        _ => format!("the dead-letter queue and the backout queues have {what}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::client::sample;
+
+    use super::*;
+
+    #[test]
+    fn a_group_is_a_line_with_its_cause() {
+        let view = json!({ "queue": "oncue.dead-letter", "now": 10_000_000, "groups": [
+            { "reason": "backout", "outcome": "trapped", "queue": "orders", "process": "p",
+              "count": 1_200, "oldest": 0, "newest": 0, "last": 9_999_000, "message": "a1",
+              "detail": "thread 'main' (1) panicked at src/lib.rs:1:2: no\u{1b}" },
+            { "reason": "hop-limit", "queue": "loop", "count": 1, "oldest": 1, "newest": 1,
+              "message": "a2", "detail": "17 of 16" },
+        ]});
+        let text = groups(&[sample(view)]).render(None, false);
+        let lines: Vec<&str> = text.lines().collect();
+        assert!(
+            lines[1].starts_with("1 200  trapped    orders  p        2h 46m    1.0s  a1"),
+            "{text}"
+        );
+        assert!(
+            lines[1].contains("\\u{1b}") && lines[2].contains("hop-limit"),
+            "{text}"
+        );
+    }
+}

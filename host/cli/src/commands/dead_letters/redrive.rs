@@ -1,0 +1,102 @@
+//! `dlq redrive`: moves dead letters back to the queues where they failed.
+
+use oncue_api_types::FilterRequest;
+use oncue_api_types::client::Redriven;
+use oncue_terminal::exit::Failure;
+use serde_json::Value;
+
+use super::holders;
+use super::selection::require_selection;
+use super::settle::{limit_hint, say_done, settle_all, stayed};
+use crate::args::dead_letters::{HolderArgs, RedriveArgs, SelectionArgs};
+use crate::args::messages::RedriveArgs as PlainRedriveArgs;
+use crate::client::{Request, decode};
+use crate::commands::{Context, bulk, messages};
+
+pub(super) fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failure> {
+    let selection = &args.selection;
+    require_selection(args.all, selection)?;
+    let holders = holders::find(context, &selection.holder, selection.filter.from.as_ref())?;
+    settle_all(
+        context,
+        &holders,
+        selection,
+        "redriven",
+        |queue, mut filter| {
+            filter.include_expired = args.include.include_expired.then_some(true);
+            filter.include_resent = args.include.include_resent.then_some(true);
+            redrive_by(context, queue, &filter)
+        },
+    )
+}
+
+/// Runs the top-level `redrive` command, which is `dlq redrive` with a positional queue argument.
+pub(in crate::commands) fn redrive_top_level(
+    context: &Context,
+    args: &PlainRedriveArgs,
+) -> Result<(), Failure> {
+    let selection = SelectionArgs {
+        id: args.id.clone(),
+        holder: HolderArgs {
+            queue: args.queue.clone(),
+        },
+        filter: args.filter.clone(),
+    };
+    redrive(
+        context,
+        &RedriveArgs {
+            selection,
+            all: args.all,
+            include: args.include,
+        },
+    )
+}
+
+fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<Value, Failure> {
+    let request = Request::post(&["queues", queue, "redrive"]).json(filter);
+    let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
+    let result: Redriven = decode(&answer)?;
+    let matched = result.redriven.saturating_add(result.stayed);
+    context.screen.say(&limit_hint(matched));
+    let count = messages(result.redriven);
+    say_done(context, &format!("queue \"{queue}\": {count} redriven"));
+    let (expired, resent) = (result.skipped_expired, result.skipped_resent);
+    for (mark, skipped) in [("expired", expired), ("resent", resent)] {
+        if let Some(skipped) = skipped {
+            context.screen.say(&format!(
+                "{messages} skipped (marked as {mark}), because a redrive leaves out {mark} \
+                 messages by default; add --include-{mark} to redrive such messages too",
+                messages = messages(skipped)
+            ));
+        }
+    }
+    stayed(
+        context,
+        result
+            .stayed
+            .saturating_sub(result.held_back.unwrap_or_default()),
+        "each was skipped for one of these reasons. (1) It is in flight to a client or task. (2) \
+         Its original queue was deleted or is being cleared. (3) Its reason is not-permitted; \
+         redrive it with --reason not-permitted. (4) It could repeat a database transaction; \
+         select it by id",
+    );
+    for plugin in &result.compiling {
+        context.screen.say(&still_compiling(plugin));
+    }
+    for plugin in &result.quarantined {
+        context.screen.say(&format!(
+            "plugin \"{plugin}\": its latest file was refused, so the previous version gets \
+             these messages; \"oncue plugin show {plugin}\" shows why"
+        ));
+    }
+    Ok(answer)
+}
+
+/// Returns a warning that the plugin's new version is still compiling, so that the old version will
+/// handle the redriven messages.
+fn still_compiling(plugin: &str) -> String {
+    format!(
+        "plugin \"{plugin}\": its next version is still being compiled, so the previous version \
+         gets these messages; check \"oncue plugin list\", then redrive any that fail again"
+    )
+}

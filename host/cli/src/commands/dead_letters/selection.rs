@@ -1,0 +1,134 @@
+//! Decides which dead letters a command applies to.
+
+use oncue_api_types::FilterRequest;
+use oncue_api_types::client::{DeadLetterJson, MessageJson, PageJson};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::items;
+use serde_json::Value;
+
+use crate::args::dead_letters::{FilterArgs, SelectionArgs};
+use crate::client::{Request, decode};
+use crate::commands::Context;
+
+/// The number of messages requested per page.
+const PAGE: usize = 1_000;
+
+/// Returns whether a dead-letter record matches the filter.
+pub(super) fn is_selected(record: &DeadLetterJson, filter: &FilterArgs) -> bool {
+    let is_reason = |it: &String| *it == record.reason || Some(it) == record.outcome.as_ref();
+    let (from, detail) = (filter.from.as_ref(), filter.detail.as_deref());
+    from.is_none_or(|from| from.as_str() == record.queue)
+        && filter.reason.as_ref().is_none_or(is_reason)
+        && detail.is_none_or(|text| record.detail.contains(text))
+}
+
+/// Passes each dead letter that matches `filter` to `take`, page by page, until `take` returns
+/// false.
+pub(super) fn each(
+    context: &Context,
+    request: impl Fn() -> Request,
+    filter: &FilterArgs,
+    mut take: impl FnMut(&Value, &MessageJson) -> Result<bool, Failure>,
+) -> Result<(), Failure> {
+    let mut cursor: Option<String> = None;
+    loop {
+        let request = request()
+            .query("max", Some(PAGE))
+            .query("cursor", cursor.as_ref());
+        let page = context.client.ask(request)?;
+        let PageJson { messages, next, .. } = decode(&page)?;
+        for (json, message) in items(&page).iter().zip(&messages) {
+            let record = message.dead_letter.as_ref();
+            if record.is_some_and(|it| is_selected(it, filter)) && !take(json, message)? {
+                return Ok(());
+            }
+        }
+        if next.is_some() && next == cursor {
+            return Err(context.client.endless("messages"));
+        }
+        cursor = next;
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Converts a selection of dead letters into the API's filter request.
+pub(super) fn body(SelectionArgs { id, filter, .. }: &SelectionArgs) -> FilterRequest {
+    FilterRequest {
+        ids: (!id.is_empty()).then(|| id.iter().map(ToString::to_string).collect()),
+        from: filter.from.as_ref().map(ToString::to_string),
+        reason: filter.reason.clone(),
+        detail: filter.detail.clone(),
+        max: filter.max,
+        ..FilterRequest::default()
+    }
+}
+
+/// Fails unless the user has selected dead letters by id, by filter or with `--all`. A forgotten
+/// argument therefore cannot affect every dead letter.
+pub(super) fn require_selection(all: bool, selection: &SelectionArgs) -> Result<(), Failure> {
+    if selection.filter.detail.as_deref() == Some("") {
+        let message = "--detail is empty and would match every dead letter; give the text to \
+            match, or omit the option";
+        return Err(Failure::new(Exit::Usage, message));
+    }
+    if all || !selection.id.is_empty() || selection.filter.is_some() {
+        return Ok(());
+    }
+    let message =
+        "no dead letters are selected; give ids, --from, --reason or --detail, or use --all";
+    Err(Failure::new(Exit::Usage, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::args::dead_letters::HolderArgs;
+    use crate::client::sample;
+
+    use super::*;
+
+    #[test]
+    fn a_filter_knows_reasons_and_outcomes() {
+        let record = json!({ "reason": "backout", "outcome": "trapped", "queue": "q",
+                             "detail": "amount below 0" });
+        let check = |reason: Option<&str>, detail: Option<&str>, wanted: bool| {
+            let filter = FilterArgs {
+                reason: reason.map(str::to_owned),
+                detail: detail.map(str::to_owned),
+                ..FilterArgs::default()
+            };
+            assert_eq!(
+                is_selected(&sample(record.clone()), &filter),
+                wanted,
+                "{filter:?}"
+            );
+        };
+        check(None, None, true);
+        check(Some("backout"), None, true);
+        check(Some("trapped"), Some("below"), true);
+        check(Some("rejected"), None, false);
+        check(None, Some("above"), false);
+    }
+
+    #[test]
+    fn all_is_never_meant_by_saying_nothing() {
+        let selection = |filter| SelectionArgs {
+            id: Vec::new(),
+            holder: HolderArgs { queue: None },
+            filter,
+        };
+        let nothing = selection(FilterArgs::default());
+        let failure = require_selection(false, &nothing).expect_err("not all");
+        assert_eq!(failure.exit, Exit::Usage);
+        assert!(failure.message.contains("--all"), "{failure}");
+        require_selection(true, &nothing).expect("all");
+        let only_some = FilterArgs {
+            max: Some(5),
+            ..FilterArgs::default()
+        };
+        assert!(require_selection(false, &selection(only_some)).is_err());
+    }
+}
