@@ -355,5 +355,5 @@ fn the_status_counts_dead_letters_on_backout_queues() {
     assert_eq!(status["dead-letters"], 1);
     assert_eq!(status["backout-dead-letters"], 1);
     let ready = done(&host, &["check", "ready"]);
-    assert!(ready.contains("'dead-letters'=2"), "{ready}");
+    assert!(ready.contains("dead-letters=2;"), "{ready}");
 }
