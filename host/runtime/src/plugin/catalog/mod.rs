@@ -164,8 +164,7 @@ pub(crate) struct Catalog {
     files: BTreeMap<String, FileState>,
     unsettled: BTreeSet<String>,
     entries: BTreeMap<PluginName, PluginEntry>,
-    /// The stored histories of plugins whose files have not been seen since start-up, and of
-    /// removed plugins whose next version is to be rolled out.
+    /// The stored histories of plugins whose files have not been seen since start-up.
     records: BTreeMap<PluginName, Record>,
     /// The rollbacks and rollouts that were read from the store at start-up. Each waits here until
     /// its plugin's file has been read.
@@ -271,13 +270,9 @@ impl Catalog {
         match answer {
             _ if update.state == ServingState::Removed => {
                 // The files are gone even if the manager refused the update.
+                self.entries.remove(&plugin);
                 self.stored_pins.remove(&plugin);
-                let removed = self.entries.remove(&plugin);
-                if let Some(removed) = removed.filter(|it| it.expects_rollout(&plugin)) {
-                    self.records.insert(plugin, removed.record);
-                } else {
-                    actions.push(Action::Forget(plugin));
-                }
+                actions.push(Action::Forget(plugin));
                 actions.extend(answer.err().map(Action::Warn));
             }
             Ok(()) => {

@@ -11,10 +11,9 @@ use oncue_manager::contract::rollout::{NextVersion, RolloutReport};
 
 use super::super::archive::{Pin, Record, RolloutState};
 use super::super::digest::Digest;
-use super::super::manifest::Definitions;
 use super::entry::{GoodVersion, PluginEntry, VersionCheck, put_first};
 use super::target::CheckStatus;
-use super::{Action, Candidate, Catalog, CheckJob, Key, ServingState, Update, attributes};
+use super::{Action, Catalog, CheckJob, Key, ServingState, Update, attributes};
 
 /// The state of the new version during a rollout.
 #[derive(Clone, Debug, PartialEq)]
@@ -193,17 +192,6 @@ impl PluginEntry {
         })
     }
 
-    /// Returns whether the version history must outlive the plugin's files, because the next
-    /// version is to be rolled out. A packed component has no manifest file that would show that it
-    /// is being replaced rather than uninstalled.
-    pub(super) fn expects_rollout(&self, plugin: &PluginName) -> bool {
-        self.record.versions.first().is_some_and(|version| {
-            let last = Candidate::kept(plugin, version);
-            let share = |it: &Definitions| self.share.unwrap_or(attributes(it).rollout.share);
-            last.is_packed() && last.definitions.as_deref().is_ok_and(|it| share(it) > 0)
-        })
-    }
-
     /// Starts a gradual rollout if a new plugin version has passed its smoke test and
     /// `rollout.share` is above 0. The current version is pinned, so that it keeps running
     /// alongside the new one.
@@ -229,8 +217,9 @@ impl PluginEntry {
                 let mut versions = self.record.versions.iter();
                 versions.find(|kept| kept.component == good.key.component)?
             }
-            // The file was replaced while the host was down, or was removed first.
-            None => newest,
+            // The file was replaced while the host was down.
+            None if self.may_restore => newest,
+            None => return None,
         };
         let in_force = self.wanted.as_ref()?.with_version(plugin, current);
         let policy = attributes(in_force.definitions.as_ref().ok()?).rollout;

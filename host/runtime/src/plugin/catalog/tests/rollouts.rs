@@ -166,25 +166,3 @@ fn a_third_version_replaces_the_next_one_of_a_paused_rollout() {
         host.check_both("one", "three");
     }
 }
-
-#[test]
-fn removing_the_component_first_does_not_skip_the_rollout() {
-    let packed = format!("|{SHARED}");
-    for (manifest, embedded, between) in [(SHARED, "", "missing"), ("-", packed.as_str(), "none")] {
-        for is_restarted in [false, true] {
-            let [one, two] = ["one", "two"].map(|text| format!("{text}{embedded}"));
-            let mut host = Host::new();
-            host.files(&[("p.toml", manifest), ("p.wasm", &one)]);
-            host.work(&[]);
-            host.files(&[("p.wasm", "-")]);
-            if is_restarted {
-                host = Host::after_restart(host.records);
-                host.files(&[("p.toml", manifest)]);
-            }
-            host.check("p", between);
-            host.files(&[("p.wasm", &two)]);
-            host.work(&[]);
-            host.check_both(&one, &two);
-        }
-    }
-}
