@@ -28,10 +28,18 @@ const CANCEL_DELAY: Duration = Duration::from_millis(500);
 /// A statement that always fails.
 const ABORT: &str = "SELECT 'oncue refused the result of the previous statement'::integer";
 
-/// The query that returns a row if the server rounds floating-point results. It is sent with each
-/// statement of a handler, because the server does not report changes of this setting.
+/// The query that returns a row if the server rounds floating-point results. The server does not
+/// report changes of this setting, so the query follows each statement that may change it.
 const ROUNDS_FLOATS: &str =
     "SELECT WHERE pg_catalog.current_setting('extra_float_digits')::integer < 1";
+
+/// Returns whether a statement names `extra_float_digits` or may reset it.
+fn may_round_floats(statement: &str) -> bool {
+    ["extra_float_digits", "reset"].iter().any(|word| {
+        let mut windows = statement.as_bytes().windows(word.len());
+        windows.any(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+    })
+}
 
 impl OpenTransaction {
     pub(super) async fn perform(&mut self, action: SqlAction) -> Result<Rows, Failure> {
@@ -123,10 +131,13 @@ impl OpenTransaction {
         let earlier = connection.queued();
         let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
         connection.query(statement, &parameters, stop_after)?;
-        connection.query(ROUNDS_FLOATS, &[], 0)?;
+        let is_checked = may_round_floats(statement);
+        if is_checked {
+            connection.query(ROUNDS_FLOATS, &[], 0)?;
+        }
         let mut reply = self.exchange(earlier).await?;
-        let rounding = reply.results.pop().ok_or(Fault::Unexpected)?;
-        if !rounding.rows.is_empty() {
+        let rounding = reply.results.pop_if(|_| is_checked);
+        if rounding.is_some_and(|it| !it.rows.is_empty()) {
             self.abort_on_server().await?;
             return Err(self.refuse_result(Violation::Format));
         }
