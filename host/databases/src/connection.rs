@@ -99,7 +99,7 @@ impl Connection {
     /// Queues the settings with which the open transaction's commit is durable, or else warns that
     /// it is not. `configured` is the server's current value of `synchronous_commit`.
     pub(crate) fn require_durability(&mut self, configured: Option<&str>) -> Result<(), Fault> {
-        let durability = durability(configured);
+        let durability = configured.filter(|it| *it != "off").unwrap_or("on");
         self.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
         self.command("SET LOCAL client_min_messages = warning")
     }
@@ -238,11 +238,6 @@ impl Drop for Connection {
             self.wire.terminate();
         }
     }
-}
-
-/// Returns the value of `synchronous_commit` to commit with, given the server's value.
-pub(crate) fn durability(configured: Option<&str>) -> &str {
-    configured.filter(|it| *it != "off").unwrap_or("on")
 }
 
 /// Returns a field of the first row of one of the host's own results.

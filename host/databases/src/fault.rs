@@ -42,11 +42,6 @@ pub(crate) enum Fault {
     )]
     Unreplicated,
     #[error(
-        "PostgreSQL committed the transaction, but did not confirm that the commit is durable; \
-         deferred triggers must not close all cursors or declare one WITH HOLD"
-    )]
-    Unconfirmed,
-    #[error(
         "timed out waiting for a connection, because all {0} connections stayed in use; raise \
          pool-size"
     )]
@@ -112,7 +107,6 @@ impl Fault {
             | Self::ReadOnly
             | Self::Timeout(_)
             | Self::Unreplicated
-            | Self::Unconfirmed
             | Self::PoolEmpty(_)
             | Self::InboxReplaced
             | Self::ServerReplaced

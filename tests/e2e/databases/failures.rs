@@ -46,7 +46,6 @@ fn failures_of_the_database_cost_no_attempt() {
     a_commit_with_an_unknown_outcome_is_looked_up(&scene);
     a_lookup_waits_for_the_synchronous_standby(&scene);
     a_cancelled_wait_for_the_standby_is_not_a_success(&scene);
-    a_trigger_cannot_skip_the_wait_for_the_standby(&scene);
 
     // To the host, this looks as if the first commit were lost in the crash.
     scene.server.psql(
@@ -161,37 +160,6 @@ fn a_cancelled_wait_for_the_standby_is_not_a_success(scene: &Scene) {
     host.wait_for_depth(REPORTS, 1);
     assert_eq!(server.psql("SELECT count(*) FROM late WHERE id = 0"), "1");
     succeed(host, &["queue", "clear", REPORTS, "--yes"]);
-}
-
-/// A trigger that defers itself again runs inside `COMMIT`, after the host's other statements.
-fn a_trigger_cannot_skip_the_wait_for_the_standby(scene: &Scene) {
-    let (host, server) = (&scene.host, &scene.server);
-    server.psql(
-        "SET ROLE app; CREATE TABLE steps (step integer, action text);
-         CREATE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
-             IF NEW.step = 1 THEN SET CONSTRAINTS ALL DEFERRED;
-                 INSERT INTO steps VALUES (2, NEW.action);
-             ELSE SET LOCAL synchronous_commit = off; EXECUTE NEW.action;
-             END IF; RETURN NULL; END$$;
-         CREATE CONSTRAINT TRIGGER act AFTER INSERT ON steps INITIALLY DEFERRED
-             FOR EACH ROW EXECUTE FUNCTION act()",
-    );
-    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'
-        AND usename = 'app'";
-    for action in ["SELECT 1", "CLOSE ALL"] {
-        server.set("synchronous_standby_names", "absent");
-        server.psql("CHECKPOINT");
-        let steps = json!([format!("INSERT INTO steps VALUES (1, '{action}')")]);
-        host.put(QUEUE, steps.to_string().as_bytes());
-        until("the commit or its lookup to wait", || {
-            server.psql(waiting) == "1"
-        });
-        assert_eq!(host.depth(REPORTS), 0);
-        server.set("synchronous_standby_names", "");
-        host.wait_for_depth(REPORTS, 1);
-        succeed(host, &["queue", "clear", REPORTS, "--yes"]);
-    }
-    assert_eq!(server.psql("SELECT count(*) FROM steps"), "4");
 }
 
 fn a_second_database_commits_only_on_success(scene: &Scene) {

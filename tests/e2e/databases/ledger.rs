@@ -34,7 +34,7 @@ const STEPS: [(Way, &str); 5] = [
     (Way::ToServer, "clock_timestamp() + $"),
     (Way::ToServer, "UPDATE accounts"),
     (Way::ToServer, "excluded.value"),
-    (Way::ToServer, "COMMIT AND CHAIN\0"),
+    (Way::ToServer, "COMMIT\0"),
     (Way::ToClient, "COMMIT\0"),
 ];
 

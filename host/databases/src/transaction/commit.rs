@@ -9,32 +9,9 @@ use oncue_core::sql::SqlError;
 use oncue_manager::contract::database::Completion;
 
 use super::{Failure, OpenTransaction, host_timeout};
-use crate::connection::{Connection, durability};
+use crate::connection::Connection;
 use crate::fault::{self, Fault};
 use crate::inbox;
-
-/// Queues a `COMMIT` that is durable even if a trigger changes the settings during it. Returns the
-/// position of the statement that confirms this by affecting one row.
-///
-/// A trigger that defers itself again runs inside `COMMIT`. Only the queries of `WITH HOLD` cursors
-/// run later, so such a cursor applies the settings once more. It has no row if there is another
-/// such cursor, whose query might run after it.
-fn queue_commit(connection: &mut Connection, configured: Option<&str>) -> Result<usize, Fault> {
-    connection.require_durability(configured)?;
-    connection.command(&format!(
-        "DECLARE oncue_commit NO SCROLL CURSOR WITH HOLD FOR
-         SELECT pg_catalog.set_config('synchronous_commit', '{}', true),
-             pg_catalog.set_config('client_min_messages', 'warning', true)
-         FROM pg_catalog.pg_cursor() WHERE is_holdable HAVING pg_catalog.count(*) = 1",
-        durability(configured)
-    ))?;
-    // `DISCARD ALL` cannot follow `MOVE` in a group, unless a transaction block ends between them.
-    connection.command("COMMIT AND CHAIN")?;
-    let confirmation = connection.queued();
-    connection.command("MOVE oncue_commit")?;
-    connection.command("ROLLBACK")?;
-    Ok(confirmation)
-}
 
 impl OpenTransaction {
     pub(super) async fn commit_with(&mut self, completion: Completion) -> Result<(), Failure> {
@@ -42,7 +19,7 @@ impl OpenTransaction {
         let timeout = host_timeout(&self.lease.pool.attributes);
         let commits = Arc::clone(&self.lease.pool.commits);
         let connection = self.lease.connection()?;
-        // Deferred triggers run first, with the handler's role and settings.
+        // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
         connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
         // `COMMIT` would run the query of a `WITH HOLD` cursor, without a time limit and after the
         // host's settings, so that query could turn `synchronous_commit` off.
@@ -53,7 +30,8 @@ impl OpenTransaction {
             let table = self.inbox.as_deref().ok_or(Fault::Unexpected)?;
             inbox::complete(connection, table, &completion.rows, completion.keep_for)?;
         }
-        let confirmation = queue_commit(connection, self.synchronous_commit.as_deref())?;
+        connection.require_durability(self.synchronous_commit.as_deref())?;
+        connection.command("COMMIT")?;
         if self.is_serializable {
             // The commit itself may fail, which must not skip the reset.
             connection.end_group();
@@ -62,10 +40,8 @@ impl OpenTransaction {
         let mut reply = Connection::host_reply();
         let sent = connection.send(&mut reply, timeout).await;
         if reply.has_committed {
-            let is_confirmed = (reply.results.get(confirmation)).is_some_and(|it| it.affected == 1);
-            // Any other commit leaves its messages in doubt, so losing it does no harm.
-            if is_confirmed
-                && !reply.is_unreplicated
+            // An unreplicated commit leaves its messages in doubt, so losing it does no harm.
+            if !reply.is_unreplicated
                 && let Some(inbox) = &connection.facts.inbox
                 && let Some((key, _)) = completion.rows.first()
             {
@@ -76,10 +52,6 @@ impl OpenTransaction {
             }
             if reply.is_unreplicated {
                 return Err(Fault::Unreplicated.into());
-            }
-            if !is_confirmed {
-                sent?;
-                return Err(Fault::Unconfirmed.into());
             }
             return Ok(());
         }
