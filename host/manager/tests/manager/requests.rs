@@ -217,7 +217,7 @@ fn a_request_about_another_input_does_not_get_the_first_inputs_reply() {
     rig.put("side", "shared");
     let inputs = rig.browse("ask");
     // Every attempt gets the same message last. The third attempt is a retry of the second.
-    for (input, question) in [(0, "about a"), (1, "about b"), (1, "about b")] {
+    for (input, question) in [(0, "about a"), (1, "about b"), (1, "about b again")] {
         let task = rig.next_task();
         let own = GetOptions {
             id: Some(inputs[input].message.header.id),
@@ -249,38 +249,16 @@ fn unanswered() -> Rig {
 }
 
 /// Makes one request in an attempt that the host stops. Returns the reason if it was refused.
-fn stopped_attempt(rig: &mut Rig, body: &str, key: Option<&str>) -> Option<String> {
+fn stopped_attempt(rig: &mut Rig) -> Option<String> {
     let task = rig.next_task();
     rig.got(&task);
-    let options = PutOptions {
-        idempotency_key: key.map(str::to_owned),
-        ..PutOptions::default()
-    };
-    let answer = rig.ask(task.request(request("serve", body, options), 1));
+    let answer = rig.ask(asks(&task, 1));
     rig.end(&task, CallEnd::HostFailed("stopped".to_owned()));
     match answer {
         Err(PortError::NoReply(_)) => None,
         Err(PortError::Cut(reason)) => Some(reason),
         other => panic!("unexpected result {other:?}"),
     }
-}
-
-#[test]
-fn a_retry_may_change_its_request_only_under_the_same_idempotency_key() {
-    let mut rig = unanswered();
-    for (body, key, is_refused) in [
-        ("first", Some("k"), false),
-        ("second", None, true),
-        ("second", Some("other"), true),
-        ("second", Some("k"), false),
-        ("first", Some("other"), false),
-    ] {
-        let refusal = stopped_attempt(&mut rig, body, key);
-        let is_changed = refusal.map(|it| it.ends_with("[request-changed]"));
-        assert_eq!(is_changed, is_refused.then_some(true), "{body} {key:?}");
-        rig.advance(600_000);
-    }
-    assert_eq!(rig.bodies("serve"), ["first"]);
 }
 
 #[test]
@@ -297,9 +275,9 @@ fn a_retry_after_the_requests_key_has_expired_is_refused() {
         keys.expect("the store is readable").len()
     };
     let mut rig = unanswered();
-    assert_eq!(stopped_attempt(&mut rig, "question", None), None);
+    assert_eq!(stopped_attempt(&mut rig), None);
     wait(&mut rig);
-    let reason = stopped_attempt(&mut rig, "question", None).expect("a refusal");
+    let reason = stopped_attempt(&mut rig).expect("a refusal");
     assert!(reason.ends_with("[request-expired]"), "{reason}");
     assert_eq!((rig.depth("serve"), marks(&rig)), (1, 1));
 
@@ -314,7 +292,7 @@ fn a_retry_after_the_requests_key_has_expired_is_refused() {
     rig.define("ask", &[("trigger-control", "off")]);
     rig.put("ask", "two");
     wait(&mut rig);
-    assert_eq!(stopped_attempt(&mut rig, "question", None), None);
+    assert_eq!(stopped_attempt(&mut rig), None);
     assert_eq!(rig.depth("serve"), 2);
 }
 

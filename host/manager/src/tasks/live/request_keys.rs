@@ -8,9 +8,8 @@
 //! The key names only one message, but a handler can get several, and may get others when it is
 //! retried. The digest therefore also identifies those messages and the request's content. If both
 //! differ, the stored request may be about another message, so the new request gets its own key.
-//! If only the content differs, the request is refused: a second request could repeat a payment,
-//! and the first reply may be wrong for the new content. A handler declares that two requests are
-//! equivalent by giving both the same `idempotency-key` option, which is called the label here.
+//! If only the content differs, the request counts as a retry, because a second request could
+//! repeat an effect such as a payment.
 
 use oncue_store::{KnownKey, StoreError};
 use sha2::{Digest as _, Sha256};
@@ -52,12 +51,6 @@ pub(super) fn content_hash(request: &PutRequest) -> ShortHash {
     shorten(&hash.finalize())
 }
 
-/// Returns a hash of the request's `idempotency-key` option.
-pub(super) fn label_hash(request: &PutRequest) -> Option<[u8; 4]> {
-    let hash = Sha256::digest(request.options.idempotency_key.as_ref()?.as_bytes());
-    Some(std::array::from_fn(|index| hash[index]))
-}
-
 /// The handler that makes a request, and the hashes that tell its requests apart.
 pub(super) struct Requester<'a> {
     pub(super) process: &'a str,
@@ -66,8 +59,6 @@ pub(super) struct Requester<'a> {
     pub(super) gets: ShortHash,
     /// The result of [`content_hash`].
     pub(super) content: ShortHash,
-    /// The result of [`label_hash`].
-    pub(super) label: Option<[u8; 4]>,
 }
 
 impl Requester<'_> {
@@ -80,13 +71,10 @@ impl Requester<'_> {
         digest
     }
 
-    /// Returns the digest to store with a new key. It is the handler's digest, with the
+    /// Returns the digest to store with a new key. It is the handler's digest, with one of the
     /// request's hashes at the end of each half.
     pub(super) fn digest(&self) -> [u8; 32] {
         let mut digest = self.handler_digest();
-        if let Some(label) = &self.label {
-            digest[6..10].copy_from_slice(label);
-        }
         digest[10..16].copy_from_slice(&self.gets);
         digest[26..].copy_from_slice(&self.content);
         digest
@@ -101,19 +89,13 @@ impl Requester<'_> {
 
     /// Returns whether a stored digest names this handler's process or its queue.
     pub(super) fn is_own(&self, stored: &[u8; 32]) -> bool {
-        let own = self.handler_digest();
-        stored[..6] == own[..6] || stored[16..26] == own[16..26]
-    }
-
-    /// Returns whether the reply to the stored request may be wrong for the new request.
-    pub(super) fn conflicts_with(&self, known: &KnownKey) -> bool {
-        let labels = self.label.zip(known.body_digest);
-        self.has_changed(known) && labels.is_none_or(|(label, stored)| stored[6..10] != label)
+        let own = self.digest();
+        stored[..10] == own[..10] || stored[16..26] == own[16..26]
     }
 
     /// Returns whether this handler's stored request is known to have other content than the new
     /// request. Older releases did not record the content.
-    fn has_changed(&self, known: &KnownKey) -> bool {
+    pub(super) fn has_changed(&self, known: &KnownKey) -> bool {
         let older = self.handler_digest();
         known.body_digest.is_some_and(|stored| {
             let is_older = stored[..16] == older[..16] || stored[16..] == older[16..];
@@ -170,7 +152,6 @@ mod tests {
             queue,
             gets: [1; 6],
             content: [1; 6],
-            label: None,
         }
     }
 

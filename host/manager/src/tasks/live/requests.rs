@@ -112,7 +112,7 @@ impl LiveSession {
     /// # Errors
     /// The errors of a put; [`PortError::NoReply`] after `wait` milliseconds, at most a minute;
     /// [`PortError::Cancelled`] if the replying handler cannot start while this task runs, or its
-    /// queue is moving; [`PortError::Cut`] if a retry can neither reuse nor repeat its request.
+    /// queue is moving; [`PortError::Cut`] if the first attempt's request has expired.
     pub(super) async fn request_live(
         &self,
         request: PutRequest,
@@ -211,7 +211,6 @@ impl LiveSession {
     ) -> Result<PreparedRequest, PortError> {
         let (queue_state, attributes) = (&route.queue, &route.attributes);
         request.options.reply_to = Some(QueueName::replies());
-        let label = request_keys::label_hash(&request);
         request.options.idempotency_key = None;
         let content = request_keys::content_hash(&request);
         let mut unit = self.unit.lock();
@@ -231,7 +230,6 @@ impl LiveSession {
             queue: self.spec.queue.as_str(),
             gets: request_keys::gets_hash(&unit),
             content,
-            label,
         };
         // Moving a queue changes its route, but a key stays on the queue that accepted the put.
         let (shared, target) = (&self.shared, route.target().local());
@@ -240,8 +238,8 @@ impl LiveSession {
             true => shared.find_key_on_any_route(&target, key),
             false => shared.store.key(&put.queue, &route.key(key), shared.now()),
         })?;
-        if let Some(known) = known.as_ref().filter(|it| requester.conflicts_with(it)) {
-            return Err(changed_request(known.id));
+        if let Some(known) = known.as_ref().filter(|it| requester.has_changed(it)) {
+            warn_of_changed_request(requester.process, known.id);
         }
         let mark = match unit.input {
             Some(input) if known.is_none() => self.check_mark(input, &requester)?,
@@ -398,14 +396,15 @@ impl LiveSession {
     }
 }
 
-/// Returns the error for a retry whose request has other content. The error terminates the handler,
-/// which could otherwise conclude that the first request had no effect.
-fn changed_request(first: MessageId) -> PortError {
-    PortError::Cut(format!(
-        "an earlier attempt sent request {first} with different content, so its reply may not \
-         apply; give requests that contain timestamps or random values a stable idempotency-key, \
-         or resend the message to send new requests [request-changed]"
-    ))
+/// Logs that a retry gets the reply to a request with other content. Refusing the retry would break
+/// every handler whose requests contain a timestamp.
+fn warn_of_changed_request(process: &str, first: MessageId) {
+    tracing::warn!(
+        process,
+        "a retried handler changed the content of its request; the new request is not sent, and \
+         the handler receives the reply to the first attempt's request {first}; keep timestamps \
+         and random values out of requests"
+    );
 }
 
 /// Begins the send span of a request.
