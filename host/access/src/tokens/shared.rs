@@ -12,7 +12,9 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_TOKENS, TokenEntry, Tokens, TokensError, lock, read_token, replace};
+use super::file::{lock, replace};
+use super::format::{TokenEntry, read_token, text_of};
+use super::{MAX_TOKENS, Tokens, TokensError};
 use crate::files::Stamp;
 
 /// The interval at which a host checks its tokens file and the database for changes.
@@ -245,7 +247,7 @@ impl Local {
                     new_path = aside.display()
                 );
             }
-            replace(&self.path, &super::text_of(all.clone()))?;
+            replace(&self.path, &text_of(all.clone()))?;
             self.warn_of_undone(all, &set.revoked);
         }
         if has_changed {

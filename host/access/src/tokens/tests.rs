@@ -2,7 +2,13 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
+use oncue_core::definition::Pattern;
+use oncue_core::names::ManagerName;
+
+use super::file::link_target;
 use super::*;
+use crate::identity::{Grants, Role};
+use crate::owner::ROOT;
 
 fn new(name: &str, role: Role) -> NewToken {
     NewToken {

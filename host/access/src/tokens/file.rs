@@ -1,0 +1,114 @@
+//! Reads, locks and atomically replaces the tokens file.
+
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use super::Tokens;
+use super::error::{TokensError, directory_of};
+use crate::owner::{Owner, ROOT};
+
+/// The maximum size of the tokens file, in bytes.
+const MAX_FILE: u64 = 8 << 20;
+
+/// The Unix permission bits that let the group or other users write a file.
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+
+impl Tokens {
+    /// Reads a tokens file, or returns `None` if it does not exist.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, a broken link, writable by other users, or malformed.
+    pub fn read(path: &Path) -> Result<Option<Self>, TokensError> {
+        let failed = |source| TokensError::io(path, "read", source);
+        let file = match std::fs::File::open(path) {
+            // A link into a volume that is not mounted must not turn authentication off.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && path.is_symlink() => {
+                return Err(failed(io::Error::other(
+                    "it is a symbolic link to a missing file; restore that file or remove the link",
+                )));
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(failed)?,
+        };
+        let mode = file.metadata().map_err(failed)?.mode() & 0o777;
+        if mode & WRITABLE_BY_OTHERS != 0 {
+            return Err(TokensError::Writable(path.to_owned(), mode));
+        }
+        let text = oncue_core::text::read_text(file, MAX_FILE).map_err(failed)?;
+        let read = Self::parse(&text);
+        read.map(Some)
+            .map_err(|fault| TokensError::Malformed(path.to_owned(), fault))
+    }
+}
+
+/// Takes an exclusive lock on the data directory itself. A separate lock file would belong to the
+/// user who created it, and other users might be unable to open it. If the tokens file is a
+/// symbolic link, the target's directory is locked instead, because other links may share it.
+pub(super) fn lock(path: &Path) -> Result<std::fs::File, TokensError> {
+    let failed = |source| TokensError::io(path, "written", source);
+    let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let directory = std::fs::File::open(directory_of(&target)).map_err(failed)?;
+    directory.lock().map_err(failed)?;
+    Ok(directory)
+}
+
+/// Creates the temporary file for a replacement.
+fn create_draft(path: &Path) -> io::Result<std::fs::File> {
+    // An interrupted write may have left a temporary file with other content or permissions.
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    // `create_new` does not follow links, so root cannot be tricked into giving away another file.
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create_new(true).mode(0o600);
+    options.open(path)
+}
+
+/// Returns the target of the symbolic link `link`, if the user `writer` may write through it.
+///
+/// Only the host's user may. Otherwise that user could point the link at any file, and have root
+/// overwrite it. For the same reason, root follows no link in another user's directory.
+pub(super) fn link_target(link: &Path, host: u32, writer: u32) -> io::Result<PathBuf> {
+    let directory = std::fs::metadata(directory_of(link))?.uid();
+    let user = if host == ROOT { directory } else { host };
+    if writer != user {
+        return Err(io::Error::other(format!(
+            "it is a symbolic link, which only user {user} may write through; run the command as \
+             that user, or replace the link with a copy of its target"
+        )));
+    }
+    link.canonicalize()
+}
+
+/// Replaces a file atomically, or its target if it is a symbolic link. The caller holds the lock.
+pub(super) fn replace(path: &Path, text: &str) -> Result<(), TokensError> {
+    let failed = |source| TokensError::io(path, "written", source);
+    let owner = Owner::of(directory_of(path)).map_err(failed)?;
+    let (mut target, mut new) = (path.to_owned(), path.with_extension("new"));
+    let mut file = create_draft(&new).map_err(failed)?;
+    if path.is_symlink() {
+        // The owner of a new file is the user that this process runs as.
+        let writer = file.metadata().map_err(failed)?.uid();
+        std::fs::remove_file(&new).map_err(failed)?;
+        target = link_target(path, owner.user, writer).map_err(failed)?;
+        new = target.with_extension("oncue-new");
+        file = create_draft(&new).map_err(|source| TokensError::Io {
+            path: target.clone(),
+            what: "written",
+            source,
+        })?;
+    }
+    let written = owner
+        .adopt(&file)
+        .and_then(|()| file.write_all(text.as_bytes()))
+        .and_then(|()| file.sync_all())
+        .and_then(|()| std::fs::rename(&new, &target))
+        .and_then(|()| std::fs::File::open(directory_of(&target))?.sync_all());
+    if written.is_err() {
+        // The first error is the one to report; the next change removes what this leaves.
+        let _ = std::fs::remove_file(&new);
+    }
+    written.map_err(failed)
+}
