@@ -139,7 +139,7 @@ impl Address {
         take_unused(&mut parameters)?;
         let tls = TlsSettings::take(&mut parameters, home)?;
         let common = take_config(&mut parameters)?;
-        let schema = parameters.take("schema");
+        let schema = parameters.take_even_if_empty("schema");
         let mut address = Self {
             servers: take_servers(&mut parameters, &common, &tls)?,
             schema: schema.map_or_else(|| Ok("oncue".to_owned()), schema_name)?,

@@ -41,14 +41,21 @@ impl Parameters {
         Some(String::from_utf8_lossy(&value).into_owned())
     }
 
+    /// Removes a parameter and returns its value as text, even an empty one.
+    pub(super) fn take_even_if_empty(&mut self, key: &str) -> Option<String> {
+        let value = self.0.remove(key)?;
+        Some(String::from_utf8_lossy(&value).into_owned())
+    }
+
     /// Removes a parameter whose value must be one of the names in `choices`, and returns the
-    /// matching choice.
+    /// matching choice. As in libpq, an empty value is an error, because the default may be weaker
+    /// than the value that was meant.
     pub(crate) fn choose<T: Copy>(
         &mut self,
         key: &str,
         choices: &[(&str, T)],
     ) -> io::Result<Option<T>> {
-        let Some(value) = self.take(key) else {
+        let Some(value) = self.take_even_if_empty(key) else {
             return Ok(None);
         };
         let found = choices.iter().find(|(name, _)| *name == value);
