@@ -82,6 +82,8 @@ pub(crate) struct Server {
 pub(crate) struct Address {
     pub(crate) servers: Vec<Server>,
     pub(crate) schema: String,
+    /// Whether the string tries to select a schema through `search_path` instead of `schema`.
+    pub(crate) relies_on_search_path: bool,
     pub(crate) tls: TlsSettings,
     password_file: Option<PathBuf>,
     pub(crate) shown: String,
@@ -142,6 +144,8 @@ impl Address {
         let schema = parameters.take_even_if_empty("schema");
         let mut address = Self {
             servers: take_servers(&mut parameters, &common, &tls)?,
+            relies_on_search_path: schema.is_none()
+                && common.get_options().is_some_and(sets_other_search_path),
             schema: schema.map_or_else(|| Ok("oncue".to_owned()), schema_name)?,
             tls,
             password_file: parameters.take("password_file").map(PathBuf::from),
@@ -351,6 +355,16 @@ fn server(
         false => format!("{host}:{port}"),
     };
     Ok(Server { name, config })
+}
+
+/// Returns whether the server `options` set `search_path` to anything but the default schema.
+fn sets_other_search_path(options: &str) -> bool {
+    // The server ignores case in a setting's name, and reads a hyphen as an underscore.
+    let options = options.to_ascii_lowercase().replace('-', "_");
+    options
+        .split_whitespace()
+        .filter_map(|option| option.split_once("search_path="))
+        .any(|(_, path)| path != "oncue")
 }
 
 fn schema_name(name: String) -> io::Result<String> {

@@ -98,7 +98,23 @@ impl Postgres {
         });
         let mut checks = checks::all(&mut self.long_timeout_session(), &self.address)?;
         checks.extend(conflict);
+        checks.extend(self.ignored_search_path());
         Ok(checks)
+    }
+
+    /// Returns a warning if the URL sets `search_path` but no `schema`. Two such URLs look as if
+    /// they named different stores, but they name the same one.
+    #[must_use]
+    pub fn ignored_search_path(&self) -> Option<Check> {
+        self.address.relies_on_search_path.then(|| Check {
+            name: "database schema",
+            fact: "the store's URL sets search_path, which does not select the store's schema"
+                .to_owned(),
+            cure: Some(
+                "add schema=NAME to --store, or schema=oncue to keep using the default schema"
+                    .to_owned(),
+            ),
+        })
     }
 
     #[must_use]

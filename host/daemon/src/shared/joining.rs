@@ -50,6 +50,18 @@ pub(super) async fn with_retries<T: Send + 'static>(
     }
 }
 
+/// Fails if a new host's URL tries to select the schema through `search_path`, because the host
+/// would join the store in the default schema. A host that has already joined only gets a warning.
+pub(super) fn check_schema(database: &Postgres, copy: &Path) -> Result<(), Failure> {
+    match database.ignored_search_path() {
+        Some(check) if origin_of_copy(copy).is_none() => {
+            let fix = check.cure.unwrap_or_default();
+            Err(invalid(format!("{}; {fix}", check.fact)))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Creates the schema, logs warnings about the database's settings, and returns the store's secret.
 pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
     let (secret, checks) = with_retries(database, |it| Ok((it.prepare()?, it.checks()?))).await?;

@@ -110,6 +110,7 @@ impl<'a> SharedHost<'a> {
         traces: Option<TraceConfig>,
     ) -> Result<(Self, Follower, Listeners), Failure> {
         let roots = peers::read_roots(config.optional("ca-file"))?;
+        joining::check_schema(database, &home.data.join(home::COPY))?;
         let secret = joining::prepare(database).await?;
         if !config.is_on("accept-loss") {
             joining::check_origin(database, &home.data.join(home::COPY)).await?;

@@ -154,6 +154,20 @@ fn a_variable_stops_a_host_only_where_libpq_would_enforce_it() {
 }
 
 #[test]
+fn a_search_path_in_place_of_a_schema_is_noticed() {
+    for (query, is_noticed) in [
+        ("options=-csearch_path%3Dstaging", true),
+        ("options=-c%20jit=off%20--Search-Path=a,b", true),
+        ("options=-csearch_path%3Dstaging&schema=oncue", false),
+        ("options=-c%20search_path=oncue", false),
+        ("options=-cjit=off", false),
+    ] {
+        let address = parse(&format!("postgres://db/q?{query}")).expect(query);
+        assert_eq!(address.relies_on_search_path, is_noticed, "{query}");
+    }
+}
+
+#[test]
 fn numbers_have_the_names_and_units_of_libpq() {
     let text = "host=db tcp_user_timeout=1500 keepalives_count=3 connect_timeout=-1";
     let address = parse(text).expect(text);
