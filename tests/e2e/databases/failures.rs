@@ -47,12 +47,12 @@ fn failures_of_the_database_cost_no_attempt() {
     a_lookup_waits_for_the_synchronous_standby(&scene);
     a_cancelled_wait_for_the_standby_is_not_a_success(&scene);
 
+    assert!(!scene.host.log().contains("has lost at least"));
     // To the host, this looks as if the first commit were lost in the crash.
     scene.server.psql(
         "UPDATE oncue_inbox SET value = NULL
          WHERE put_time = (SELECT min(put_time) FROM oncue_inbox WHERE queue <> '')",
     );
-    assert!(!scene.host.log().contains("has lost at least"));
     scene.server.crash();
     scene
         .host
