@@ -8,6 +8,7 @@ use super::client::{Client, Event, Kind};
 use super::frames::{Field, Properties, table};
 use super::start;
 use crate::host::{Dirs, Host};
+use crate::wait::until;
 
 #[test]
 fn every_publish_is_stored_in_order_or_reported() {
@@ -160,6 +161,13 @@ fn a_refused_publish_is_never_silent(client: &mut Client, host: &Host) {
         .collect();
     assert_eq!(client.sync().unwrap(), confirms);
     assert_eq!(host.bodies("tiny"), ["fits"]);
+
+    client.reopen();
+    client.put("one", "without confirms");
+    assert_eq!(client.ready("one"), 1);
+    until("the warning", || {
+        host.log().contains("is full and refused an AMQP publish")
+    });
 }
 
 fn a_bad_publish_closes_the_channel_after_the_earlier_ones(client: &mut Client) {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::time::Duration;
 
+use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 use oncue_manager::contract::routing::{Publish, Published};
 use oncue_service::operations::Publisher;
@@ -39,7 +40,7 @@ pub(super) struct Publishing {
     /// channel cancels that wait.
     stalls_at: Option<Instant>,
     blocked: Option<Blocked>,
-    /// Whether the reason for a nack has been logged, which is done once per channel.
+    /// Whether a refused publish has been logged, which is done once per channel.
     has_logged_refusal: bool,
     /// Whether a publish has failed in a way that closes the channel.
     has_failed: bool,
@@ -163,7 +164,10 @@ impl Publishing {
                     }
                     true
                 }
-                Published::Rejected(_) => false,
+                Published::Rejected(queue) => {
+                    self.note_rejection(&queue);
+                    false
+                }
                 Published::Refused(error) => {
                     reported = reported.and_then(|()| self.note_refusal(&error));
                     false
@@ -177,6 +181,20 @@ impl Publishing {
             self.context.outbox.send(confirm);
         }
         reported
+    }
+
+    /// Logs that a full queue refused a message, if no nack tells the client. The channel stays
+    /// open, because one full reply queue must not stop a server from answering its other callers.
+    #[cold]
+    fn note_rejection(&mut self, queue: &QueueName) {
+        if self.confirms.is_none() && !std::mem::replace(&mut self.has_logged_refusal, true) {
+            let connection = self.context.client.id;
+            tracing::warn!(
+                connection,
+                "queue \"{queue}\" is full and refused an AMQP publish, and the publisher was not \
+                 notified; drain the queue, and turn on publisher confirms"
+            );
+        }
     }
 
     /// Makes the reason for a refusal known. Without confirms, only closing the channel can tell
