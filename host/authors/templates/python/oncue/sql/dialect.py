@@ -2,6 +2,9 @@
 database other than the default."""
 
 import re
+from collections.abc import Mapping
+from datetime import datetime
+from decimal import Decimal
 from types import SimpleNamespace
 from typing import Any
 
@@ -17,22 +20,50 @@ SETTINGS = (
 # A type with a length, a scale or fields, to which a cast silently rounds or cuts a value.
 LIMITED_TYPE = re.compile(
     r"^::(?:(BIT|BIT VARYING|CHAR|DECIMAL|NCHAR|NUMERIC|TIME|TIMESTAMP|VARCHAR)\(.*?\)"
-    r"|(INTERVAL) [^[]*)"
+    r"|(INTERVAL) [^[]*|(CHAR|NCHAR)(?=\[))"
 )
 # Without a length, these keywords would mean BIT(1) and CHAR(1).
 UNLIMITED_NAMES = {"BIT": '"bit"', "CHAR": "BPCHAR", "NCHAR": "BPCHAR"}
+# The casts that change only some values. A mark tells them from casts that the handler wrote.
+NARROWING_CASTS = ("::BIGINT", "::DATE", "::INTEGER", "::SMALLINT")
+MARK = "/*implied*/"
+MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?{re.escape(MARK)}(::[A-Z]+)")
 
 
 def _without_limit(found: re.Match[str]) -> str:
-    name = found[1] or found[2]
+    name = found[1] or found[2] or found[3]
     return f"::{UNLIMITED_NAMES.get(name, name)}"
+
+
+def _would_change(value: object, cast: str) -> bool:
+    """Returns whether one of the narrowing casts would drop a fraction or a time of day."""
+    if cast == "::DATE":
+        return isinstance(value, datetime)
+    if isinstance(value, Decimal):
+        return value != value.to_integral_value()
+    return isinstance(value, float) and not value.is_integer()
+
+
+class _Connection(sql.Connection):
+    def _run(self, statement: str, parameters: Any) -> Any:
+        """Removes each marked cast that would change its parameter. The compiler cannot decide
+        this, because a compiled statement is cached and run with many values."""
+        values = parameters if isinstance(parameters, Mapping) else {}
+
+        def resolve(found: re.Match[str]) -> str:
+            placeholder, name, cast = found.groups("")
+            return placeholder if _would_change(values.get(name), cast) else placeholder + cast
+
+        return super()._run(MARKED_CAST.sub(resolve, statement), parameters)
 
 
 class _Compiler(base.PGCompiler):
     def render_bind_cast(self, type_: Any, dbapi_type: Any, sqltext: str) -> str:
         """Casts a parameter without changing its value. SQLAlchemy gives a parameter the type of
         the column next to it, which would round the rate in `price * rate` to the price's scale."""
-        cast = super().render_bind_cast(type_, dbapi_type, "")
+        cast: str = super().render_bind_cast(type_, dbapi_type, "")
+        if cast in NARROWING_CASTS:
+            return sqltext + MARK + cast
         return sqltext + LIMITED_TYPE.sub(_without_limit, cast)
 
 
@@ -92,7 +123,7 @@ class Dialect(base.PGDialect):
         return [url.database or None], {}
 
     def connect(self, *arguments: Any, **options: Any) -> Any:
-        connection = sql.Connection(*arguments, **options)
+        connection = _Connection(*arguments, **options)
         connection.parse_json = self._json_deserializer or connection.parse_json
         return connection
 
