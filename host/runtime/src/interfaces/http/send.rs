@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::PROXY_AUTHORIZATION;
+use http::header::{CONTENT_LENGTH, HeaderMap, PROXY_AUTHORIZATION, TRANSFER_ENCODING};
 use http::uri::PathAndQuery;
 use http::{Method, Request, Response};
 use http_body_util::BodyExt;
@@ -56,7 +56,8 @@ impl Client {
             let over = || Error::HttpRequestBodySize(Some(MAX_BODY));
             Bounded::new(body, MAX_BODY, over).boxed_unsync()
         });
-        let (connection, response) = self.exchange(&route, request, times).await?;
+        let (connection, mut response) = self.exchange(&route, request, times).await?;
+        remove_overridden_length(response.headers_mut());
         check_size(response.headers())?;
         let busy = Busy {
             connection,
@@ -139,6 +140,14 @@ fn address(request: &mut Request<WasiBody>, route: &Route) -> Result<()> {
     Ok(())
 }
 
+/// Removes a `Content-Length` that `Transfer-Encoding` overrides (RFC 9112, section 6.3). The guest
+/// never sees `Transfer-Encoding`, so its HTTP library would cut the body at that length.
+fn remove_overridden_length(headers: &mut HeaderMap) {
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
+}
+
 /// An HTTP connection on which a response is being received.
 struct Busy {
     connection: Connection,
@@ -196,5 +205,21 @@ impl Body for TimedBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_chunked_response_loses_its_content_length() {
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_LENGTH, 3_u64.into());
+        remove_overridden_length(&mut headers);
+        assert!(headers.contains_key(CONTENT_LENGTH));
+        headers.insert(TRANSFER_ENCODING, "chunked".parse().expect("a value"));
+        remove_overridden_length(&mut headers);
+        assert!(!headers.contains_key(CONTENT_LENGTH));
     }
 }
