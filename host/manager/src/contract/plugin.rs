@@ -79,6 +79,9 @@ pub struct PluginRouting {
     pub exchanges: Vec<(ExchangeName, ExchangeAttributes)>,
     /// The bindings to the plugin's own queues.
     pub bindings: Vec<Binding>,
+    /// Whether the bindings of an earlier manifest stay. This is set if the plugin has no manifest,
+    /// because the file may have been lost, or may not have been copied yet.
+    pub keeps_bindings: bool,
 }
 
 impl PluginRouting {

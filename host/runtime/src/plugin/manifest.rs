@@ -42,7 +42,10 @@ impl Definitions {
         Self {
             process: ProcessPatch::default(),
             queues: vec![(QueueName::from(plugin), QueuePatch::default())],
-            routing: PluginRouting::default(),
+            routing: PluginRouting {
+                keeps_bindings: true,
+                ..PluginRouting::default()
+            },
         }
     }
 }
@@ -413,6 +416,8 @@ mod tests {
     fn a_binding_leads_to_a_queue_of_the_manifest() {
         let text = "[exchange.x]\ntype = \"topic\"\n[[binding]]\nexchange = \"x\"\nkey = \"a.*\"\n";
         let routing = check(text, &[]).definitions.expect("no faults").routing;
+        let bare = Definitions::without_manifest(&plugin()).routing;
+        assert!(bare.keeps_bindings && !routing.keeps_bindings);
         assert_eq!(routing.bindings[0].summary(), "x -> orders (a.*)");
         assert_eq!(routing.exchanges[0].1.subscribers[0].as_str(), "orders");
         check(

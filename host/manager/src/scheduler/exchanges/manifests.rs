@@ -2,7 +2,7 @@
 //!
 //! A binding is made only while its exchange admits the plugin as a subscriber. Until then the
 //! plugin runs without it and an alarm is raised, so the exchange and the plugin can be deployed in
-//! either order. Removing a plugin keeps its bindings, as it keeps its queues.
+//! either order. Removing a plugin or its manifest keeps its bindings, as it keeps its queues.
 
 use std::ops::Bound;
 
@@ -44,7 +44,10 @@ pub(crate) fn with_manifest_routing(
         subscribe(&cx.shared, &mut plan, plugin, binding);
     }
     for binding in bindings_of(&table, &creator) {
-        if !routing.bindings.contains(binding) {
+        if !routing.keeps_bindings && !routing.bindings.contains(binding) {
+            tracing::warn!(%plugin,
+                "removing the binding from {binding}, because the plugin's manifest no longer \
+                 lists it");
             plan.remove(binding);
         }
     }

@@ -95,6 +95,14 @@ fn a_manifest_subscribes_only_while_the_exchange_admits_its_plugin() {
     super::bind(rig, "orders", "in", "manual");
     load(rig, "order.paid");
     assert_eq!(state(rig), ("manual order.paid".to_owned(), false));
+
+    // A component whose manifest is missing keeps the bindings.
+    let mut bare = update("billing", ready("billing", "1"), &[], &[("in", &[])]);
+    bare.definitions.as_mut().unwrap().routing.keeps_bindings = true;
+    rig.update(bare).unwrap();
+    assert_eq!(state(rig), ("manual order.paid".to_owned(), false));
+
+    load(rig, "order.paid");
     admit(rig, "shipping");
     assert_eq!(state(rig), ("manual".to_owned(), true));
 }
