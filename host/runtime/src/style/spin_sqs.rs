@@ -25,6 +25,14 @@ use crate::interfaces::types::MAX_REASON;
 use crate::sink::cut;
 
 const HANDLE: &str = "handle-queue-message";
+/// The attributes that only the host sets. A property with such a name is left out, because the
+/// guest would take the sender's value for the host's.
+const READ_ONLY: [&str; 4] = [
+    "oncue-put-by",
+    "oncue-queue",
+    "oncue-put-time",
+    "oncue-backout-count",
+];
 /// The SQS data type of a text attribute.
 const TEXT: &str = "String";
 /// The SQS data type of a numeric attribute.
@@ -179,7 +187,9 @@ fn attributes(delivered: &Delivered) -> Vec<Attribute> {
         });
     };
     for (name, value) in header.text_properties().iter() {
-        add(name, TEXT, value.clone());
+        if !READ_ONLY.contains(&name.as_str()) {
+            add(name, TEXT, value.clone());
+        }
     }
     let reply_to = header.reply_to.as_ref().map(ToString::to_string);
     for (name, value) in [

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use oncue_core::amqp::{EXCHANGE, ROUTING_KEY, USER_ID};
 use oncue_core::definition::TriggerType;
 use oncue_core::message::Header;
 use oncue_manager::contract::task::{Delivered, TaskSpec};
@@ -26,7 +27,7 @@ pub(super) fn variables(spec: &TaskSpec, message: &Delivered) -> Vec<(String, St
         .filter_map(|(name, value)| Some((format!("ONCUE_{name}"), value?)))
         .collect();
     let properties = message.message.header.text_properties();
-    let properties = properties.iter();
+    let properties = properties.iter().filter(|(name, _)| !is_look_alike(name));
     all.extend(properties.map(|(name, value)| (property(name), value.clone())));
     let granted = &spec.attributes.grants.environment;
     let mut known: BTreeSet<String> = granted.keys().cloned().collect();
@@ -38,14 +39,24 @@ pub(super) fn variables(spec: &TaskSpec, message: &Delivered) -> Vec<(String, St
     all
 }
 
-/// Returns the variable name for a property: the prefix and the property's name in upper case, with
-/// `_` for every character that is not an ASCII letter or digit.
+/// Returns the variable name for a property.
 fn property(name: &str) -> String {
-    let mapped = name.chars().map(|char| match char.to_ascii_uppercase() {
+    PROPERTY.chars().chain(mapped(name)).collect()
+}
+
+/// Returns a name in upper case, with `_` for every character that is not an ASCII letter or digit.
+fn mapped(name: &str) -> impl Iterator<Item = char> {
+    name.chars().map(|char| match char.to_ascii_uppercase() {
         char if char.is_ascii_alphanumeric() => char,
         _ => '_',
-    });
-    PROPERTY.chars().chain(mapped).collect()
+    })
+}
+
+/// Returns whether a sender's property would set the variable of a property that only the host may
+/// set, as `amqp_user_id` would for `amqp-user-id`.
+fn is_look_alike(name: &str) -> bool {
+    let mut trusted = [USER_ID, EXCHANGE, ROUTING_KEY].into_iter();
+    trusted.any(|trusted| name != trusted && mapped(name).eq(mapped(trusted)))
 }
 
 /// An environment variable's name without the `ONCUE_` prefix, and its value if it is set.
@@ -161,6 +172,16 @@ mod tests {
         assert_eq!(property("colour"), "ONCUE_PROPERTY_COLOUR");
         assert_eq!(property("X-Trace.id 2"), "ONCUE_PROPERTY_X_TRACE_ID_2");
         assert_eq!(property("größe=1"), "ONCUE_PROPERTY_GR__E_1");
+    }
+
+    #[test]
+    fn a_sender_cannot_set_the_variable_of_a_trusted_property() {
+        for name in ["amqp_user_id", "AMQP-EXCHANGE", "amqp.routing\u{e9}key"] {
+            assert!(is_look_alike(name), "{name}");
+        }
+        for name in [USER_ID, EXCHANGE, ROUTING_KEY, "amqp_user", "amqp_type"] {
+            assert!(!is_look_alike(name), "{name}");
+        }
     }
 
     #[test]

@@ -30,6 +30,14 @@ const PUT_BY: &str = "oncue-put-by";
 const BACKOUT_COUNT: &str = "oncue-backout-count";
 const ATTEMPTS_LEFT: &str = "oncue-attempts-left";
 const HOP_COUNT: &str = "oncue-hop-count";
+const READ_ONLY: [&str; 6] = [
+    ID,
+    PUT_TIME,
+    PUT_BY,
+    BACKOUT_COUNT,
+    ATTEMPTS_LEFT,
+    HOP_COUNT,
+];
 
 /// The fixed overhead in bytes that each metadata pair counts against the memory limit. It bounds
 /// the number of empty pairs.
@@ -76,7 +84,19 @@ pub(super) fn of(delivered: &Delivered) -> Metadata {
     let ours = always.into_iter().chain(sometimes);
     let ours = ours.map(|(name, value)| (name.to_owned(), value));
     let properties = delivered.message.header.text_properties();
-    properties.iter().cloned().chain(ours).collect()
+    joined(&properties, ours)
+}
+
+/// Returns the properties followed by the fields. A property that has the name of a read-only field
+/// is left out, because the guest would take the sender's value for the host's.
+fn joined(
+    properties: &[(String, String)],
+    fields: impl Iterator<Item = (String, String)>,
+) -> Metadata {
+    let shown = properties
+        .iter()
+        .filter(|(name, _)| !READ_ONLY.contains(&name.as_str()));
+    shown.cloned().chain(fields).collect()
 }
 
 /// Converts metadata to the options for a put to `queue`. A `reply-to` that names `queue` itself is
@@ -153,6 +173,14 @@ mod tests {
             ],
             &wanted,
         );
+    }
+
+    #[test]
+    fn a_property_cannot_pose_as_a_read_only_field() {
+        let own = ("oncue-schedule-time", "1");
+        let properties = pairs(&[(PUT_BY, "admin"), own, (ID, "7")]);
+        let found = joined(&properties, pairs(&[(PUT_BY, "shop")]).into_iter());
+        assert_eq!(found, pairs(&[own, (PUT_BY, "shop")]));
     }
 
     #[test]
