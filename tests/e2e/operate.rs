@@ -91,7 +91,7 @@ fn neither_redrive_command_takes_all_dead_letters_unasked() {
 
 #[test]
 fn dead_letter_commands_follow_the_backout_queue() {
-    let (_home, host) = with_queues();
+    let (home, host) = with_queues();
     host.define("failed", json!({ "trigger": "none" }));
     done(&host, &["queue", "alter", "q", "backout-queue=failed"]);
     let one = dead_letter(&host, "q", "broken", b"one");
@@ -119,6 +119,21 @@ fn dead_letter_commands_follow_the_backout_queue() {
         &["message", "resend", "oncue.dead-letter", &last, "--remove"],
     );
     assert_eq!((host.depth("r"), host.depth("oncue.dead-letter")), (1, 0));
+
+    let grants = ["--browse", "*", "--browse", "oncue.dead-letter"];
+    let token = crate::auth::token(
+        &home,
+        &[&["app", "--role", "application"], &grants[..]].concat(),
+    );
+    crate::wait::until("the token to be required", || {
+        host.get("/v1/status").status == 401
+    });
+    for (source, is_incomplete) in [(&[][..], true), (&["--from", "q"], false)] {
+        let export = [&["dlq", "export", "-q", "--url", &host.url], source].concat();
+        let (code, _, errors) = crate::auth::run(&home, &export, &[("ONCUE_TOKEN", &token)]);
+        assert_eq!(code, 0, "{errors}");
+        assert_eq!(errors.contains("--queue"), is_incomplete, "{errors}");
+    }
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
     let answer = context.client.list("queues", &query, most)?;
     context.present(&answer, |page: QueuesPage| {
         let none = match page.defined {
-            0 => "no queue is defined".to_owned(),
+            0 => "no queue that you may see is defined".to_owned(),
             1 => "one queue is defined, and it does not match the filter".to_owned(),
             defined => format!(
                 "none of the {count} queues match the filter",

@@ -161,12 +161,21 @@ impl Screen {
     /// Prints a status message on stderr, unless `--quiet` is set or `text` is empty.
     pub fn say(&self, text: &str) {
         if !self.quiet && !text.is_empty() {
-            self.end_progress();
-            // Flush stdout first to keep the two streams in order on a terminal. A flush error
-            // recurs at the next write.
-            let _ = self.flush();
-            let _ = writeln!(io::stderr(), "{}", escape_text(text));
+            self.write_stderr(text);
         }
+    }
+
+    /// Warns on stderr that a result is incomplete. `--quiet` does not suppress the warning.
+    pub fn warn_incomplete(&self, text: &str) {
+        self.write_stderr(&format!("warning: {text}"));
+    }
+
+    fn write_stderr(&self, text: &str) {
+        self.end_progress();
+        // Flush stdout first to keep the two streams in order on a terminal. A flush error recurs
+        // at the next write.
+        let _ = self.flush();
+        let _ = writeln!(io::stderr(), "{}", escape_text(text));
     }
 
     /// Updates the progress line on stderr. Updates are rate-limited and shown only on a terminal.

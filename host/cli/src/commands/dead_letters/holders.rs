@@ -29,17 +29,26 @@ pub(super) fn find(
     let summary = ask(&["dead-letters"])?;
     holders.extend(decode::<DeadLettersView>(&summary)?.backout_queues);
     // An older host has no such list, and a token with grants may not read it.
-    if let Some(from) = from.filter(|_| summary.get("backout-queues").is_none()) {
-        let queue: QueueView = decode(&ask(&["queues", from.as_str()])?)?;
-        let backout = plain(&queue.attributes["backout-queue"]);
-        if !backout.is_empty() && !holders.contains(&backout) {
-            holders.push(backout);
+    if summary.get("backout-queues").is_some() {
+        return Ok(holders);
+    }
+    let source = from.map(|from| ask(&["queues", from.as_str()]));
+    match source.transpose()?.filter(|it| !it.is_null()) {
+        Some(source) => {
+            let backout = plain(&decode::<QueueView>(&source)?.attributes["backout-queue"]);
+            if !backout.is_empty() && !holders.contains(&backout) {
+                holders.push(backout);
+            }
         }
+        None => context.screen.warn_incomplete(
+            "backout queues are left out, because the host does not list them for this token; \
+             name one with --queue, or use a token with the right \"observe\"",
+        ),
     }
     Ok(holders)
 }
 
-/// Calls `act` for each queue in `holders`. If the user lacks permission for a queue, prints a note
+/// Calls `act` for each queue in `holders`. If the user lacks permission for a queue, prints a warning
 /// and skips that queue. If permission is denied for every queue, returns the first such error.
 pub(super) fn each(
     context: &Context,
@@ -57,7 +66,8 @@ pub(super) fn each(
         return refusals.into_iter().next().map_or(Ok(()), Err);
     }
     for refusal in refusals {
-        context.screen.say(&format!("skipped: {}", refusal.message));
+        let text = format!("a queue was skipped: {}", refusal.message);
+        context.screen.warn_incomplete(&text);
     }
     Ok(())
 }
