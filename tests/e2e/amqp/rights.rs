@@ -68,6 +68,27 @@ fn a_token_reaches_only_what_it_is_granted() {
 }
 
 #[test]
+fn a_manager_suffix_does_not_let_define_read_dead_letters() {
+    let dirs = Dirs::new();
+    let grants = "setup --role application --define pay --put * --get mine";
+    let setup = token(&dirs, &Vec::from_iter(grants.split(' ')));
+    let (_host, address) = start(&dirs, &[]);
+    let client = &mut Client::login(&address, "", &setup).expect("a login");
+    let own = client.declare("", Kind::Exclusive).expect("a queue").name;
+    let mut declare = |destination: &str| {
+        let key = format!("amq.remote.{destination}@oncue");
+        let arguments = [
+            ("x-dead-letter-exchange", "".into()),
+            ("x-dead-letter-routing-key", key.as_str().into()),
+        ];
+        client.declare_with("pay", Kind::Durable, &arguments)
+    };
+    assert_refused(declare(&own));
+    assert_refused(declare("mine"));
+    declare("unreadable").expect("a queue");
+}
+
+#[test]
 fn http_gives_no_way_around_the_guards_of_amqp() {
     let dirs = Dirs::new();
     let role = ["app", "--role", "application"];

@@ -174,9 +174,9 @@ impl Declared<'_> {
         let key = arguments.dead_letter_routing_key.as_deref();
         let could_read = match (arguments.dead_letter_exchange.as_deref(), key) {
             (None, _) => false,
-            (Some(""), Some(key)) => {
-                QueueName::from_amqp_address(key).is_some_and(|to| self.may_receive_on(&to))
-            }
+            // `QUEUE@MANAGER` is also read as `QUEUE` if that manager is this one or its home.
+            (Some(""), Some(key)) => QueueName::from_amqp_address(key)
+                .is_some_and(|to| self.may_receive_on(&to) || self.may_receive_on(&to.local())),
             // Later bindings and routing keys decide which queues get the dead letters.
             (Some(_), _) => {
                 identity.may_somewhere(Right::Get)
