@@ -89,6 +89,28 @@ fn a_manager_suffix_does_not_let_define_read_dead_letters() {
 }
 
 #[test]
+fn http_cannot_change_the_bindings_of_another_tokens_private_queue() {
+    let dirs = Dirs::new();
+    let [owner, other] = ["owner", "other"].map(|name| {
+        let grants = format!("{name} --role application --subscribe amq.topic --put amq.gen-*");
+        token(&dirs, &Vec::from_iter(grants.split(' ')))
+    });
+    let (host, address) = start(&dirs, &[]);
+    let client = &mut Client::login(&address, "", &owner).expect("a login");
+    let own = client.declare("", Kind::Exclusive).expect("a queue").name;
+    let body = format!(r#"{{"exchange": "amq.topic", "queue": "{own}"}}"#);
+    for path in ["/v1/bindings", "/v1/bindings/remove"] {
+        for (secret, status) in [(&other, 409), (&owner, 200)] {
+            let bearer = format!("Bearer {secret}");
+            let json = ("content-type", "application/json");
+            let headers = [("authorization", bearer.as_str()), json];
+            let sent = host.request("POST", path, &headers, body.as_bytes());
+            sent.expect("a response").expect(status);
+        }
+    }
+}
+
+#[test]
 fn http_gives_no_way_around_the_guards_of_amqp() {
     let dirs = Dirs::new();
     let role = ["app", "--role", "application"];

@@ -5,6 +5,7 @@ use oncue_api_types::{BindingView, ExchangeView, RouteTrace};
 use oncue_core::code::Code;
 use oncue_core::definition::Pattern;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeDefinition, ExchangeName};
+use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 use oncue_manager::api::Impact;
 use oncue_manager::contract::routing::{BindingFilter, RoutingChange};
@@ -316,8 +317,28 @@ impl Session {
     pub(crate) fn check_binding(&self, binding: &Binding) -> Result<()> {
         self.require_on_exchange(ExchangeRight::Subscribe, &binding.source)?;
         match &binding.destination {
-            Destination::Queue(queue) => self.require(Right::Put, queue),
+            Destination::Queue(queue) => {
+                self.require(Right::Put, queue)?;
+                self.check_not_private_to_another(queue)
+            }
             Destination::Exchange(name) => self.require_on_exchange(ExchangeRight::Publish, name),
         }
+    }
+
+    /// Refuses to change the bindings of another token's private queue, except for operators and
+    /// administrators. A token that answers calls over HTTP has `put` on all such queues.
+    fn check_not_private_to_another(&self, queue: &QueueName) -> Result<()> {
+        let (declared, identity) = (self.handle().declared(), self.identity());
+        let is_private =
+            queue.is_server_named() && declared.declaration(queue).is_some_and(|it| it.exclusive);
+        let is_own = declared.is_private_to(queue, &identity.name);
+        if !is_private || is_own || identity.role.gives(Right::Define) {
+            return Ok(());
+        }
+        let text = format!(
+            "queue \"{queue}\" is exclusive to an AMQP connection of another token; change its \
+             bindings on that connection"
+        );
+        Err(ApiError::new(Code::QueueLocked, text))
     }
 }
