@@ -44,6 +44,7 @@ fn an_operator_imports_definitions_and_disconnects_a_client() {
     client.bind(&private, "shop events", "#").unwrap();
     an_export_recreates_the_lasting_definitions(&host);
     a_consumer_is_listed_and_ended(&host, client);
+    cancelling_a_consumer_keeps_its_auto_delete_queue(&host, Client::connect(&address));
 }
 
 fn import_lists_what_it_leaves_out(host: &Host) {
@@ -126,6 +127,20 @@ fn an_export_recreates_the_lasting_definitions(host: &Host) {
             .len(),
         3
     );
+}
+
+fn cancelling_a_consumer_keeps_its_auto_delete_queue(host: &Host, mut client: Client) {
+    client.declare("auto", Kind::AutoDelete).unwrap();
+    client.consume("auto", "only", [false, false]).unwrap();
+    client.put("auto", "held");
+    assert_eq!(client.delivered(), ["held"]);
+    let consumer = json_of(host, &["consumer", "list"])["consumers"][0].clone();
+    run(host, &["consumer", "cancel", &consumer["id"].to_string()]);
+    let connection = consumer["connection"].to_string();
+    run(host, &["connection", "close", &connection]);
+    until("the message is requeued", || {
+        host.queue("auto")["counts"]["ready"][0] == 1
+    });
 }
 
 fn a_consumer_is_listed_and_ended(host: &Host, mut client: Client) {

@@ -46,6 +46,7 @@ impl Consumers<'_> {
     }
 
     /// Ends a subscription and notifies its client. The client keeps the messages that it holds.
+    /// An auto-delete queue is kept, because deleting it would delete those messages too.
     ///
     /// # Errors
     /// `unknown-consumer`.
@@ -53,9 +54,9 @@ impl Consumers<'_> {
         let text = format!("an operator cancelled this consumer of queue \"{queue}\"");
         let reason = ApiError::new(Code::UnknownConsumer, text);
         let subscribers = self.shared.consumers.get(queue);
-        match subscribers.is_some_and(|it| it.cancel(self.shared, id, Some(reason))) {
-            true => Ok(()),
-            false => Err(unknown_consumer(id)),
+        match subscribers.and_then(|it| it.remove(self.shared, id, Some(reason))) {
+            Some(_) => Ok(()),
+            None => Err(unknown_consumer(id)),
         }
     }
 

@@ -100,7 +100,7 @@ impl Receiver {
         if let Some(consumer) = place.and_then(|place| self.consumers.remove(place)) {
             let (subscribers, shared) = (&consumer.subscribers, &self.handle.shared);
             subscribers.dispatch(shared);
-            subscribers.cancel(shared, id, None);
+            subscribers.cancel(shared, id);
         }
     }
 
@@ -357,7 +357,7 @@ impl Receiver {
             if ending == Ending::Interrupted {
                 consumer.subscribers.remove(shared, consumer.id, None);
             } else {
-                consumer.subscribers.cancel(shared, consumer.id, None);
+                consumer.subscribers.cancel(shared, consumer.id);
             }
         }
         self.rollback();

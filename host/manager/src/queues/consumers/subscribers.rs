@@ -276,25 +276,20 @@ impl Subscribers {
         Err(ApiError::new(Code::ConsumerConflict, text))
     }
 
-    /// Ends a subscription, and returns whether it existed. The client is notified if there is a
-    /// `reason`. Messages that were already assigned to the consumer stay with its receiver.
-    pub(crate) fn cancel(
-        &self,
-        shared: &ManagerState,
-        id: ConsumerId,
-        reason: Option<ApiError>,
-    ) -> bool {
+    /// Ends a subscription for its client. Messages that were already assigned to the consumer stay
+    /// with its receiver.
+    pub(crate) fn cancel(&self, shared: &ManagerState, id: ConsumerId) {
         let mut state = self.state.lock();
-        let remaining = self.remove_from(shared, &mut state, id, reason);
+        let remaining = self.remove_from(shared, &mut state, id, None);
         // The lock is still held, so that no new consumer joins a queue that is then auto-deleted.
         if remaining == Some(0) {
             shared.last_consumer_left(&self.queue);
         }
-        remaining.is_some()
     }
 
-    /// Works like [`Self::cancel`], but never deletes an auto-delete queue. Returns the number of
-    /// remaining consumers, or `None` if the subscription did not exist.
+    /// Works like [`Self::cancel`], but never deletes an auto-delete queue, and notifies the client
+    /// if there is a `reason`. Returns the number of remaining consumers, or `None` if the
+    /// subscription did not exist.
     pub(crate) fn remove(
         &self,
         shared: &ManagerState,
