@@ -157,6 +157,39 @@ fn a_queue_expires_when_it_has_not_been_used() {
 }
 
 #[test]
+fn a_queue_expires_only_after_its_expired_messages_have_been_dead_lettered() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "dead", &[]);
+    let ttl = ("x-message-ttl", Integer(1_000));
+    let expires = ("x-expires", Integer(2_000));
+    let arguments = [ttl, expires, TO_DEFAULT, dead_letters_to("dead")];
+    declare(&mut rig, "q", &arguments);
+    // These are more messages than one turn can expire.
+    let puts = (0..1_200).map(|_| request("q", "x", PutOptions::default()));
+    rig.put_all(puts.collect()).unwrap();
+    rig.advance(3_000);
+    for _ in 0..10 {
+        rig.advance(10);
+    }
+    assert_eq!(rig.depth("dead"), 1_200);
+    assert!(!is_stored(&rig, "q"));
+}
+
+#[test]
+fn a_queue_expires_a_whole_period_after_its_gets_are_enabled_again() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-expires", Integer(1_000))]);
+    rig.define("q", &[("get", "disabled")]);
+    rig.advance(1_000);
+    rig.advance(900);
+    rig.define("q", &[("get", "enabled")]);
+    rig.advance(999);
+    assert!(is_stored(&rig, "q"));
+    rig.advance(1);
+    assert!(!is_stored(&rig, "q"));
+}
+
+#[test]
 fn a_token_declares_no_more_than_its_share() {
     let mut rig = Rig::new();
     let attempt = |rig: &mut Rig, queue: &str, token: &str| {

@@ -156,6 +156,17 @@ impl QueueState {
         self.declared.as_ref().map(|it| &it.declaration)
     }
 
+    /// Renews the queue's `x-expires` if it has a process or its gets are disabled. Call this also
+    /// before the attributes change, so that clients have the whole period to come back.
+    pub(crate) fn renew_if_kept(&self, now: Timestamp) {
+        let attributes = self.attributes.load();
+        if let Some(declared) = &self.declared
+            && (attributes.process.is_some() || !attributes.get)
+        {
+            declared.note_use(now);
+        }
+    }
+
     /// Returns whether the queue is being emptied for deletion. Clients must find it missing.
     #[inline]
     #[must_use]

@@ -225,11 +225,15 @@ impl DeclaredTable {
                     used if used >= now => now.after(expires.max(IN_USE_RECHECK)),
                     used => used.after(expires),
                 };
-                if end <= now {
-                    warn_of_expiry(&queue);
-                    cx.shared.begin_deletion(&queue, None);
+                if end > now {
+                    return Some(end);
                 }
-                (end > now).then_some(end)
+                if may_owe_dead_letters(cx, &queue, end) {
+                    return Some(now.after(RECHECK));
+                }
+                warn_of_expiry(&queue);
+                cx.shared.begin_deletion(&queue, None);
+                None
             });
             self.set_check(&name, next);
         }
@@ -266,15 +270,29 @@ fn warn_of_expiry(queue: &QueueState) {
     }
 }
 
-/// Returns when a declared queue was last used. A consumer or a plugin keeps it in use, and so does
-/// an outage, during which no client could have used it.
+/// Returns whether messages that expired before `end` may still be waiting to go to the queue's
+/// dead-letter exchange. Expiry is processed in batches, so it can lag behind the queue's timer.
+fn may_owe_dead_letters(cx: &Context, queue: &QueueState, end: Timestamp) -> bool {
+    let has_exchange =
+        (queue.declaration()).is_some_and(|it| it.arguments.dead_letter_exchange.is_some());
+    if !has_exchange || queue.depth() == 0 {
+        return false;
+    }
+    let entry = cx.catalog.queues.get(&queue.name);
+    let in_flight = entry.map_or(0, |it| u64::try_from(it.counts.in_unit).unwrap_or(0));
+    in_flight > cx.shared.consumers.usage(&queue.name).unacked
+        || cx.shared.store.next_due().is_some_and(|due| due <= end)
+}
+
+/// Returns when a declared queue was last used. A consumer or a plugin keeps it in use. So do an
+/// outage and `get = "disabled"`, during which no client could have used it.
 fn last_use(cx: &Context, queue: &QueueState, now: Timestamp) -> Option<Timestamp> {
     let (declared, entry) = (
         queue.declared.as_ref()?,
         cx.catalog.queues.get(&queue.name)?,
     );
+    queue.renew_if_kept(now);
     if cx.shared.consumers.count(&queue.name) > 0
-        || entry.attributes.process.is_some()
         || entry.waiting_inputs > 0
         || entry.counts.leased > 0
         || cx.catalog.host.store_stopped

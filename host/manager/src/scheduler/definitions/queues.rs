@@ -161,6 +161,7 @@ impl Manager {
         }
         if let Some(entry) = self.cx.catalog.queues.get_mut(name) {
             if let Some(queue_state) = self.shared.queue_state(name) {
+                queue_state.renew_if_kept(now);
                 queue_state.attributes.store(Arc::clone(&entry.attributes));
                 if self.shared.consumers.count(name) > 0 {
                     // Enabling `get` resumes subscriptions, and a new home ends them.
