@@ -5,7 +5,7 @@
 #   kubectl apply -f workers.yaml
 #
 # Each is named after its pod. It opens no port, so it has no probe: see "oncue workers". A new token
-# in the Secret needs no restart; a new ca.crt does.
+# or ca.crt in the Secret needs no restart.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
