@@ -31,6 +31,10 @@ export class Content {
     return new Content(() => bytes.slice());
   }
 
+  get isFromStream(): boolean {
+    return this.#source === undefined;
+  }
+
   get isUsed(): boolean {
     return this.#isTaken || (this.#stream !== undefined && isDisturbed(this.#stream));
   }

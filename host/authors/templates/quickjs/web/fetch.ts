@@ -65,12 +65,24 @@ function decompress(body: Bytes, encodings: string): Bytes {
   return bytes.slice();
 }
 
+/** Refuses a stream that has ended early, which the server would take for the whole body. */
+function requireComplete({ headers, body }: Hop): void {
+  const [length, declared] = [body?.length ?? 0, Number(headers.get("content-length"))];
+  if (length < declared) {
+    throw new TypeError(
+      `the body has ${length} of the ${declared} bytes that Content-Length declares; ` +
+        "correct the header, or create a new stream for each attempt",
+    );
+  }
+}
+
 async function follow(request: Request): Promise<Response> {
   if (request.integrity) throw new TypeError("fetch does not check integrity here; use subtle");
   const content = contentOfBody(request);
   const { method, url, signal } = request;
   let hop: Hop = { method, url, headers: request.headers, body: undefined };
   if (content) hop.body = await content.read();
+  if (content?.isFromStream) requireComplete(hop);
   for (let redirects = 0; ; redirects++) {
     const { status, headers: fields, body } = await send(hop, signal);
     const headers = new Headers(fields);

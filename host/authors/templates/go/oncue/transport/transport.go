@@ -97,6 +97,10 @@ func prepare(request *http.Request, length int) (uint32, error) {
 		return 0, fmt.Errorf("Request.Host is %q, but a handler can send only the URL's host, %q; "+
 			"clear it or change the URL", request.Host, url.Host)
 	}
+	if int64(length) < request.ContentLength {
+		return 0, fmt.Errorf("the body has %d of the %d bytes that ContentLength declares; "+
+			"create a new request and body for each attempt", length, request.ContentLength)
+	}
 	if len(request.Trailer) > 0 {
 		return 0, errors.New("trailers are not supported; send them as headers")
 	}

@@ -35,6 +35,11 @@ def _send(request: httpx.Request, body: bytes) -> waiting.Steps[httpx.Response]:
     url, timeouts = request.url, request.extensions.get("timeout", {})
     if url.scheme not in ("http", "https"):
         raise httpx.UnsupportedProtocol("the URL must begin with http:// or https://")
+    if len(body) < (declared := int(request.headers.get("content-length", 0))):
+        raise httpx.LocalProtocolError(
+            f"the body has {len(body)} of the {declared} bytes that Content-Length declares; "
+            "pass bytes instead of a file, which a retry or a redirect cannot read again"
+        )
     outgoing = exchange.Request(
         method=request.method,
         scheme=url.scheme,
