@@ -146,7 +146,8 @@ impl Databases for PostgresDatabases {
             return;
         };
         for commit in commits {
-            (pool.commits).record(&commit.inbox, &commit.key, commit.keep_for, commit.age);
+            let (inbox, key) = (&commit.inbox, &commit.key);
+            (pool.commits).record(name, inbox, key, commit.keep_for, commit.age);
         }
     }
 

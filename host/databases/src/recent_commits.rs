@@ -42,17 +42,41 @@ struct State {
     loss: Option<(String, Instant)>,
 }
 
+impl State {
+    /// Switches to another inbox table, and logs the commits that can then no longer be checked.
+    /// This raises no alarm, because an operator may have replaced the table on purpose.
+    #[cold]
+    fn replace_inbox(&mut self, database: &DatabaseName, inbox: &str) {
+        inbox.clone_into(&mut self.inbox);
+        let commits = self.commits.drain(..);
+        let names = commits.map(|it| format!("{}/{}", it.key.queue, it.key.message));
+        let messages = Vec::from_iter(names).join(" ");
+        if !messages.is_empty() {
+            tracing::warn!(%database, %messages, "the database has another inbox table than \
+                before, so the host cannot check that it still has the earlier transactions; \
+                unless the table or the URL was changed on purpose, the database may have been \
+                restored or recreated, so reconcile its data");
+        }
+    }
+}
+
 /// The latest commits of handlers to one database.
 #[derive(Default)]
 pub(crate) struct RecentCommits(Mutex<State>);
 
 impl RecentCommits {
     /// Remembers a commit that is `age` old by one of its inbox rows, which is kept for `keep_for`.
-    pub(crate) fn record(&self, inbox: &str, key: &InboxKey, keep_for: Millis, age: Millis) {
+    pub(crate) fn record(
+        &self,
+        database: &DatabaseName,
+        inbox: &str,
+        key: &InboxKey,
+        keep_for: Millis,
+        age: Millis,
+    ) {
         let mut state = self.0.lock();
         if state.inbox != inbox {
-            inbox.clone_into(&mut state.inbox);
-            state.commits.clear();
+            state.replace_inbox(database, inbox);
         }
         if state.commits.len() == REMEMBERED {
             state.commits.pop_front();

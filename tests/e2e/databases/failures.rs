@@ -242,6 +242,9 @@ fn the_inbox_can_be_created_by_an_administrator(scene: &Scene) {
     scene.run(json!(["SELECT 1"]));
     let after = scene.server.psql(identity);
     assert!(!after.is_empty() && after != before);
+    until("the replaced table to be reported", || {
+        scene.host.log().contains("has another inbox table than")
+    });
 }
 
 fn a_statement_is_cancelled_over_tls(scene: &Scene) {

@@ -17,7 +17,7 @@ impl OpenTransaction {
     pub(super) async fn commit_with(&mut self, completion: Completion) -> Result<(), Failure> {
         self.refuse_if_aborted()?;
         let timeout = host_timeout(&self.lease.pool.attributes);
-        let commits = Arc::clone(&self.lease.pool.commits);
+        let pool = Arc::clone(&self.lease.pool);
         let connection = self.lease.connection()?;
         // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
         connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
@@ -45,7 +45,7 @@ impl OpenTransaction {
                 && let Some(inbox) = &connection.facts.inbox
                 && let Some((key, _)) = completion.rows.first()
             {
-                commits.record(&inbox.identity, key, completion.keep_for, 0);
+                (pool.commits).record(&pool.name, &inbox.identity, key, completion.keep_for, 0);
             }
             if sent.is_ok() && reply.error.is_none() {
                 self.lease.backend = None;
