@@ -147,7 +147,10 @@ impl Databases for PostgresDatabases {
         };
         for commit in commits {
             let (inbox, key) = (&commit.inbox, &commit.key);
-            (pool.commits).record(name, inbox, key, commit.keep_for, commit.age);
+            // A transaction's commit may be confirmed both by its connection and by a lookup.
+            if !pool.commits.contains(inbox, key) {
+                (pool.commits).record(name, inbox, key, commit.keep_for, commit.age);
+            }
         }
     }
 

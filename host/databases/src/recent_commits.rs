@@ -89,6 +89,12 @@ impl RecentCommits {
         });
     }
 
+    /// Returns whether the commit of a row in the table `inbox` is remembered.
+    pub(crate) fn contains(&self, inbox: &str, key: &InboxKey) -> bool {
+        let state = self.0.lock();
+        state.inbox == inbox && state.commits.iter().any(|it| it.key == *key)
+    }
+
     /// Returns the description of a loss that was found within the last hour.
     pub(crate) fn loss(&self) -> Option<String> {
         let state = self.0.lock();

@@ -48,10 +48,12 @@ fn failures_of_the_database_cost_no_attempt() {
     a_cancelled_wait_for_the_standby_is_not_a_success(&scene);
 
     assert!(!scene.host.log().contains("has lost at least"));
-    // To the host, this looks as if the first commit were lost in the crash.
+    // To the host, this looks as if the first and the last commit were lost in the crash. The last
+    // commit was in doubt, so only a lookup has confirmed it.
     scene.server.psql(
         "UPDATE oncue_inbox SET value = NULL
-         WHERE put_time = (SELECT min(put_time) FROM oncue_inbox WHERE queue <> '')",
+         WHERE put_time = (SELECT min(put_time) FROM oncue_inbox WHERE queue <> '')
+         OR put_time = (SELECT max(put_time) FROM oncue_inbox)",
     );
     scene.server.crash();
     scene
@@ -64,8 +66,8 @@ fn failures_of_the_database_cost_no_attempt() {
     scene.host.wait_for_depth(REPORTS, 1);
     assert_eq!(scene.notes(), "1 2 3 4 5");
     assert_eq!(scene.host.depth(DEAD_LETTERS), 1);
-    until("the lost commit to be reported", || {
-        scene.host.log().contains("has lost at least 1 of")
+    until("the lost commits to be reported", || {
+        scene.host.log().contains("has lost at least 2 of")
     });
 }
 

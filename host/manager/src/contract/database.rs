@@ -198,8 +198,9 @@ pub trait Databases: Send + Sync + 'static {
     /// Returns the current numbers of a database's connections.
     fn pool(&self, name: &DatabaseName) -> PoolStatus;
 
-    /// Adds commits from before the database was defined on this manager to those that
-    /// [`Self::lost_commits`] covers. They are given oldest first. This must not block.
+    /// Adds commits to those that [`Self::lost_commits`] covers. They are from before the database
+    /// was defined on this manager, or were in doubt. They are given oldest first. This must not
+    /// block.
     fn expect_commits(&self, _name: &DatabaseName, _commits: Vec<PastCommit>) {}
 
     /// Returns the description for an alarm if the database has recently been found to have lost

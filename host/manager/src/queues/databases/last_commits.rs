@@ -5,6 +5,7 @@
 //! the records with the database.
 
 use oncue_core::names::DatabaseName;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::StateWrite;
 
 use super::intent::Intent;
@@ -49,11 +50,24 @@ pub(crate) fn read(shared: &ManagerState, database: &DatabaseName) -> Vec<PastCo
     }
     intents.sort_by_key(|intent| intent.since);
     let now = shared.now();
-    let commits = intents.into_iter().map(|intent| PastCommit {
+    let commits = intents.into_iter().map(|intent| past_commit(intent, now));
+    commits.collect()
+}
+
+/// Notifies the connection pools of a commit that was in doubt, because they have not seen it
+/// succeed.
+pub(crate) fn notify_pools(shared: &ManagerState, intent: &Intent) {
+    if let Some(pools) = &shared.databases.pools {
+        let commit = past_commit(intent.clone(), shared.now());
+        pools.expect_commits(&intent.database, vec![commit]);
+    }
+}
+
+fn past_commit(intent: Intent, now: Timestamp) -> PastCommit {
+    PastCommit {
         age: now.since(intent.since),
         inbox: intent.inbox,
         key: intent.key,
         keep_for: intent.keep_for,
-    });
-    commits.collect()
+    }
 }

@@ -49,6 +49,8 @@ struct Settlement {
     message: Option<Message>,
     disposition: Option<Disposition>,
     is_recovered: bool,
+    /// Whether a task of this store committed the transaction.
+    is_own: bool,
 }
 
 /// Looks up the inbox rows of the messages in `doubts`, and settles each message whose transaction
@@ -176,11 +178,11 @@ fn settlement(
         _ => None,
     };
     let message = found.map(|found| found.message);
-    let mut is_recovered = false;
+    let (mut is_recovered, mut is_own) = (false, false);
     let disposition = match verdict {
         _ if !is_open => None,
         Verdict::Committed(effects) => {
-            let is_own = (doubt.records).contains(&record_name(&effects.token, key.message));
+            is_own = (doubt.records).contains(&record_name(&effects.token, key.message));
             if is_own {
                 unit.writes.push(last_commits::record(&doubt.intent));
             }
@@ -216,6 +218,7 @@ fn settlement(
         message,
         disposition,
         is_recovered,
+        is_own,
     })
 }
 
@@ -245,6 +248,9 @@ fn give_up(
 /// Releases or accounts for a message after its settlement is durable.
 fn settled(shared: &ManagerState, doubt: &Doubt, settlement: &Settlement) {
     let (intent, key) = (&doubt.intent, &doubt.intent.key);
+    if settlement.is_own {
+        last_commits::notify_pools(shared, intent);
+    }
     if let (Some(message), Some(disposition)) = (&settlement.message, &settlement.disposition) {
         let by = Settler::Task(intent.task, Default::default());
         shared.remember(&key.queue, message, disposition, by);
