@@ -149,6 +149,12 @@ impl LiveSession {
         while let Some(open) = state.transactions.at_least_once.pop() {
             let database = open.database.clone();
             let committed = self.commit_one(open, Completion::default()).await;
+            if let Err(DatabaseError::Unavailable(why)) = &committed {
+                let queue = &self.spec.queue;
+                tracing::warn!(%database, %queue, error = %why, "an at-least-once transaction may \
+                    have committed without reaching a standby; if its retry writes nothing, the \
+                    retry does not wait for the standby, so check the data after a failover");
+            }
             committed.map_err(|why| self.commit_error(sql, &database, &why))?;
         }
         match prepared {
