@@ -357,3 +357,25 @@ fn the_status_counts_dead_letters_on_backout_queues() {
     let ready = done(&host, &["check", "ready"]);
     assert!(ready.contains("dead-letters=2;"), "{ready}");
 }
+
+#[test]
+fn a_broken_pipe_does_not_stop_a_put_or_a_script() {
+    let (home, host) = with_queues();
+    let input = home.path().join("input");
+    let run = |arguments: &[&str], text: &str| {
+        std::fs::write(&input, text).expect("written");
+        let stdin = std::fs::File::open(&input).expect("opened");
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = command(&host, arguments);
+        let output = command.stdin(stdin).stdout(writer).output();
+        output.expect("it ran").status.code()
+    };
+    // One more line than fits in a unit of work.
+    assert_eq!(run(&["put", "q", "--lines"], &"a\n".repeat(501)), Some(0));
+    assert_eq!(host.depth("q"), 501);
+
+    // The script's output exceeds the output buffer before its last command is refused.
+    let script = "DISPLAY QLOCAL('q') ALL\n".repeat(100) + "BOGUS\n";
+    assert_eq!(run(&["mqsc"], &script), Some(4));
+}

@@ -21,9 +21,13 @@ use crate::client::Client;
 /// Returns the command's failure for the caller to print.
 pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
     let config = Config::load(cli.globals.flags(), cli.globals.config.as_deref())?;
+    let mut screen = Screen::standard(cli.globals.format, cli.globals.quiet);
+    if must_finish(&cli.command) {
+        screen.ignore_broken_pipe();
+    }
     let context = Context {
         client: Client::of(&config)?,
-        screen: Screen::standard(cli.globals.format, cli.globals.quiet),
+        screen,
         config,
     };
     warn_of_ignored_token_file(&context, cli);
@@ -32,6 +36,26 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
     // Flush even after a failure, but report the command's failure rather than the flush's.
     let flushed = context.screen.flush();
     done.and(flushed)
+}
+
+/// Returns whether a command must run to its end even if nothing reads its output, because it
+/// prints before its work is done or before its exit code is known. `get` must never be listed,
+/// because it would acknowledge messages that were not delivered.
+fn must_finish(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Put(_)
+            | Command::Apply(_)
+            | Command::Mqsc(_)
+            | Command::Plugin(_)
+            | Command::Run(_)
+            | Command::Test(_)
+            | Command::Replay(_)
+            | Command::Verify(_)
+            | Command::Repair(_)
+            | Command::Check(_)
+            | Command::Doctor(_)
+    )
 }
 
 /// Warns if the command runs with the token in the environment although a flag names another one.

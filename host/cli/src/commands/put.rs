@@ -41,8 +41,8 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
         batch_limit: BatchLimit::default(),
     };
     if args.lines {
-        putter.lines(args)?;
-        return putter.finish();
+        let result = putter.lines(args);
+        return putter.finish(result);
     }
     let body = read_body(&args.source)?;
     if looks_like_json_lines(&body) {
@@ -54,8 +54,8 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
     if args.count == 1 {
         return putter.one(body);
     }
-    putter.copies(&body, args.count)?;
-    putter.finish()
+    let result = putter.copies(&body, args.count);
+    putter.finish(result)
 }
 
 /// Returns whether each of the first two non-empty lines looks like a JSON object or array.
@@ -120,11 +120,7 @@ impl Putter<'_> {
         let request = Request::post(&["units"])
             .json(&json!({ "puts": puts }))
             .when_unknown(self.fields.when_unknown(self.queue, count));
-        let answer = self
-            .context
-            .client
-            .ask(request)
-            .map_err(|failure| self.after(failure))?;
+        let answer = self.context.client.ask(request)?;
         self.put += count;
         let answers = decode::<UnitAnswerJson>(&answer)?.puts;
         self.repeated += answers.iter().filter(|it| it.repeated).count() as u64;
@@ -197,7 +193,9 @@ impl Putter<'_> {
         self.batch(&batch)
     }
 
-    fn finish(&self) -> Result<(), Failure> {
+    /// Reports how many messages were put, whether or not the command failed.
+    fn finish(&self, result: Result<(), Failure>) -> Result<(), Failure> {
+        result.map_err(|failure| self.after(failure))?;
         self.context.screen.end_progress();
         let (put, queue) = (summary(self.put, self.repeated), self.queue);
         self.context

@@ -58,6 +58,7 @@ pub struct Screen {
     colour: bool,
     talk_to_terminal: bool,
     last_progress: RefCell<Option<Instant>>,
+    ignores_broken_pipe: bool,
 }
 
 impl Screen {
@@ -78,6 +79,7 @@ impl Screen {
             colour: is_terminal && !no_colour,
             talk_to_terminal: io::stderr().is_terminal(),
             last_progress: RefCell::new(None),
+            ignores_broken_pipe: false,
         }
     }
 
@@ -91,7 +93,14 @@ impl Screen {
             colour: false,
             talk_to_terminal: false,
             last_progress: RefCell::new(None),
+            ignores_broken_pipe: false,
         }
+    }
+
+    /// Discards the output once the reader of stdout has closed the pipe. By default, that ends the
+    /// command with exit code 0, which is wrong if the command has work left or could still fail.
+    pub fn ignore_broken_pipe(&mut self) {
+        self.ignores_broken_pipe = true;
     }
 
     /// Returns whether the output format is JSON.
@@ -144,18 +153,19 @@ impl Screen {
         // Clear the progress line first, because stdout may reach the same terminal, even via a
         // pipe.
         self.end_progress();
-        self.out
-            .borrow_mut()
-            .write_all(bytes)
-            .map_err(|error| Failure::output(&error))
+        self.check_write(self.out.borrow_mut().write_all(bytes))
     }
 
     /// Flushes stdout. Called before a message is acknowledged and when a command ends.
     pub fn flush(&self) -> Result<(), Failure> {
-        self.out
-            .borrow_mut()
-            .flush()
-            .map_err(|error| Failure::output(&error))
+        self.check_write(self.out.borrow_mut().flush())
+    }
+
+    fn check_write(&self, result: io::Result<()>) -> Result<(), Failure> {
+        result.or_else(|error| match error.kind() {
+            io::ErrorKind::BrokenPipe if self.ignores_broken_pipe => Ok(()),
+            _ => Err(Failure::output(&error)),
+        })
     }
 
     /// Prints a status message on stderr, unless `--quiet` is set or `text` is empty.
