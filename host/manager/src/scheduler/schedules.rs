@@ -129,6 +129,9 @@ impl Schedules {
         schedule: Option<&Schedule>,
         now: Timestamp,
     ) -> bool {
+        if let Some(known) = self.entries.get(queue) {
+            known.warn_if_ended(queue, schedule, now);
+        }
         let Some(schedule) = schedule else {
             self.forget(queue);
             self.last_runs.remove(queue);
@@ -418,6 +421,27 @@ impl ScheduleEntry {
     /// Returns whether `schedule` has the same cron expression and time zone as this entry.
     fn is_of(&self, schedule: &Schedule) -> bool {
         self.cron == format!("{} {}", schedule.cron, schedule.zone)
+    }
+
+    /// Logs a warning if changing to `new` removes this schedule or drops an overdue run. Neither
+    /// raises an alarm, and a lost manifest removes a schedule without an operator's command.
+    fn warn_if_ended(&self, queue: &QueueName, new: Option<&Schedule>, now: Timestamp) {
+        if new.is_some_and(|new| self.is_of(new)) {
+            return;
+        }
+        if new.is_none() {
+            tracing::warn!(%queue, schedule = %self.cron,
+                "the queue's schedule was removed; if that was not intended, set it again or \
+                 restore the plugin's manifest");
+        }
+        // Without a next check, the due run is already being committed.
+        let first = self.look.and(self.timetable.next(self.position.last));
+        if let Some(first) = first.filter(|first| *first <= now) {
+            let first = self.timetable.written(first);
+            tracing::warn!(%queue,
+                "the schedule was changed or removed, so the puts scheduled since {first} are \
+                 skipped; put a message manually if one is needed");
+        }
     }
 }
 
