@@ -155,6 +155,28 @@ impl Candidate {
         })
     }
 
+    /// Works like [`Self::with_version`], for the current version of a rollout. If only the new
+    /// version's embedded manifest sets a share, its `rollout.*` attributes apply.
+    pub(crate) fn during_rollout(
+        &self,
+        plugin: &PluginName,
+        version: &ArchivedVersion,
+    ) -> Cow<'_, Self> {
+        let mut current = self.with_version(plugin, version);
+        let (Ok(old), Ok(new)) = (&current.definitions, &self.definitions) else {
+            return current;
+        };
+        if attributes(old).rollout.share == 0 && attributes(new).rollout.share > 0 {
+            let mut merged = Definitions::clone(old);
+            merged.process.rollout_share = new.process.rollout_share.clone();
+            merged.process.rollout_messages = new.process.rollout_messages.clone();
+            merged.process.rollout_time = new.process.rollout_time.clone();
+            merged.process.rollout_failures = new.process.rollout_failures.clone();
+            current.to_mut().definitions = Ok(Arc::new(merged));
+        }
+        current
+    }
+
     fn new(
         plugin: &PluginName,
         file: String,

@@ -156,6 +156,7 @@ impl PluginEntry {
             versions.find(|version| version.component == pin.component)
         });
         Some(match pinned {
+            Some(version) if self.rollout().is_some() => wanted.during_rollout(plugin, version),
             Some(version) => wanted.with_version(plugin, version),
             None => Cow::Borrowed(wanted),
         })

@@ -277,6 +277,7 @@ impl Catalog {
             }
             Ok(()) => {
                 let before = entry.record.clone();
+                actions.extend(entry.skipped_rollout(&update));
                 entry.accepted(update);
                 actions.extend(entry.answer_waiting());
                 if entry.record != before {

@@ -221,7 +221,7 @@ impl PluginEntry {
             None if self.may_restore => newest,
             None => return None,
         };
-        let in_force = self.wanted.as_ref()?.with_version(plugin, current);
+        let in_force = self.wanted.as_ref()?.during_rollout(plugin, current);
         let policy = attributes(in_force.definitions.as_ref().ok()?).rollout;
         if self.share.unwrap_or(policy.share) == 0 {
             return None;
@@ -232,6 +232,30 @@ impl PluginEntry {
             rollout: Some(Box::default()),
         });
         Some(Action::Remember(plugin.clone(), self.record.clone()))
+    }
+
+    /// Returns a warning if `update` gives all messages to a new version although a rollout is
+    /// configured, because no current version exists. Call this before the update is recorded.
+    pub(super) fn skipped_rollout(&self, update: &Update) -> Option<Action> {
+        let ServingState::Ready(version) = &update.state else {
+            return None;
+        };
+        let newest = self.record.versions.first();
+        let is_known = newest.is_some_and(|kept| kept.component == version.component);
+        if is_known || self.good.is_some() || self.is_pinned() {
+            return None;
+        }
+        let policy = attributes(update.definitions.as_ref()?).rollout;
+        let share = self.share.unwrap_or(policy.share);
+        (share > 0).then(|| {
+            Action::Warn(format!(
+                "plugin \"{plugin}\": version {short} gets all messages although rollout.share is \
+                 {share}, because the plugin is new or its previous version was removed; to roll \
+                 out a version, replace the component file without removing it first",
+                plugin = update.plugin,
+                short = version.component.short()
+            ))
+        })
     }
 
     /// Determines the status of a plugin that has two versions: an older one that a rollout or

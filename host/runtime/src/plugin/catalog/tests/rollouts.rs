@@ -166,3 +166,40 @@ fn a_third_version_replaces_the_next_one_of_a_paused_rollout() {
         host.check_both("one", "three");
     }
 }
+
+#[test]
+fn a_share_applies_to_the_version_that_introduces_it() {
+    let packed = format!("two|{SHARED}");
+    for (manifest, two) in [("-", packed.as_str()), (SHARED, "two")] {
+        let mut host = Host::new();
+        host.files(&[("p.wasm", "one|[process]")]);
+        host.work(&[]);
+        for _ in ["deployed", "restarted"] {
+            host.files(&[("p.toml", manifest), ("p.wasm", two)]);
+            host.work(&[]);
+            host.check_both("one|[process]", two);
+            assert!(host.next().expect("a rollout").style.is_ok());
+            let definitions = host.published[&name("p")].definitions.clone();
+            let process = attributes(&definitions.expect("definitions"));
+            assert_eq!((process.rollout.share, host.warnings.len()), (10, 0));
+            host = Host::after_restart(host.records);
+        }
+    }
+}
+
+#[test]
+fn a_version_whose_predecessor_was_removed_gets_all_messages_with_a_warning() {
+    let packed = format!("|{SHARED}");
+    for (manifest, embedded) in [(SHARED, ""), ("-", packed.as_str())] {
+        let [one, two] = ["one", "two"].map(|text| format!("{text}{embedded}"));
+        let mut host = Host::new();
+        for file in [one.as_str(), "-", two.as_str()] {
+            host.warnings.clear();
+            host.files(&[("p.toml", manifest), ("p.wasm", file)]);
+            host.work(&[]);
+        }
+        host.check("p", &format!("ready {two}"));
+        assert_eq!((host.next(), host.warnings.len()), (None, 1));
+        assert!(host.warnings[0].contains("rollout.share is 10"));
+    }
+}
