@@ -40,6 +40,10 @@ pub(crate) struct ArchivedVersion {
     /// stays in the archive so that its failures can be replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) rolled_back: bool,
+    /// Whether this version came back because the manifest named its file again. The version that
+    /// ran before it is then a newer one, to which a rollback must not go.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) reinstated: bool,
 }
 
 /// A version pin, which keeps an older, archived plugin version running in place of the version in
@@ -399,6 +403,7 @@ mod tests {
             manifest: Some("[process]\n".to_owned()),
             embedded: None,
             rolled_back: false,
+            reinstated: false,
         };
         let pin = Pin {
             component: Digest::of(b"one"),

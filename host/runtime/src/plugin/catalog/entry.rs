@@ -79,12 +79,22 @@ fn lasting(facts: &[(String, String)]) -> Vec<(String, String)> {
 
 /// Makes `component` the newest version in the plugin's history, and drops the excess old versions.
 pub(super) fn put_first(record: &mut Record, wanted: &Candidate, component: Digest) {
+    let known = record.versions.iter().find(|it| it.component == component);
+    let reinstated = match (known, record.versions.first()) {
+        (Some(known), Some(newest)) if newest.component == component => known.reinstated,
+        // Replacing a reinstated version with its successor is an upgrade again.
+        (Some(known), Some(newest)) => {
+            newest.file != wanted.file && !known.rolled_back && !newest.reinstated
+        }
+        _ => false,
+    };
     let version = ArchivedVersion {
         component,
         file: wanted.file.clone(),
         manifest: wanted.manifest_text.clone(),
         embedded: wanted.embedded_text.clone(),
         rolled_back: false,
+        reinstated,
     };
     let versions = &mut record.versions;
     versions.retain(|kept| kept.component != version.component);

@@ -86,6 +86,16 @@ impl PluginEntry {
                 current = serving.short()
             ));
         };
+        let mut versions = self.record.versions.iter();
+        if versions.any(|kept| kept.component == serving && kept.reinstated) {
+            return Err(format!(
+                "plugin \"{plugin}\" has already returned to version {current}, because its \
+                 manifest named that component file again. A rollback could undo that by going to \
+                 version {other}; to run another version, name its file in the manifest",
+                current = serving.short(),
+                other = component.short()
+            ));
+        }
         let pin = Pin {
             component: component.clone(),
             instead_of: file,

@@ -218,3 +218,27 @@ fn over_a_bad_file_it_is_told_too_that_the_next_is_found_out() {
         assert!(facts(&host).is_empty());
     }
 }
+
+#[test]
+fn a_rollback_does_not_undo_a_restored_manifest() {
+    for (deployed, is_refused) in [
+        (&["one", "two"][..], false),
+        (&["one", "two", "one"], true),
+        (&["one", "two", "one", "two"], false),
+    ] {
+        let mut host = Host::new();
+        for text in deployed {
+            let file = format!("{text}.wasm");
+            let manifest = format!("[process]\ncomponent = '{file}'\n");
+            host = Host::after_restart(host.records);
+            host.files(&[("orders.toml", &manifest), (&file, text)]);
+            host.work(&[]);
+        }
+        let actions = host.catalog.rollback(&name("orders"), 1);
+        host.perform(actions);
+        host.turn();
+        host.work(&[]);
+        host.check("orders", "ready one");
+        assert_eq!(host.answers[0].1.is_err(), is_refused, "{deployed:?}");
+    }
+}
