@@ -4,7 +4,8 @@ use super::client::{Client, Event, Kind};
 use super::frames::Field;
 use super::start;
 use crate::auth::token;
-use crate::host::Dirs;
+use crate::host::{Dirs, Host};
+use crate::wait::until;
 
 #[test]
 fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
@@ -15,6 +16,7 @@ fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
     a_waiting_consumer_comes_before_a_purge_and_a_length_limit(client);
     unacknowledged_messages_do_not_count_towards_the_length(client);
     an_auto_delete_queue_goes_with_its_last_consumer(client);
+    deleted_messages_are_logged_except_for_reply_queues(&mut Client::connect(&address), &host);
     a_stopping_follower_deletes_no_queue(client, Client::connect(&address));
 
     let delay = [
@@ -127,6 +129,26 @@ fn a_stopping_follower_deletes_no_queue(client: &mut Client, mut relayed: Client
     relayed.delivery();
     relayed.close_with(320);
     assert_eq!(client.drain("relayed"), ["held"]);
+}
+
+fn deleted_messages_are_logged_except_for_reply_queues(client: &mut Client, host: &Host) {
+    let [reply, named] = ["", "abandoned"].map(|name| {
+        let queue = client.declare(name, Kind::AutoDelete).expect("a queue").name;
+        client.put(&queue, "unread");
+        let consumed = client.consume(&queue, "last", [false, false]);
+        consumed.expect("a consumer");
+        assert_eq!(client.delivery().body, "unread");
+        client.cancel("last");
+        // This returns once the deletion in progress has finished.
+        client.delete(&queue, [false, false]).expect("a deletion");
+        queue
+    });
+    let is_logged = |queue: &str| {
+        let is_warning = |line: &str| line.contains("last consumer left") && line.contains(queue);
+        host.log().lines().any(is_warning)
+    };
+    until("the deletion is logged", || is_logged(&named));
+    assert!(!is_logged(&reply));
 }
 
 fn an_auto_delete_queue_goes_with_its_last_consumer(client: &mut Client) {

@@ -74,6 +74,8 @@ pub(crate) struct DeclaredQueue {
     /// Whether the queue's creation is durable.
     pub(crate) is_created: AtomicBool,
     pub(crate) is_deleting: AtomicBool,
+    /// Why the queue deletes itself, if a loss of messages must be logged.
+    pub(crate) deletion_cause: OnceLock<&'static str>,
     /// The only messages that a deletion with `if-empty` may remove, in ascending order. They are
     /// those that consumers held when the queue was found empty.
     pub(crate) deletable: OnceLock<Vec<Sequence>>,
@@ -103,6 +105,7 @@ impl DeclaredQueue {
             owner,
             is_created: AtomicBool::new(false),
             is_deleting: AtomicBool::new(false),
+            deletion_cause: OnceLock::new(),
             deletable: OnceLock::new(),
             last_used: AtomicU64::new(0),
             has_short_ttl: AtomicBool::new(has_short_ttl),
@@ -300,8 +303,24 @@ impl ManagerState {
         let is_unwanted = declared.declaration.auto_delete && !has_plugin;
         // A stopping host disconnects consumers that will come back for their messages.
         if is_unwanted && self.phase() == super::Phase::Running {
-            self.begin_deletion(queue, None);
+            let cause = "its last consumer left; declare it without auto-delete to keep it";
+            self.delete_unused(queue, cause);
         }
+    }
+
+    /// Begins to delete a queue that is no longer used. If it has messages, `cause` is logged,
+    /// except for the kinds of queue that RPC clients abandon routinely.
+    pub(crate) fn delete_unused(&self, queue: &Arc<QueueState>, cause: &'static str) {
+        let Some(declared) = &queue.declared else {
+            return;
+        };
+        let declaration = &declared.declaration;
+        let is_reply_queue =
+            declaration.exclusive || (!declaration.durable && queue.name.is_server_named());
+        if !is_reply_queue && !queue.is_deleting() {
+            declared.deletion_cause.get_or_init(|| cause);
+        }
+        self.begin_deletion(queue, None);
     }
 
     /// Takes over a message that has expired on a declared queue, and returns any other message.

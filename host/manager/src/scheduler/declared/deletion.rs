@@ -54,6 +54,9 @@ struct Deletion {
     progressed: Timestamp,
     /// The position of the search for messages that are not ready.
     cursor: Option<String>,
+    /// The cause to log when the first message is removed. Logging it earlier would report messages
+    /// whose acknowledgements are still being committed.
+    cause: Option<&'static str>,
     waiters: Vec<Answer<Result<(), ApiError>>>,
 }
 
@@ -78,11 +81,13 @@ impl Deletions {
             let _ = waiter.map(|it| it.send(Ok(())));
             return;
         }
+        let cause = (queue.declared.as_ref()).and_then(|it| it.deletion_cause.get().copied());
         let deletion = self.by_queue.entry(queue.name.clone()).or_insert(Deletion {
             queue,
             step: Step::Check(now),
             progressed: now,
             cursor: None,
+            cause,
             waiters: Vec::new(),
         });
         deletion.waiters.retain(|waiter| !waiter.is_closed());
@@ -178,6 +183,11 @@ impl Deletion {
                 Ok(()) => self.wait(now),
                 Err(error) => self.failed(error, now),
             };
+        }
+        if let Some(cause) = self.cause.take() {
+            let messages = self.queue.depth();
+            tracing::warn!(queue = %name, messages,
+                "deleting a queue and its messages, because {cause}");
         }
         let settles = claimed.iter().map(|sequence| Settle {
             queue: name.clone(),

@@ -231,8 +231,9 @@ impl DeclaredTable {
                 if may_owe_dead_letters(cx, &queue, end) {
                     return Some(now.after(RECHECK));
                 }
-                warn_of_expiry(&queue);
-                cx.shared.begin_deletion(&queue, None);
+                let cause = "the queue was unused for longer than its x-expires; declare it \
+                     without x-expires to keep it";
+                cx.shared.delete_unused(&queue, cause);
                 None
             });
             self.set_check(&name, next);
@@ -255,18 +256,6 @@ impl DeclaredTable {
     /// Returns whether no queue is being deleted and no message is being discarded.
     pub(super) fn is_idle(&self) -> bool {
         self.deletions.is_empty() && self.discarding.is_idle()
-    }
-}
-
-/// Logs that `x-expires` deletes messages. Queues that would not have outlived their clients or the
-/// host are left out, because RPC clients abandon them routinely.
-fn warn_of_expiry(queue: &QueueState) {
-    let is_lasting = (queue.declaration()).is_some_and(|it| it.durable && !it.auto_delete);
-    let messages = queue.depth();
-    if is_lasting && messages > 0 {
-        tracing::warn!(queue = %queue.name, messages,
-            "deleting a queue and its messages, because the queue was unused for longer than its \
-             x-expires; declare it without x-expires to keep it");
     }
 }
 
