@@ -89,24 +89,33 @@ fn a_manager_suffix_does_not_let_define_read_dead_letters() {
 }
 
 #[test]
-fn http_cannot_change_the_bindings_of_another_tokens_private_queue() {
+fn http_cannot_change_the_bindings_of_another_tokens_exclusive_queue() {
     let dirs = Dirs::new();
     let [owner, other] = ["owner", "other"].map(|name| {
-        let grants = format!("{name} --role application --subscribe amq.topic --put amq.gen-*");
+        let grants = format!(
+            "{name} --role application --subscribe amq.topic --put amq.gen-* --put named \
+             --define named --get named"
+        );
         token(&dirs, &Vec::from_iter(grants.split(' ')))
     });
     let (host, address) = start(&dirs, &[]);
     let client = &mut Client::login(&address, "", &owner).expect("a login");
-    let own = client.declare("", Kind::Exclusive).expect("a queue").name;
-    let body = format!(r#"{{"exchange": "amq.topic", "queue": "{own}"}}"#);
+    let own = ["", "named"].map(|it| client.declare(it, Kind::Exclusive).expect("a queue").name);
     for path in ["/v1/bindings", "/v1/bindings/remove"] {
-        for (secret, status) in [(&other, 409), (&owner, 200)] {
+        let send = |secret: &str, queue: &str| {
+            let body = format!(r#"{{"exchange": "amq.topic", "queue": "{queue}"}}"#);
             let bearer = format!("Bearer {secret}");
             let json = ("content-type", "application/json");
             let headers = [("authorization", bearer.as_str()), json];
             let sent = host.request("POST", path, &headers, body.as_bytes());
-            sent.expect("a response").expect(status);
+            sent.expect("a response")
+        };
+        for queue in &own {
+            send(&other, queue).expect(409);
+            send(&owner, queue).expect(200);
         }
+        let refusal = send(&owner, "amq.rabbitmq.reply-to.mine").expect(403);
+        assert!(refusal.json().to_string().contains("direct reply-to"));
     }
 }
 

@@ -82,11 +82,16 @@ impl Declared<'_> {
     /// Returns whether the queue is exclusive, was named by the server, and belongs to `token`.
     #[must_use]
     pub fn is_private_to(self, name: &QueueName, token: &str) -> bool {
-        let is_private = |queue: &Arc<QueueState>| {
+        name.as_str().starts_with(SERVER_PREFIX) && self.is_exclusive_to(name, token)
+    }
+
+    /// Returns whether the queue is exclusive to a connection of `token`.
+    #[must_use]
+    pub fn is_exclusive_to(self, name: &QueueName, token: &str) -> bool {
+        let is_own = |queue: &Arc<QueueState>| {
             (queue.declared.as_ref()).is_some_and(|it| it.owner.is_some() && it.token == token)
         };
-        name.as_str().starts_with(SERVER_PREFIX)
-            && self.shared.look_up(name, is_private) == Some(true)
+        self.shared.look_up(name, is_own) == Some(true)
     }
 
     /// Returns a name that no queue has and that no client can guess.

@@ -2,6 +2,7 @@
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_api_types::{BindingView, ExchangeView, RouteTrace};
+use oncue_core::amqp::names::DIRECT_REPLY;
 use oncue_core::code::Code;
 use oncue_core::definition::Pattern;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeDefinition, ExchangeName};
@@ -317,22 +318,28 @@ impl Session {
     pub(crate) fn check_binding(&self, binding: &Binding) -> Result<()> {
         self.require_on_exchange(ExchangeRight::Subscribe, &binding.source)?;
         match &binding.destination {
+            Destination::Queue(queue) if queue.as_str().starts_with(DIRECT_REPLY) => {
+                let text = format!(
+                    "queue \"{queue}\" is a direct reply-to queue, which cannot have bindings; \
+                     declare an exclusive queue instead"
+                );
+                Err(ApiError::new(Code::NotPermitted, text))
+            }
             Destination::Queue(queue) => {
                 self.require(Right::Put, queue)?;
-                self.check_not_private_to_another(queue)
+                self.check_not_exclusive_to_another(queue)
             }
             Destination::Exchange(name) => self.require_on_exchange(ExchangeRight::Publish, name),
         }
     }
 
-    /// Refuses to change the bindings of another token's private queue, except for operators and
-    /// administrators. A token that answers calls over HTTP has `put` on all such queues.
-    fn check_not_private_to_another(&self, queue: &QueueName) -> Result<()> {
+    /// Refuses to change the bindings of another token's exclusive queue, except for operators and
+    /// administrators. The right `put` is not enough, because a responder has it on reply queues.
+    fn check_not_exclusive_to_another(&self, queue: &QueueName) -> Result<()> {
         let (declared, identity) = (self.handle().declared(), self.identity());
-        let is_private =
-            queue.is_server_named() && declared.declaration(queue).is_some_and(|it| it.exclusive);
-        let is_own = declared.is_private_to(queue, &identity.name);
-        if !is_private || is_own || identity.role.gives(Right::Define) {
+        let is_exclusive = declared.declaration(queue).is_some_and(|it| it.exclusive);
+        let is_own = declared.is_exclusive_to(queue, &identity.name);
+        if !is_exclusive || is_own || identity.role.gives(Right::Define) {
             return Ok(());
         }
         let text = format!(
