@@ -133,7 +133,10 @@ fn a_stopping_follower_deletes_no_queue(client: &mut Client, mut relayed: Client
 
 fn deleted_messages_are_logged_except_for_reply_queues(client: &mut Client, host: &Host) {
     let [reply, named] = ["", "abandoned"].map(|name| {
-        let queue = client.declare(name, Kind::AutoDelete).expect("a queue").name;
+        let queue = client
+            .declare(name, Kind::AutoDelete)
+            .expect("a queue")
+            .name;
         client.put(&queue, "unread");
         let consumed = client.consume(&queue, "last", [false, false]);
         consumed.expect("a consumer");

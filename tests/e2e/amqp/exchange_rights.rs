@@ -136,6 +136,30 @@ fn a_subscriber_cannot_stall_an_exchange_through_a_second_one() {
 }
 
 #[test]
+fn a_subscribers_private_queues_cannot_use_up_the_fan_out_limit() {
+    let home = Dirs::new();
+    let grants = "reader --role application --subscribe amq.fanout";
+    let reader = token(&home, &Vec::from_iter(grants.split(' ')));
+    let root = token(&home, &["root", "--role", "admin"]);
+    let (_host, address) = start(&home, &[]);
+    let reader = &mut Client::login(&address, "reader", &reader).expect("a login");
+    let root = &mut Client::login(&address, "root", &root).expect("a login");
+    root.declare("orders", Kind::Durable).expect("a queue");
+    root.bind("orders", "amq.fanout", "").expect("a binding");
+    let private = Vec::from_iter((0..260).map(|_| {
+        let queue = reader.declare("", Kind::Exclusive).expect("a queue").name;
+        reader.bind(&queue, "amq.fanout", "").expect("a binding");
+        queue
+    }));
+    let body = "x".repeat(1 << 20);
+    root.publish("amq.fanout", "", &Properties::default(), &body);
+    root.sync().expect("the publish is accepted");
+    assert_eq!(root.ready("orders"), 1);
+    let copies: u32 = private.iter().map(|it| reader.ready(it)).sum();
+    assert!((1..=64).contains(&copies), "{copies}");
+}
+
+#[test]
 fn a_dropped_plugin_subscribes_itself() {
     let home = Dirs::new();
     home.drop_sample(sample("echo"));

@@ -75,9 +75,12 @@ impl ManagerState {
                 resolve(&table, exchange, &keys, &headers, &mut |_| {})
             }
         };
-        let routed = Routed { publish, queues };
+        let mut routed = Routed { publish, queues };
         let count = routed.queues.len();
-        if count > 1 && (count > MAX_FAN_OUT || routed.bytes() > MAX_FAN_OUT_BYTES) {
+        if count > 1
+            && (count > MAX_FAN_OUT || routed.bytes() > MAX_FAN_OUT_BYTES)
+            && !self.drop_surplus_copies(&mut routed)
+        {
             return Err(fan_out_too_large(&routed));
         }
         Ok(routed)

@@ -21,6 +21,8 @@ pub(super) enum Loss {
     OverShare,
     /// A subscriber's queue has used up its share of the store.
     StoreShare,
+    /// A subscriber's private queues exceed their share of a message's copies.
+    FanOut,
     /// The dead-letter exchange does not exist.
     NoExchange,
     /// No queue took the dead letter.
@@ -37,6 +39,7 @@ impl Loss {
                  reached their combined size limit"
             }
             Self::StoreShare => "it has used up its share of the store",
+            Self::FanOut => "its token has bound too many private queues for the message's size",
             Self::NoExchange => "its dead-letter exchange does not exist",
             Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",
             Self::TooManyCopies => "dead-lettering would have made too many copies",

@@ -1,7 +1,7 @@
 //! Keeps a declared queue from stopping an exchange on which its subscriber may only listen.
 //!
 //! The manager knows no rights, so the service supplies the check. It runs only after the store has
-//! refused a unit of work.
+//! refused a unit of work, or when a message exceeds the fan-out limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,8 +12,11 @@ use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
 use oncue_core::names::QueueName;
 
 use super::losses::Loss;
-use crate::contract::routing::{Routed, SubscriberCheck};
+use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES, Routed, SubscriberCheck};
 use crate::queues::ManagerState;
+
+/// One subscriber's private queues may use one part in this many of the fan-out limits.
+const FAN_OUT_PARTS: u64 = 4;
 
 /// The service's check of a token's rights. Without it, every binding may apply back pressure.
 #[derive(Default)]
@@ -51,6 +54,37 @@ impl ManagerState {
             }
         }
         has_dropped
+    }
+
+    /// Makes a message fit the fan-out limits by dropping the copies for private queues that exceed
+    /// their subscriber's share. Returns `false`, and drops nothing, if that is not enough.
+    #[cold]
+    pub(crate) fn drop_surplus_copies(&self, routed: &mut Routed) -> bool {
+        let fitting = (MAX_FAN_OUT_BYTES / routed.publish.bytes().max(1)).min(MAX_FAN_OUT as u64);
+        let share = (fitting / FAN_OUT_PARTS).max(1);
+        let mut copies: BTreeMap<String, u64> = BTreeMap::new();
+        let mut surplus = BTreeMap::new();
+        for queue in routed.queues.iter().filter_map(|it| self.queue_state(it)) {
+            let Some(declared) = queue.declared.as_deref().filter(|it| it.account.is_some()) else {
+                continue;
+            };
+            let count = copies.entry(declared.token.clone()).or_default();
+            *count += 1;
+            if *count > share && self.is_only_subscribed(&queue.name, &routed.publish.exchange) {
+                surplus.insert(queue.name.clone(), queue);
+            }
+        }
+        if (routed.queues.len() - surplus.len()) as u64 > fitting {
+            return false;
+        }
+        routed.queues.retain(|it| !surplus.contains_key(it));
+        for (name, queue) in &surplus {
+            if let Some(declared) = queue.declared.as_deref() {
+                self.declared.count(declared, DeathReason::MaxLength, false);
+                self.declared.losses.note(name, Loss::FanOut, self.now());
+            }
+        }
+        true
     }
 
     /// Returns whether all bindings that can take a message from `exchange` to `queue` were added
