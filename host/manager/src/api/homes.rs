@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, QueueAttributes};
-use oncue_core::home::Needs;
+use oncue_core::home::{Move, MovePhase, Needs};
 use oncue_core::message::Attempts;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
@@ -208,17 +208,20 @@ impl Homes<'_> {
         let shared = self.shared;
         match request {
             HomeRequest::Claims(mut queues) => {
-                queues.retain(|queue| {
-                    rights.queues.has(queue)
-                        && shared.queue_state(queue).is_some()
-                        && shared.check_no_move(queue).is_ok()
-                        && shared.home_elsewhere(queue).is_none()
-                });
+                queues.retain(|queue| rights.queues.has(queue) && self.disputes(queue, from));
                 Ok(HomeAnswer::Disputed(queues))
             }
             HomeRequest::Given(mut queues) => {
                 queues.retain(|queue| {
                     rights.queues.has(queue) && shared.home_elsewhere(queue).as_ref() == Some(from)
+                });
+                Ok(HomeAnswer::Disputed(queues))
+            }
+            HomeRequest::UnknownHomes(mut queues, known) => {
+                queues.retain(|queue| {
+                    let home = shared.home_elsewhere(queue);
+                    rights.queues.has(queue)
+                        && home.is_some_and(|home| home != *from && !known.contains(&home))
                 });
                 Ok(HomeAnswer::Disputed(queues))
             }
@@ -259,6 +262,15 @@ impl Homes<'_> {
                     .await
             }
         }
+    }
+
+    /// Returns whether this manager stores a queue that the manager `by` claims. A leaving queue is
+    /// still stored here, unless `by` has just been told to start serving it.
+    fn disputes(self, queue: &QueueName, by: &ManagerName) -> bool {
+        let is_handed_over = |it: Move| it.other == *by && it.phase == MovePhase::Opening;
+        self.shared.queue_state(queue).is_some()
+            && self.shared.home_elsewhere(queue).is_none()
+            && !self.shared.homes.move_of(queue).is_some_and(is_handed_over)
     }
 
     /// Converts the messages and idempotency keys of a queue that is moving here to a unit of work.

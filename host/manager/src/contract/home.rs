@@ -46,6 +46,12 @@ pub enum HomeRequest {
     /// Announces that the sending manager has moved these queues to the receiver, so that the
     /// receiver can report a conflict.
     Given(#[serde(deserialize_with = "list")] Vec<QueueName>),
+    /// Asks for which of these queues the receiver names a home other than the listed managers. A
+    /// restored sender cannot ask such a home whether it stores the queue.
+    UnknownHomes(
+        #[serde(deserialize_with = "list")] Vec<QueueName>,
+        #[serde(deserialize_with = "list")] Vec<ManagerName>,
+    ),
     /// Asks whether the receiver could accept the queue. Nothing is written.
     Check(QueueName, Needs),
     /// Performs one step of moving a queue to the receiving manager. The request includes the
@@ -97,7 +103,8 @@ pub struct Moved {
 pub enum HomeAnswer {
     /// The queues for which the two managers disagree about who stores the messages. In response to
     /// `Claims`, both managers claim these queues. In response to `Given`, each manager believes
-    /// that the other stores them.
+    /// that the other stores them. In response to `UnknownHomes`, the receiver names a third
+    /// manager.
     Disputed(Vec<QueueName>),
     /// The receiver can accept the queue. The value is the sequence number that identifies this
     /// queue move.

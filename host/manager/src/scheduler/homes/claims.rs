@@ -7,7 +7,6 @@
 //! because restoring their new home from a backup would undo the move.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::repeat;
 use std::sync::{Arc, Weak};
 
 use oncue_core::alarm::Alarm;
@@ -65,6 +64,25 @@ impl Claims {
     }
 }
 
+/// Returns the requests that make up one comparison with another manager.
+fn requests(shared: &ManagerState, claims: &[QueueName], given: &[QueueName]) -> Vec<HomeRequest> {
+    let mut requests = Vec::new();
+    for page in claims.chunks(PAGE) {
+        requests.push(HomeRequest::Claims(page.to_vec()));
+    }
+    for page in given.chunks(PAGE) {
+        requests.push(HomeRequest::Given(page.to_vec()));
+    }
+    // A held queue may have moved on to a manager to which the backup has no channel.
+    let held = Vec::from_iter(shared.homes.unconfirmed.read().iter().cloned());
+    for page in held.chunks(PAGE) {
+        let channels = shared.channels.all();
+        let known = channels.iter().take(PAGE).map(|it| it.name.clone());
+        requests.push(HomeRequest::UnknownHomes(page.to_vec(), known.collect()));
+    }
+    requests
+}
+
 async fn compare(
     shared: Arc<ManagerState>,
     with: ManagerName,
@@ -72,12 +90,7 @@ async fn compare(
     given: Vec<QueueName>,
 ) {
     let mut disputed = Vec::new();
-    let (claims, given) = (claims.chunks(PAGE), given.chunks(PAGE));
-    for (page, is_given) in claims.zip(repeat(false)).chain(given.zip(repeat(true))) {
-        let request = match is_given {
-            true => HomeRequest::Given(page.to_vec()),
-            false => HomeRequest::Claims(page.to_vec()),
-        };
+    for request in requests(&shared, &claims, &given) {
         let answer = call(&shared, &with, request).await;
         // Keep the manager's last result until it can be reached again.
         let Ok(HomeAnswer::Disputed(queues)) = answer else {
@@ -155,7 +168,8 @@ impl HomeTable {
             let dispute = disputes.find(|(_, queues)| queues.contains(queue));
             let text = dispute.map(|(by, _)| match self.given_to(&cx.shared, queue) {
                 None if cx.shared.check_confirmed(queue).is_err() => format!(
-                    "\"{by}\" also claims to be the queue's home, so {}",
+                    "\"{by}\" also claims to be the queue's home, or names a home to which this \
+                     queue manager has no channel, so {}",
                     unconfirmed(queue).message
                 ),
                 None => {

@@ -42,7 +42,10 @@ pub(crate) async fn call(
     let stop = channel.status.lock().progress.stop.clone();
     // A restore both stops the channel and can leave a queue with two homes. Comparisons change
     // nothing at the receiver, so only an operator's stop holds them back.
-    let is_comparison = matches!(request, HomeRequest::Claims(_) | HomeRequest::Given(_));
+    let is_comparison = matches!(
+        request,
+        HomeRequest::Claims(_) | HomeRequest::Given(_) | HomeRequest::UnknownHomes(..)
+    );
     if stop.is_some_and(|stop| !is_comparison || stop.cause == StopCause::Operator) {
         return Err(format!(
             "channel \"{to}\" is stopped; see \"oncue channel show {to}\""

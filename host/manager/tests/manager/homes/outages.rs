@@ -6,7 +6,7 @@ use oncue_manager::contract::home::MoveOrder;
 use oncue_store::Store as _;
 use oncue_store::backup::RESTORED_ROW;
 
-use super::{A, B, Net, to};
+use super::{A, B, C, Net, to};
 use crate::outages::{Scene, check_outage};
 use crate::rig::Rig;
 
@@ -168,4 +168,31 @@ fn a_restored_home_serves_its_queue_once_no_other_manager_claims_it() {
     net.cut = None;
     net.until(|net| net.at[A].alarm("home-disputed").is_none());
     assert_eq!(net.get(A).unwrap().len(), 1);
+}
+
+#[test]
+fn a_restored_old_home_holds_a_queue_that_has_moved_on_to_a_manager_without_a_channel() {
+    let mut net = Net::new();
+    net.at[A].put("q", "copy");
+    let handle = net.at[A].handle.clone();
+    net.at[A].ask(handle.channels().delete(to(C).to)).unwrap();
+    force_home(&mut net, C, C);
+    force_home(&mut net, B, C);
+    restore_a(&mut net);
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    super::refused(net.get(A), "[home-disputed]");
+}
+
+#[test]
+fn a_restored_old_home_holds_a_queue_that_is_moving_between_two_other_managers() {
+    let mut net = Net::new();
+    net.at[A].put("q", "copy");
+    force_home(&mut net, B, B);
+    force_home(&mut net, C, B);
+    net.order(B, to(C)).unwrap();
+    net.cut = Some((B, C));
+    restore_a(&mut net);
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    assert!(net.phase(B).is_some());
+    super::refused(net.get(A), "[home-disputed]");
 }
