@@ -302,6 +302,10 @@ impl Schedules {
         if entry.attributes.home_elsewhere(&host.manager).is_some() {
             return ScheduleAction::Put(None, known.position.done(due.at));
         }
+        if catalog.shared.check_confirmed(queue).is_err() {
+            // The queue may have moved after the backup, and its new home would make this run too.
+            return ScheduleAction::Wait(Some(now.after(AGAIN)));
+        }
         if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
             return ScheduleAction::Skip(due.at);
         }

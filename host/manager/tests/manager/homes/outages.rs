@@ -196,3 +196,16 @@ fn a_restored_old_home_holds_a_queue_that_is_moving_between_two_other_managers()
     assert!(net.phase(B).is_some());
     super::refused(net.get(A), "[home-disputed]");
 }
+
+#[test]
+fn a_held_queue_makes_no_scheduled_run() {
+    let mut net = Net::new();
+    net.define("q", &[("schedule", "* * * * *")]);
+    force_home(&mut net, B, B);
+    restore_a(&mut net);
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    net.pass_time(61_000);
+    assert_eq!(net.at[A].depth("q"), 0);
+    force_home(&mut net, A, A);
+    net.until(|net| net.at[A].depth("q") > 0);
+}
