@@ -87,7 +87,8 @@ impl Witness {
     ) -> io::Result<Option<String>> {
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|it| it.take(RECORD_BYTES).read_to_end(&mut bytes));
-        if unless_missing(read.map(Some))?.is_none() && path.is_symlink() {
+        let exists = unless_missing(read.map(Some))?.is_some();
+        if !exists && path.is_symlink() {
             return Err(io::Error::other(
                 "this symbolic link points to a missing file, so an older copy of the data \
                  directory could not be detected; mount the volume that holds the file, or remove \
@@ -96,7 +97,7 @@ impl Witness {
         }
         let end = engine.end().number;
         let known = HighWater::decode(&bytes, engine.salt());
-        if known.is_none() && !bytes.is_empty() {
+        if known.is_none() && exists {
             remarks.push(format!(
                 "\"{file}\" is damaged or belongs to another store (the latter is normal after a \
                  restore); until a host rewrites this file, no check can detect whether the \
