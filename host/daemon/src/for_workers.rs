@@ -1,13 +1,12 @@
 //! The host's support for workers: the worker timeout, access to plugins and secrets, and shutdown.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::time::Millis;
 use oncue_manager::Handle;
-use oncue_runtime::Secrets;
 use oncue_runtime::plugin::PluginFiles;
 use oncue_service::WorkerAssets;
 use oncue_terminal::exit::Failure;
@@ -26,7 +25,7 @@ pub(super) fn supplies(config: &Config) -> WorkerAssets {
     let [plugins, data] = ["plugins-dir", "data-dir"].map(|name| Path::new(config.text(name)));
     let files = Arc::new(PluginFiles::new(plugins, data));
     let signed = Arc::clone(&files);
-    let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
+    let secrets = crate::host::secrets(config);
     WorkerAssets {
         piece: Arc::new(move |version, offset, max_bytes| files.read(version, offset, max_bytes)),
         signatures: Arc::new(move |version| signed.signatures(version)),

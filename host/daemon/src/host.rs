@@ -14,7 +14,7 @@ use oncue_manager::{Handle, ManagerConfig, QueueManager, SystemClock};
 use oncue_runtime::plugin::{
     Capacity, CompileCommand, Compiler, PluginDirectory, PluginDirectoryConfig, PluginKeys,
 };
-use oncue_runtime::{Components, SandboxLimits, Secrets, WasmTaskHost};
+use oncue_runtime::{Components, HostKeys, SandboxLimits, Secrets, WasmTaskHost};
 use oncue_service::Doctor;
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
@@ -107,6 +107,15 @@ pub fn start_host(
     start_on(config, home, &runtime, store, given)
 }
 
+/// Returns the lookup for the secrets of handlers and databases.
+pub(super) fn secrets(config: &Config) -> Secrets {
+    let path = |setting: &str| config.optional(setting).map(PathBuf::from);
+    Secrets::new(path("secrets-dir")).without(HostKeys {
+        tls_key: path("tls-key"),
+        client_certs: path("handler-client-certs"),
+    })
+}
+
 /// Starts a host on a store that is already open. The queue manager's options come from `config`
 /// where a setting exists, and from `given` otherwise.
 pub(super) fn start_on(
@@ -118,7 +127,7 @@ pub(super) fn start_on(
 ) -> Result<Host, Failure> {
     let (sandbox, capacity) = (&runtime.sandbox, runtime.capacity);
     let components = Components::default();
-    let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
+    let secrets = secrets(config);
     let tasks = WasmTaskHost::new(sandbox.clone(), components.clone(), workers(config))
         .context("cannot start the threads that run tasks")?
         .with_network(runtime.network.clone())

@@ -6,10 +6,12 @@
 //! example by putting it to a queue.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use oncue_core::text::read_text;
 use oncue_manager::contract::recording::placeholder;
+
+use crate::network::client_certs;
 
 /// The prefix of the host's environment variables that hold secrets.
 const VARIABLE: &str = "ONCUE_SECRET_";
@@ -34,6 +36,43 @@ pub struct Secrets {
     directories: Vec<PathBuf>,
     /// Whether looking up a secret that is not set returns a placeholder value instead of an error.
     uses_placeholders: bool,
+    host_keys: HostKeys,
+}
+
+/// The settings that name the host's own private keys. Such a key is not a secret that a handler
+/// may read, even if its file is in a directory of secrets.
+#[derive(Clone, Debug, Default)]
+pub struct HostKeys {
+    /// The setting `tls-key`.
+    pub tls_key: Option<PathBuf>,
+    /// The setting `handler-client-certs`. The file is read for each check, because it can change.
+    pub client_certs: Option<PathBuf>,
+}
+
+impl HostKeys {
+    /// Fails if the file of the secret `name` is one of the keys, or if that cannot be determined.
+    fn check(&self, name: &str, file: &Path) -> Result<(), SecretError> {
+        let file = file.canonicalize().ok();
+        let is_same = |key: &PathBuf| key.canonicalize().ok() == file;
+        let listed = self.client_certs.as_deref().map(client_certs::key_files);
+        let listed = listed.transpose().map_err(|error| {
+            SecretError(format!(
+                "secret \"{name}\" may be the key of a client certificate: {error}"
+            ))
+        })?;
+        let setting = if self.tls_key.iter().any(is_same) {
+            "tls-key"
+        } else if listed.iter().flatten().any(is_same) {
+            "handler-client-certs"
+        } else {
+            return Ok(());
+        };
+        Err(SecretError(format!(
+            "secret \"{name}\" is a private key of the setting {setting}, which no handler may \
+             read; remove it from grants.secrets, or, if the handler needs the key, copy it to a \
+             second secret and grant that one"
+        )))
+    }
 }
 
 impl Secrets {
@@ -45,8 +84,14 @@ impl Secrets {
         let directories = directory.into_iter().chain(credentials);
         Self {
             directories: directories.collect(),
-            uses_placeholders: false,
+            ..Self::default()
         }
+    }
+
+    /// Makes the lookup refuse the host's own private keys.
+    #[must_use]
+    pub fn without(self, host_keys: HostKeys) -> Self {
+        Self { host_keys, ..self }
     }
 
     /// Makes the lookup return a placeholder value for each secret that is not set. Handler tests
@@ -79,7 +124,13 @@ impl Secrets {
             let path = directory.join(name);
             let read = std::fs::File::open(&path).and_then(|file| read_text(file, MAX_VALUE));
             match read {
-                Ok(value) => return usable(name, value),
+                Ok(value) => {
+                    // The host's keys are PEM files, so other secrets need no check.
+                    if value.contains("PRIVATE KEY-----") {
+                        self.host_keys.check(name, &path)?;
+                    }
+                    return usable(name, value);
+                }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
                     let path = path.display();
@@ -218,11 +269,34 @@ mod tests {
     }
 
     #[test]
+    fn the_private_keys_of_the_host_are_refused_but_a_copy_is_not() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, text: &str| {
+            let path = folder.path().join(name);
+            std::fs::write(&path, text).expect("written");
+            path
+        };
+        let [server, ..] =
+            ["server", "client", "copy"].map(|name| write(name, "-----BEGIN PRIVATE KEY-----"));
+        let list = "[[certificate]]\ncert = 'c'\nkey = './client'\nprocesses = ['p']";
+        let secrets = Secrets::new(Some(folder.path().to_owned())).without(HostKeys {
+            tls_key: Some(server),
+            client_certs: Some(write("certs.toml", list)),
+        });
+        let refusal = |name: &str| secrets.find(name).expect_err("a refusal").0;
+        assert!(refusal("server").contains("setting tls-key"));
+        assert!(refusal("client").contains("setting handler-client-certs"));
+        assert!(secrets.find("copy").is_ok());
+        write("certs.toml", "[[");
+        assert!(refusal("client").contains("may be the key"));
+    }
+
+    #[test]
     fn a_secret_is_read_from_its_file_without_the_lines_end() {
         let folder = tempfile::tempdir().expect("a directory");
         let secrets = Secrets {
             directories: vec![folder.path().join("none"), folder.path().to_owned()],
-            uses_placeholders: false,
+            ..Secrets::default()
         };
         let write = |name: &str, bytes: &[u8]| {
             std::fs::write(folder.path().join(name), bytes).expect("written");

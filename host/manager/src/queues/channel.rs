@@ -22,6 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::ManagerState;
+use super::database_definitions::is_same_secret;
 use crate::contract::channel::{ChannelLink, ChannelView, InDoubtView};
 use crate::contract::error::ApiError;
 
@@ -78,6 +79,13 @@ impl Channels {
 
     pub(crate) fn all(&self) -> Vec<Arc<Channel>> {
         self.by_name.read().values().cloned().collect()
+    }
+
+    /// Returns a channel whose token is in the given secret.
+    pub(crate) fn with_token(&self, secret: &str) -> Option<ManagerName> {
+        let mut all = self.all().into_iter();
+        let channel = all.find(|it| is_same_secret(&it.attributes().token_secret, secret))?;
+        Some(channel.name.clone())
     }
 }
 

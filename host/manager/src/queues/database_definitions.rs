@@ -63,18 +63,12 @@ impl DatabaseDefinitions {
         }
     }
 
-    /// Finds the first of the given secrets that holds a database's password, and returns the
-    /// secret and the database.
-    pub(crate) fn password_among<'a>(
-        &self,
-        secrets: &'a [String],
-    ) -> Option<(&'a String, DatabaseName)> {
-        secrets.iter().find_map(|secret| {
-            let by_name = self.by_name.read();
-            let mut all = by_name.iter();
-            let (name, _) = all.find(|(_, (_, it))| is_same_secret(&it.password_secret, secret))?;
-            Some((secret, name.clone()))
-        })
+    /// Returns a database whose password is in the given secret.
+    pub(crate) fn with_password(&self, secret: &str) -> Option<DatabaseName> {
+        let by_name = self.by_name.read();
+        let mut all = by_name.iter();
+        let (name, _) = all.find(|(_, (_, it))| is_same_secret(&it.password_secret, secret))?;
+        Some(name.clone())
     }
 
     /// Replaces a database's definition, or removes the database for `None`.
@@ -92,7 +86,7 @@ impl DatabaseDefinitions {
 
 /// Returns whether two names can refer to one secret. A secret may be an environment variable,
 /// whose name has neither case nor punctuation.
-fn is_same_secret(one: &str, other: &str) -> bool {
+pub(super) fn is_same_secret(one: &str, other: &str) -> bool {
     let folded = |byte: u8| {
         byte.is_ascii_alphanumeric()
             .then(|| byte.to_ascii_uppercase())

@@ -70,8 +70,7 @@ impl ClientCertificate {
     }
 }
 
-/// Reads the file, and the certificates and keys that it names.
-pub(super) fn read(path: &Path) -> Result<Vec<ClientCertificate>, NetworkError> {
+fn parse(path: &Path) -> Result<Document, NetworkError> {
     let text = File::open(path).and_then(|file| read_text(file, MAX_FILE));
     let text = text.map_err(|source| NetworkError::Unreadable {
         setting: SETTING,
@@ -79,11 +78,23 @@ pub(super) fn read(path: &Path) -> Result<Vec<ClientCertificate>, NetworkError> 
         source,
     })?;
     // The parser's own message quotes the file, which could be a private key given by mistake.
-    let document: Document = toml::from_str(&text).map_err(|error: toml::de::Error| {
+    toml::from_str(&text).map_err(|error: toml::de::Error| {
         let (line, _) = position(&text, error.span().map_or(0, |span| span.start));
         let problem = format!("is invalid at line {line}: {}", error.message());
         invalid(path, problem)
-    })?;
+    })
+}
+
+/// Returns the paths of the private keys that the file names.
+pub(crate) fn key_files(path: &Path) -> Result<Vec<PathBuf>, NetworkError> {
+    let folder = path.parent().unwrap_or(Path::new(""));
+    let entries = parse(path)?.certificate.into_iter();
+    Ok(entries.map(|entry| folder.join(entry.key)).collect())
+}
+
+/// Reads the file, and the certificates and keys that it names.
+pub(super) fn read(path: &Path) -> Result<Vec<ClientCertificate>, NetworkError> {
+    let document = parse(path)?;
     let folder = path.parent().unwrap_or(Path::new(""));
     let load = |(entry, number): (Entry, usize)| {
         let scope = scope(&entry).map_err(|problem| {

@@ -16,7 +16,7 @@ use self::proxy::Proxies;
 use self::quota::SocketQuota;
 use self::tls::Tls;
 
-mod client_certs;
+pub(crate) mod client_certs;
 pub(crate) mod connection;
 pub mod intercept;
 pub(crate) mod pool;

@@ -15,6 +15,7 @@ use oncue_core::trigger::{self, End, HoldReason, TaskId, Verdict, evaluate};
 
 use super::{Machines, Worker};
 use crate::contract::error::ApiError;
+use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::rollouts::Rollouts;
@@ -62,13 +63,8 @@ impl Starter<'_> {
         session: Arc<TaskSession>,
         rollouts: &Rollouts,
     ) -> Result<(), StartError> {
-        let (definitions, spec) = (&session.shared.database_definitions, &session.spec);
-        let secrets = &spec.attributes.grants.secrets;
-        if let Some((secret, database)) = definitions.password_among(secrets) {
-            return Err(StartError(format!(
-                "secret \"{secret}\" is the password of database \"{database}\", which no handler \
-                 may read; remove it from grants.secrets [start-failed]"
-            )));
+        for secret in &session.spec.attributes.grants.secrets {
+            check_grant(&session.shared, secret)?;
         }
         let Some((seat, terms)) = self.worker else {
             rollouts.enrol(&session);
@@ -81,6 +77,22 @@ impl Starter<'_> {
         }
         self.task_host.start(session)
     }
+}
+
+/// Fails if the host itself uses the secret, as a database's password or a channel's token.
+fn check_grant(shared: &ManagerState, secret: &str) -> Result<(), StartError> {
+    let purpose = if let Some(database) = shared.database_definitions.with_password(secret) {
+        format!("the password of database \"{database}\"")
+    } else if let Some(channel) = shared.channels.with_token(secret) {
+        format!("the token of channel \"{channel}\"")
+    } else {
+        return Ok(());
+    };
+    Err(StartError(format!(
+        "secret \"{secret}\" is {purpose}, which no handler may read; remove it from \
+         grants.secrets, or, if the handler needs the value, store it in a second secret and \
+         grant that one [start-failed]"
+    )))
 }
 
 impl Machines {

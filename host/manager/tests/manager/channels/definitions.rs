@@ -34,6 +34,20 @@ fn a_putter_cannot_forge_a_target() {
 }
 
 #[test]
+fn no_task_starts_with_a_grant_for_the_token_of_a_channel() {
+    for (secret, tasks) in [("berlin-key", 0), ("Berlin.Key", 0), ("other", 1)] {
+        let mut rig = held("channel-stopped");
+        define(&mut rig, "rome", &[URL, ("token-secret", "berlin-key")]).unwrap();
+        rig.plugin("p", &[("grants.secrets", secret)], &[("in", &[])]);
+        rig.put("in", "x");
+        assert_eq!(rig.waiting(), tasks, "{secret}");
+        let why = rig.explain("in").sentence;
+        assert_eq!(why.contains("channel \"rome\""), tasks == 0, "{why}");
+        rig.run_all();
+    }
+}
+
+#[test]
 fn faulty_definitions_are_refused_with_their_cause() {
     let mut rig = held("channel-stopped");
     rig.define("plain", &[]);
