@@ -104,6 +104,7 @@ pub(super) fn tone_of(reason: &str) -> &'static str {
         | "parked-message"
         | "circuit-open"
         | "database-unavailable"
+        | "home-disputed"
         | "store-stopped" => "bad",
         "trigger-off-by-operator"
         | "paused"

@@ -332,11 +332,15 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
     if view.paused && view.reason.as_deref() == Some("trigger-type-none") {
         text.push_str(", paused");
     }
-    if let Some(reason) = reason.filter(|_| depth > 0) {
+    let is_disputed = view.reason.as_deref() == Some("home-disputed");
+    if let Some(reason) = reason.filter(|_| depth > 0 || is_disputed) {
         text.push_str(&format!(", held: {reason}"));
     }
     let mut verdict = Verdict {
-        state: worst.unwrap_or(CheckState::Ok),
+        state: match is_disputed {
+            true => CheckState::Critical,
+            false => worst.unwrap_or(CheckState::Ok),
+        },
         text,
         data,
     };
@@ -421,6 +425,14 @@ mod tests {
         let view = json!({ "name": "q", "depth": 5, "reason": "database-unavailable" });
         let verdict = judge(&sample(view), &args([None; 4]));
         assert_eq!(verdict.state, CheckState::Warning);
+    }
+
+    #[test]
+    fn a_queue_that_is_held_after_a_restore_is_critical() {
+        let view = json!({ "name": "q", "reason": "home-disputed", "reason-text": "restored" });
+        let verdict = judge(&sample(view), &args([None; 4]));
+        assert_eq!(verdict.state, CheckState::Critical);
+        assert_eq!(verdict.text, "queue q: 0 messages, held: restored");
     }
 
     #[test]

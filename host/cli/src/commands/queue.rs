@@ -119,6 +119,7 @@ fn state(queue: &QueueView) -> Cell {
         (_, Some("home-elsewhere")) => {
             Cell::new(format!("at {}", plain(&queue.attributes["home"])))
         }
+        (_, Some(reason @ "home-disputed")) => Cell::new(reason).tone(Tone::Bad),
         (_, Some(reason)) => Cell::new(reason).tone(Tone::Warn),
         (verdict, None) => Cell::new(verdict),
     }

@@ -155,7 +155,7 @@ impl Manager {
             running: entry.gate.running(),
             owed: counted.saturating_sub(u64::from(entry.gate.starting())),
             verdict: word(&verdict),
-            reason: reason.map(HoldReason::as_str),
+            reason: reason.map(reason_code),
             reason_text: reason.map(|reason| self.store_state.reason_text(reason)),
             control: entry.gate.control().as_str(),
             start_owed: entry.gate.start_owed(),
@@ -195,7 +195,7 @@ impl Manager {
         let mut view = Explanation {
             queue: name.clone(),
             verdict: word(&explained.verdict),
-            reason: explained.verdict.reason().map(HoldReason::as_str),
+            reason: explained.verdict.reason().map(reason_code),
             sentence,
             cause,
             conditions: conditions
@@ -515,4 +515,13 @@ fn plugin_view(catalog: &Catalog, name: &PluginName) -> Result<PluginView, ApiEr
     };
     let text = format!("plugin \"{name}\" {fact}");
     Err(ApiError::new(Code::UnknownPlugin, text))
+}
+
+/// Returns the code that clients see for a hold. The metrics count the hold after a restore as
+/// `home-elsewhere`, but a client must not be sent to another manager for it.
+fn reason_code(reason: &HoldReason) -> &'static str {
+    match reason {
+        HoldReason::HomeUnconfirmed(_) => "home-disputed",
+        _ => reason.as_str(),
+    }
 }

@@ -151,7 +151,7 @@ fn a_restored_old_home_holds_its_copies_until_an_operator_decides() {
     net.crash(A);
     net.run(12);
     super::refused(net.get(A), "--force");
-    assert_eq!(net.at[A].reason("q"), Some("home-elsewhere"));
+    assert_eq!(net.at[A].reason("q"), Some("home-disputed"));
     assert!(net.get(B).is_ok());
     force_home(&mut net, A, A);
     assert_eq!(net.get(A).unwrap().len(), 1);
