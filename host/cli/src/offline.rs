@@ -162,6 +162,11 @@ fn costs(inspection: &Inspection, fact: &mut impl FnMut(&str, String)) {
             detail.unwrap_or_default()
         );
         fact("empty call", text);
+        if call.detail.is_some() {
+            let note = "this call ran without any grants, even those in the manifest; to run \
+                        the handler with its grants, use \"oncue run\"";
+            fact("", note.to_owned());
+        }
     }
     if let Some(fault) = &inspection.fault {
         rows(fact, "fault", fault.split(NEXT_FAULT));

@@ -31,7 +31,8 @@ pub(crate) enum Refusal {
     TransactionControl(&'static str),
     #[error(
         "SET TRANSACTION is refused, because the transaction has already begun; to change the \
-         isolation level, set default_transaction_isolation for the database user"
+         isolation level, set default_transaction_isolation for the database user, and then end \
+         that user's sessions, because open connections keep the old level"
     )]
     SetTransaction,
     #[error("COPY is not supported; use INSERT with array parameters and unnest, or SELECT")]

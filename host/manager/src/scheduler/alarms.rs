@@ -173,8 +173,8 @@ impl Alarms {
                 (since, detail, true)
             }
         };
-        log(alarm, &key.0, &detail, cleared);
         let view = alarm_view(&catalog.shared, &key, since, detail);
+        log(alarm, &view.detail, &view.cure, cleared);
         // `depth-low` is never cleared, and clearing `depth-high` carries the same information.
         if alarm != Alarm::DepthLow {
             self.receivers.send(catalog, &view, cleared, now);
@@ -239,14 +239,29 @@ fn alarm_view(
         target,
         since: shared.to_wall(since),
         detail,
-        cure: alarm.cure(subject.name()),
+        cure: cure(shared, subject, *alarm),
         needs_a_person: alarm.needs_a_person(),
     }
 }
 
-fn log(alarm: Alarm, subject: &Subject, detail: &str, cleared: bool) {
+/// Returns the fix for an alarm. Raising `max-depth` is no fix if `x-max-length` limits the queue.
+fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
+    if let (Subject::Queue(queue), Alarm::DepthHigh | Alarm::QueueFull) = (subject, alarm)
+        && let Some(state) = shared.queue_state(queue)
+        && let Some(declared) = &state.declared
+        && let Some(length) = declared.declaration.arguments.max_length
+        && declared.declaration.arguments.rejects_publishes()
+        && length <= state.attributes.load().max_depth
+    {
+        return "drain the queue faster, or delete it once it is empty and declare it with a \
+                higher x-max-length; raising max-depth does not lift that limit"
+            .to_owned();
+    }
+    alarm.cure(subject.name())
+}
+
+fn log(alarm: Alarm, detail: &str, cure: &str, cleared: bool) {
     let name = alarm.as_str();
-    let cure = alarm.cure(subject.name());
     if cleared {
         tracing::info!(alarm = name, detail, "alarm cleared");
     } else if alarm == Alarm::DepthLow {

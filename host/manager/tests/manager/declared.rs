@@ -77,6 +77,16 @@ fn restarted(rig: Rig) -> Rig {
 }
 
 #[test]
+fn the_fix_for_a_queue_near_its_declared_length_names_that_limit() {
+    let (mut rig, overflow) = (Rig::new(), ("x-overflow", Text("reject-publish")));
+    declare(&mut rig, "q", &[("x-max-length", Integer(1)), overflow]);
+    rig.put("q", "a");
+    rig.advance(2_000);
+    let cure = rig.alarm("depth-high").unwrap().cure;
+    assert!(cure.contains("higher x-max-length"), "{cure}");
+}
+
+#[test]
 fn only_a_durable_queue_outlives_the_host_and_it_keeps_its_declaration() {
     let (mut rig, connection) = (Rig::new(), Connection::default());
     let arguments = [("x-max-length", Integer(2))];
