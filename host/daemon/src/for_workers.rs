@@ -25,7 +25,7 @@ pub(super) fn supplies(config: &Config) -> WorkerAssets {
     let [plugins, data] = ["plugins-dir", "data-dir"].map(|name| Path::new(config.text(name)));
     let files = Arc::new(PluginFiles::new(plugins, data));
     let signed = Arc::clone(&files);
-    let secrets = crate::host::secrets(config);
+    let secrets = crate::host::handler_secrets(config);
     WorkerAssets {
         piece: Arc::new(move |version, offset, max_bytes| files.read(version, offset, max_bytes)),
         signatures: Arc::new(move |version| signed.signatures(version)),

@@ -11,10 +11,11 @@ use oncue_databases::PostgresDatabases;
 use oncue_manager::observe::traces::TraceConfig;
 use oncue_manager::scheduler::retention::Retention;
 use oncue_manager::{Handle, ManagerConfig, QueueManager, SystemClock};
+use oncue_postgres::Postgres;
 use oncue_runtime::plugin::{
     Capacity, CompileCommand, Compiler, PluginDirectory, PluginDirectoryConfig, PluginKeys,
 };
-use oncue_runtime::{Components, HostKeys, SandboxLimits, Secrets, WasmTaskHost};
+use oncue_runtime::{Components, HostFiles, SandboxLimits, Secrets, WasmTaskHost};
 use oncue_service::Doctor;
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
@@ -107,11 +108,19 @@ pub fn start_host(
     start_on(config, home, &runtime, store, given)
 }
 
-/// Returns the lookup for the secrets of handlers and databases.
-pub(super) fn secrets(config: &Config) -> Secrets {
+/// Returns the lookup for the secrets of handlers, which refuses the host's own credentials.
+pub(super) fn handler_secrets(config: &Config) -> Secrets {
     let path = |setting: &str| config.optional(setting).map(PathBuf::from);
-    Secrets::new(path("secrets-dir")).without(HostKeys {
-        tls_key: path("tls-key"),
+    let mut named = Vec::from_iter(path("tls-key").map(|file| ("tls-key", file)));
+    // A host with an invalid URL does not start.
+    if let Some(url) = config.optional("store")
+        && let Ok(store) = Postgres::new(url, config.duration("store-lease"))
+    {
+        let files = store.credential_files().into_iter();
+        named.extend(files.map(|file| ("store", file)));
+    }
+    Secrets::new(path("secrets-dir")).without(HostFiles {
+        named,
         client_certs: path("handler-client-certs"),
     })
 }
@@ -127,11 +136,11 @@ pub(super) fn start_on(
 ) -> Result<Host, Failure> {
     let (sandbox, capacity) = (&runtime.sandbox, runtime.capacity);
     let components = Components::default();
-    let secrets = secrets(config);
+    let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
     let tasks = WasmTaskHost::new(sandbox.clone(), components.clone(), workers(config))
         .context("cannot start the threads that run tasks")?
         .with_network(runtime.network.clone())
-        .with_secrets(secrets.clone());
+        .with_secrets(handler_secrets(config));
     let passwords = move |name: &str| secrets.find(name).map_err(|error| error.0);
     let is_volatile = config.is_on("volatile");
     let manager_config = ManagerConfig {

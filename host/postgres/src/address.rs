@@ -85,7 +85,7 @@ pub(crate) struct Address {
     /// Whether the string tries to select a schema through `search_path` instead of `schema`.
     pub(crate) relies_on_search_path: bool,
     pub(crate) tls: TlsSettings,
-    password_file: Option<PathBuf>,
+    pub(crate) password_file: Option<PathBuf>,
     pub(crate) shown: String,
 }
 

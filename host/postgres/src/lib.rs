@@ -30,6 +30,7 @@ mod statements;
 mod tls;
 mod vacuum;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -66,6 +67,13 @@ impl Postgres {
             ranking,
             lease,
         })
+    }
+
+    /// Returns the files that hold the password and the private key for the database.
+    #[must_use]
+    pub fn credential_files(&self) -> Vec<PathBuf> {
+        let password = self.address.password_file.iter().cloned();
+        password.chain(self.address.tls.key_file()).collect()
     }
 
     /// Queries every listed server, for at most a few seconds, to find the newest primary. New

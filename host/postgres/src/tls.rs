@@ -115,6 +115,11 @@ impl TlsSettings {
         })
     }
 
+    /// Returns the file that holds the private key of the client certificate.
+    pub(crate) fn key_file(&self) -> Option<PathBuf> {
+        self.key.clone().or_else(|| self.certificate.clone())
+    }
+
     /// Returns whether a server's certificate is checked against root certificates.
     pub(crate) fn verifies(&self) -> bool {
         !matches!(self.roots, Roots::Unchecked)

@@ -44,7 +44,7 @@ pub use engine::{InstantiationCost, Loaded, Needs, Sandbox, SandboxConfig, Sandb
 pub use error::PluginError;
 pub use host::{Components, WasmTaskHost};
 pub use network::{Network, NetworkError, NetworkSettings};
-pub use secrets::{HostKeys, SecretError, Secrets};
+pub use secrets::{HostFiles, SecretError, Secrets};
 
 #[cfg(test)]
 mod tests {

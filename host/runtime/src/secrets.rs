@@ -36,42 +36,43 @@ pub struct Secrets {
     directories: Vec<PathBuf>,
     /// Whether looking up a secret that is not set returns a placeholder value instead of an error.
     uses_placeholders: bool,
-    host_keys: HostKeys,
+    host_files: HostFiles,
 }
 
-/// The settings that name the host's own private keys. Such a key is not a secret that a handler
-/// may read, even if its file is in a directory of secrets.
+/// The files with the host's own keys and passwords. No handler may read them, even if they are in
+/// a directory of secrets.
 #[derive(Clone, Debug, Default)]
-pub struct HostKeys {
-    /// The setting `tls-key`.
-    pub tls_key: Option<PathBuf>,
+pub struct HostFiles {
+    /// Each file, with the name of the setting that refers to it.
+    pub named: Vec<(&'static str, PathBuf)>,
     /// The setting `handler-client-certs`. The file is read for each check, because it can change.
     pub client_certs: Option<PathBuf>,
 }
 
-impl HostKeys {
-    /// Fails if the file of the secret `name` is one of the keys, or if that cannot be determined.
-    fn check(&self, name: &str, file: &Path) -> Result<(), SecretError> {
-        let file = file.canonicalize().ok();
-        let is_same = |key: &PathBuf| key.canonicalize().ok() == file;
-        let listed = self.client_certs.as_deref().map(client_certs::key_files);
-        let listed = listed.transpose().map_err(|error| {
-            SecretError(format!(
-                "secret \"{name}\" may be the key of a client certificate: {error}"
-            ))
-        })?;
-        let setting = if self.tls_key.iter().any(is_same) {
-            "tls-key"
-        } else if listed.iter().flatten().any(is_same) {
-            "handler-client-certs"
-        } else {
-            return Ok(());
-        };
-        Err(SecretError(format!(
-            "secret \"{name}\" is a private key of the setting {setting}, which no handler may \
-             read; remove it from grants.secrets, or, if the handler needs the key, copy it to a \
-             second secret and grant that one"
-        )))
+impl HostFiles {
+    /// Fails if the secret's file is one of the host's own, or if that cannot be determined.
+    fn check(&self, name: &str, file: &Path, value: &str) -> Result<(), SecretError> {
+        let mut own = self.named.clone();
+        // Client keys are PEM files, so the list need not be parsed for any other secret.
+        if let Some(list) = &self.client_certs
+            && value.contains("PRIVATE KEY-----")
+        {
+            let keys = client_certs::key_files(list).map_err(|error| {
+                SecretError(format!(
+                    "secret \"{name}\" may be the key of a client certificate: {error}"
+                ))
+            })?;
+            own.extend(keys.into_iter().map(|key| (client_certs::SETTING, key)));
+        }
+        let is_same = |path: &Path| path.canonicalize().ok() == file.canonicalize().ok();
+        match own.iter().find(|(_, path)| is_same(path.as_path())) {
+            None => Ok(()),
+            Some((setting, _)) => Err(SecretError(format!(
+                "secret \"{name}\" is a key or password of the setting {setting}, which no handler \
+                 may read; remove it from grants.secrets, or, if the handler needs the value, \
+                 copy it to a second secret and grant that one"
+            ))),
+        }
     }
 }
 
@@ -88,10 +89,10 @@ impl Secrets {
         }
     }
 
-    /// Makes the lookup refuse the host's own private keys.
+    /// Makes the lookup refuse the host's own keys and passwords.
     #[must_use]
-    pub fn without(self, host_keys: HostKeys) -> Self {
-        Self { host_keys, ..self }
+    pub fn without(self, host_files: HostFiles) -> Self {
+        Self { host_files, ..self }
     }
 
     /// Makes the lookup return a placeholder value for each secret that is not set. Handler tests
@@ -125,10 +126,7 @@ impl Secrets {
             let read = std::fs::File::open(&path).and_then(|file| read_text(file, MAX_VALUE));
             match read {
                 Ok(value) => {
-                    // The host's keys are PEM files, so other secrets need no check.
-                    if value.contains("PRIVATE KEY-----") {
-                        self.host_keys.check(name, &path)?;
-                    }
+                    self.host_files.check(name, &path, &value)?;
                     return usable(name, value);
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -279,8 +277,8 @@ mod tests {
         let [server, ..] =
             ["server", "client", "copy"].map(|name| write(name, "-----BEGIN PRIVATE KEY-----"));
         let list = "[[certificate]]\ncert = 'c'\nkey = './client'\nprocesses = ['p']";
-        let secrets = Secrets::new(Some(folder.path().to_owned())).without(HostKeys {
-            tls_key: Some(server),
+        let secrets = Secrets::new(Some(folder.path().to_owned())).without(HostFiles {
+            named: vec![("tls-key", server)],
             client_certs: Some(write("certs.toml", list)),
         });
         let refusal = |name: &str| secrets.find(name).expect_err("a refusal").0;

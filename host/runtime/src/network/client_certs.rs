@@ -13,7 +13,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::NetworkError;
 use super::tls::{Server, read_certificates, read_pem_file};
 
-pub(super) const SETTING: &str = "handler-client-certs";
+pub(crate) const SETTING: &str = "handler-client-certs";
 
 /// The maximum size of the file, in bytes.
 const MAX_FILE: u64 = 1 << 20;
