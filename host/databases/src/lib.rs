@@ -26,6 +26,7 @@ mod maintenance;
 mod pool;
 mod reactor;
 mod recent_commits;
+mod replication;
 mod reply;
 mod savepoints;
 mod transaction;
@@ -108,6 +109,7 @@ impl Databases for PostgresDatabases {
             // An operator may have changed the URL to that of a promoted standby.
             if let Some(previous) = pools.get(name) {
                 pool.commits = Arc::clone(&previous.commits);
+                pool.replication = Arc::clone(&previous.replication);
             }
             pools.insert(name.clone(), Arc::new(pool));
         }

@@ -18,6 +18,7 @@ use crate::connection::{Connection, HOST_TIMEOUT};
 use crate::connector::{Backend, Connector};
 use crate::fault::Fault;
 use crate::recent_commits::RecentCommits;
+use crate::replication::Replication;
 use crate::{Passwords, reactor};
 
 /// How long a connection may be idle and still be reused. Firewalls silently drop idle connections.
@@ -38,6 +39,7 @@ pub(crate) struct Pool {
     pub(crate) name: DatabaseName,
     pub(crate) attributes: Arc<DatabaseAttributes>,
     pub(crate) commits: Arc<RecentCommits>,
+    pub(crate) replication: Arc<Replication>,
     connector: Connector,
     handlers: Arc<Semaphore>,
     maintenance: Arc<Semaphore>,
@@ -56,6 +58,7 @@ impl Pool {
         Self {
             name,
             commits: Arc::default(),
+            replication: Arc::default(),
             connector: Connector::new(&attributes, passwords),
             handlers: Arc::new(Semaphore::new(attributes.pool_size as usize)),
             maintenance: Arc::new(Semaphore::new(1)),

@@ -12,6 +12,7 @@ use super::{Failure, OpenTransaction, host_timeout};
 use crate::connection::Connection;
 use crate::fault::{self, Fault};
 use crate::inbox;
+use crate::replication::WRITE_WAL;
 
 impl OpenTransaction {
     pub(super) async fn commit_with(&mut self, completion: Completion) -> Result<(), Failure> {
@@ -29,6 +30,12 @@ impl OpenTransaction {
         if !completion.rows.is_empty() {
             let table = self.inbox.as_deref().ok_or(Fault::Unexpected)?;
             inbox::complete(connection, table, &completion.rows, completion.keep_for)?;
+        }
+        // An exactly-once commit that is in doubt is confirmed by its lookup instead.
+        let attempt = self.inbox.is_none().then(|| pool.replication.attempt());
+        let writes_wal = attempt.as_ref().is_some_and(|it| it.must_write());
+        if writes_wal {
+            connection.query(WRITE_WAL, &[], 0)?;
         }
         connection.require_durability(self.synchronous_commit.as_deref())?;
         connection.command("COMMIT")?;
@@ -53,6 +60,9 @@ impl OpenTransaction {
             if reply.is_unreplicated {
                 return Err(Fault::Unreplicated.into());
             }
+            if let Some(attempt) = attempt {
+                attempt.confirmed();
+            }
             return Ok(());
         }
         sent?;
@@ -63,6 +73,13 @@ impl OpenTransaction {
             return Err(SqlError::Other(text.to_owned()).into());
         }
         if fault::hides_outcome(&error) {
+            return Err(Fault::from(error).into());
+        }
+        if let Some(attempt) = attempt {
+            attempt.rolled_back();
+        }
+        if writes_wal && reply.results.len() == inbox_step {
+            // The host's own statement failed, which must not count against the message.
             return Err(Fault::from(error).into());
         }
         Err(self.abort(error))

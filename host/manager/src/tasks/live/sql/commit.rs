@@ -152,8 +152,8 @@ impl LiveSession {
             if let Err(DatabaseError::Unavailable(why)) = &committed {
                 let queue = &self.spec.queue;
                 tracing::warn!(%database, %queue, error = %why, "an at-least-once transaction may \
-                    have committed without reaching a standby; if its retry writes nothing, the \
-                    retry does not wait for the standby, so check the data after a failover");
+                    have committed without reaching a standby; later commits wait until the \
+                    standby has it, unless this host stops first");
             }
             committed.map_err(|why| self.commit_error(sql, &database, &why))?;
         }
