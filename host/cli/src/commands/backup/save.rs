@@ -6,6 +6,7 @@ mod in_progress;
 use std::io::{self, BufReader, Cursor, IsTerminal as _, Read, Write};
 use std::path::Path;
 
+use oncue_core::code::Code;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::time::format_bytes;
@@ -78,8 +79,11 @@ fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Fa
     let whole = Transfer::new(&mut source, offset, &partial.file, &partial.path)
         .run((&partial.file).take(offset), &context.screen)
         .map_err(|failure| {
-            let cure = format!("\"{shown}\" is not complete; run the same command again");
-            failure.with_faults(vec![cure])
+            // Another attempt would stop at the same damage. Errors of a local store have their
+            // code only in the message.
+            let is_corrupt = failure.message.contains(&format!("[{}]", Code::StoreCorrupt));
+            let hint = if is_corrupt { "" } else { "; run the same command again" };
+            failure.with_faults(vec![format!("\"{shown}\" is not complete{hint}")])
         })?;
     source.end();
     partial
