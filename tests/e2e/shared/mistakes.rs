@@ -25,6 +25,8 @@ fn a_host_of_another_store_is_refused_before_it_shares_tokens_or_plugins() {
     let shared = database.psql("SELECT count(*) FROM oncue.documents WHERE length(body) > 0");
     assert_eq!(shared.trim(), "0");
     hosts::owner([&join(&home, &url, "a", &["--accept-loss"])]);
+    assert!(log.contains("oncue backup rescue.backup"), "{log}");
+    assert!(home.data().join("previous/copy/lock").exists());
 }
 
 #[test]

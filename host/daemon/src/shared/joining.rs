@@ -1,6 +1,7 @@
 //! Joins a host to a shared store. It waits for the database, and refuses to join if the host's
 //! name, address or data would conflict with the other hosts.
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,8 +13,13 @@ use oncue_server::Front;
 use oncue_store::cluster::{Database as _, Member, origin_of_copy};
 use oncue_terminal::exit::Failure;
 
+use crate::home::COPY;
 use crate::notify;
 use crate::store_settings::{self, invalid};
+
+/// The data subdirectory that keeps the replica of the previous store. It is laid out as a data
+/// directory, so that `oncue backup --data-dir` can read it.
+const PREVIOUS: &str = "previous";
 
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -73,25 +79,77 @@ pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
     Ok(secret)
 }
 
-/// Fails if the local replica is a copy of a different store than the one in the database. Call
-/// this before the host uploads its access tokens and plugins to the database.
-pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(), Failure> {
+/// Returns whether the local replica is a copy of a different store than the one in the database.
+async fn is_of_other_store(database: &Postgres, copy: &Path) -> Result<bool, Failure> {
     let Some(origin) = origin_of_copy(copy) else {
-        return Ok(());
+        return Ok(false);
     };
-    if with_retries(database, |it| it.connect().look())
-        .await?
-        .origin
-        == origin
-    {
-        return Ok(());
+    let found = with_retries(database, |it| it.connect().look()).await?;
+    Ok(found.origin != origin)
+}
+
+/// Fails if the local replica is a copy of a different store than the one in the database, unless
+/// the loss is accepted and the replica can be kept. Returns whether to call [`set_copy_aside`].
+/// Call this before the host uploads its access tokens and plugins to the database.
+pub(super) async fn check_origin(
+    database: &Postgres,
+    data: &Path,
+    accepts_loss: bool,
+) -> Result<bool, Failure> {
+    let (copy, previous) = (data.join(COPY), data.join(PREVIOUS));
+    if !is_of_other_store(database, &copy).await? {
+        return Ok(false);
     }
-    Err(invalid(format!(
-        "\"{directory}\" holds a copy of a different store from the one in {database}; check \
-         --store and --data-dir. To switch this host, with its tokens and plugins, to the store in \
-         that database, for example after a restore, start the host once with --accept-loss",
-        directory = copy.display()
-    )))
+    let is_taken = previous.join(COPY).exists();
+    let (copy, previous) = (copy.display(), previous.display());
+    let salvage = format!("oncue backup rescue.backup --data-dir \"{previous}\"");
+    if !accepts_loss {
+        return Err(invalid(format!(
+            "\"{copy}\" holds a copy of a different store from the one in {database}; check \
+             --store and --data-dir. To switch this host, with its tokens and plugins, to the \
+             store in that database, for example after a restore, start the host once with \
+             --accept-loss. The host then moves its copy into \"{previous}\", and you can \
+             salvage the messages with: {salvage}"
+        )));
+    }
+    if is_taken {
+        return Err(invalid(format!(
+            "cannot move \"{copy}\" aside, because \"{previous}\" still holds the copy of an \
+             earlier store; delete that directory, after saving any messages that you need with: \
+             {salvage}"
+        )));
+    }
+    Ok(true)
+}
+
+/// Moves the local replica aside, because it may be the only copy of a lost database's messages.
+pub(super) fn set_copy_aside(data: &Path) -> Result<(), Failure> {
+    let (copy, previous) = (data.join(COPY), data.join(PREVIOUS));
+    let rename = || -> io::Result<()> {
+        // The lock fails if another host or a backup is using the replica.
+        let lock = File::options()
+            .append(true)
+            .create(true)
+            .open(copy.join("lock"))?;
+        lock.try_lock()?;
+        std::fs::create_dir_all(&previous)?;
+        std::fs::rename(&copy, previous.join(COPY))?;
+        File::open(&previous)?.sync_all()?;
+        File::open(data)?.sync_all()
+    };
+    let renamed = rename();
+    let (copy, previous) = (copy.display(), previous.display());
+    renamed.map_err(|error| {
+        invalid(format!(
+            "cannot move \"{copy}\" into \"{previous}\": {error}; stop any process that uses \
+             it, or move it yourself"
+        ))
+    })?;
+    tracing::warn!(
+        "the loss was accepted, and the copy of a different store was moved aside; salvage its \
+         messages with: oncue backup rescue.backup --data-dir \"{previous}\""
+    );
+    Ok(())
 }
 
 /// Installs checks that run before this host claims ownership of the store. They query every listed

@@ -112,9 +112,8 @@ impl<'a> SharedHost<'a> {
         let roots = peers::read_roots(config.optional("ca-file"))?;
         joining::check_schema(database, &home.data.join(home::COPY))?;
         let secret = joining::prepare(database).await?;
-        if !config.is_on("accept-loss") {
-            joining::check_origin(database, &home.data.join(home::COPY)).await?;
-        }
+        let accepts_loss = config.is_on("accept-loss");
+        let is_switching = joining::check_origin(database, &home.data, accepts_loss).await?;
         store_name::check(database, config, &home.data.join(home::COPY)).await?;
         let tokens = SharedTokens::fetch(database, &home.data).await?;
         let security = security::of(config, &home.data)?;
@@ -127,6 +126,9 @@ impl<'a> SharedHost<'a> {
             Arc::new(SystemClock),
             &Random::new(None),
         );
+        if is_switching {
+            joining::set_copy_aside(&home.data)?;
+        }
         let follower = roles::open_copy(config, home, &member)?;
         inheritance::publish(&member, InFlight::peek(&home.data.join(IN_FLIGHT_FILE)));
         let security = security::audited(security, &home.data)?;

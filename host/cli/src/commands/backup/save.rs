@@ -81,8 +81,14 @@ fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Fa
         .map_err(|failure| {
             // Another attempt would stop at the same damage. Errors of a local store have their
             // code only in the message.
-            let is_corrupt = failure.message.contains(&format!("[{}]", Code::StoreCorrupt));
-            let hint = if is_corrupt { "" } else { "; run the same command again" };
+            let is_corrupt = failure
+                .message
+                .contains(&format!("[{}]", Code::StoreCorrupt));
+            let hint = if is_corrupt {
+                ""
+            } else {
+                "; run the same command again"
+            };
             failure.with_faults(vec![format!("\"{shown}\" is not complete{hint}")])
         })?;
     source.end();
