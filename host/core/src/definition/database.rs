@@ -71,6 +71,17 @@ impl DatabaseAttributes {
             .is_ok_and(|name| self.processes.iter().any(|it| it.matches(&name)))
     }
 
+    /// Returns whether the URL's `sslkey` is a file with this name, in any directory.
+    #[must_use]
+    pub fn has_key_file(&self, name: &str) -> bool {
+        let parameters = self.url.split(['?', '&']).skip(1);
+        let mut pairs = parameters.filter_map(|it| it.split_once('='));
+        pairs.any(|(key, path)| {
+            let [key, path] = [key, path].map(|it| percent_decode_str(it).decode_utf8_lossy());
+            key == "sslkey" && path.rsplit('/').next() == Some(name)
+        })
+    }
+
     /// Validates the constraints between attributes, and returns the violations.
     #[must_use]
     pub fn check(&self) -> Vec<Fault> {

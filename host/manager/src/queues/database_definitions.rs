@@ -71,6 +71,15 @@ impl DatabaseDefinitions {
         Some(name.clone())
     }
 
+    /// Returns a database whose client key may be the given secret. Only the file's name is
+    /// compared, because the directories of secrets differ between hosts.
+    pub(crate) fn with_key_file(&self, secret: &str) -> Option<DatabaseName> {
+        let by_name = self.by_name.read();
+        let mut all = by_name.iter();
+        let (name, _) = all.find(|(_, (_, it))| it.has_key_file(secret))?;
+        Some(name.clone())
+    }
+
     /// Replaces a database's definition, or removes the database for `None`.
     pub(crate) fn set(&self, name: &DatabaseName, definition: Option<DatabaseDefinition>) {
         let mut by_name = self.by_name.write();

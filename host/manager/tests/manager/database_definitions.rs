@@ -54,3 +54,18 @@ fn no_task_starts_with_a_grant_for_the_password_of_a_database() {
         rig.run_all();
     }
 }
+
+#[test]
+fn no_task_starts_with_a_grant_for_the_client_key_of_a_database() {
+    let url = "postgres://app@127.0.0.1:1/ledger?sslcert=/s/app.pem&sslkey=%2Fs%2Fapp.key";
+    for (secret, tasks) in [("app.key", 0), ("app.pem", 1), ("key", 1)] {
+        let mut rig = Rig::new();
+        let patch = DatabasePatch::parse_flags(&owned(&[("url", url)])).unwrap();
+        let handle = rig.handle.clone();
+        rig.ask(handle.databases().define(ledger(), patch)).unwrap();
+        rig.plugin("p", &[("grants.secrets", secret)], &[("in", &[])]);
+        rig.put("in", "x");
+        assert_eq!(rig.waiting(), tasks, "{secret}");
+        rig.run_all();
+    }
+}

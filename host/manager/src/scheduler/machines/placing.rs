@@ -79,10 +79,12 @@ impl Starter<'_> {
     }
 }
 
-/// Fails if the host itself uses the secret, as a database's password or a channel's token.
+/// Fails if the host itself uses the secret, as a database's credential or a channel's token.
 fn check_grant(shared: &ManagerState, secret: &str) -> Result<(), StartError> {
     let purpose = if let Some(database) = shared.database_definitions.with_password(secret) {
         format!("the password of database \"{database}\"")
+    } else if let Some(database) = shared.database_definitions.with_key_file(secret) {
+        format!("named like the sslkey file of database \"{database}\"")
     } else if let Some(channel) = shared.channels.with_token(secret) {
         format!("the token of channel \"{channel}\"")
     } else {
