@@ -1,14 +1,18 @@
 //! The inbox table, in which a committed transaction leaves the proof that it handled a message.
 //!
-//! The row with an empty queue name holds the table's random identity. Dropping or truncating the
+//! A row with an empty queue name holds the table's random identity. Dropping or truncating the
 //! table therefore changes the identity, which tells the manager that rows may be missing. A
 //! trigger refuses to delete a single row early, because that would look like a rollback.
+//!
+//! A second row with an empty queue name records how far the table has been pruned. A restored
+//! store cannot know that, because the retention may have been lowered after its backup.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use bytes::Bytes;
 use oncue_core::sql::{Rows, Scalar, Value};
-use oncue_core::time::Millis;
+use oncue_core::time::{Millis, Timestamp};
 use oncue_manager::contract::database::InboxKey;
 
 use crate::connection::{Connection, HOST_TIMEOUT, field, text};
@@ -57,6 +61,26 @@ const LOOKUP_BYTES: usize = 16 << 20;
 /// The maximum number of expired inbox rows that one statement deletes.
 pub(crate) const PRUNE_ROWS: u64 = 5000;
 
+/// The latest put time of a handled message whose inbox row was pruned, or 0 if none is known.
+#[derive(Default)]
+pub(crate) struct Pruned(AtomicU64);
+
+impl Pruned {
+    pub(crate) fn get(&self) -> Option<Timestamp> {
+        let time = self.0.load(SeqCst);
+        (time > 0).then_some(Timestamp(time))
+    }
+
+    /// Raises the time to a value that [`pruned_through`] has selected.
+    pub(crate) fn raise(&self, stored: &Scalar) {
+        if let Scalar::Bytes(bytes) = stored
+            && let Some(time) = bytes.first_chunk::<8>()
+        {
+            self.0.fetch_max(u64::from_be_bytes(*time), SeqCst);
+        }
+    }
+}
+
 /// The name and identity of the inbox table, as looked up by one connection. A handler's
 /// transaction records in this table which messages it has handled.
 #[derive(Clone, Debug)]
@@ -83,8 +107,8 @@ pub(crate) async fn find(
 }
 
 /// Creates the inbox table, and the row that holds its random id, if they are missing. The
-/// connection must not be in a transaction.
-pub(crate) async fn prepare(connection: &mut Connection) -> Result<Inbox, Fault> {
+/// connection must not be in a transaction. Updates `pruned` from the table.
+pub(crate) async fn prepare(connection: &mut Connection, pruned: &Pruned) -> Result<Inbox, Fault> {
     let (user, mut table) = find(connection).await?;
     let grant = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON oncue_inbox TO {user};");
     if table.is_none() {
@@ -112,9 +136,11 @@ pub(crate) async fn prepare(connection: &mut Connection) -> Result<Inbox, Fault>
          WHERE {} IS NULL ON CONFLICT DO NOTHING",
         identity(&table)
     ))?;
-    let statement = format!("SELECT {}, pg_relation_filenode($1)", identity(&table));
+    let (id, through) = (identity(&table), pruned_through(&table));
+    let statement = format!("SELECT {id}, pg_relation_filenode($1), {through}");
     connection.query(&statement, &[parameter(&table)], 0)?;
     let results = connection.run(HOST_TIMEOUT).await?;
+    pruned.raise(field(results.last(), 2)?);
     let inbox = Inbox {
         table,
         identity: text(results.last(), 0)?.ok_or(Fault::Unexpected)?,
@@ -131,6 +157,11 @@ pub(crate) fn identity(table: &str) -> String {
         "(SELECT encode(value, 'hex') FROM {table} WHERE queue = '' AND message = ''
           AND put_time = 0)"
     )
+}
+
+/// Returns an SQL expression for the put time that [`prune`] records, which may be NULL.
+pub(crate) fn pruned_through(table: &str) -> String {
+    format!("(SELECT value FROM {table} WHERE queue = '' AND message = 'pruned' AND put_time = 0)")
 }
 
 /// Queues an `INSERT` of the rows in `columns`, to be kept for `retention`. `on_conflict` is the
@@ -303,11 +334,18 @@ pub(crate) fn missing(
     connection.query(&statement, &parameters, 0)
 }
 
-/// Queues the statement that deletes some of the inbox rows whose retention time has ended.
+/// Queues the statement that deletes some of the inbox rows whose retention time has ended, and
+/// records the latest put time among the complete ones. It selects the number of deleted rows.
 pub(crate) fn prune(connection: &mut Connection, table: &str) -> Result<(), Fault> {
     let statement = format!(
-        "DELETE FROM {table} WHERE keep_until < now() AND ctid = ANY (ARRAY(
-             SELECT ctid FROM {table} WHERE keep_until < now() LIMIT $1 FOR UPDATE SKIP LOCKED))"
+        "WITH deleted AS (DELETE FROM {table} WHERE keep_until < now() AND ctid = ANY (ARRAY(
+             SELECT ctid FROM {table} WHERE keep_until < now() LIMIT $1 FOR UPDATE SKIP LOCKED))
+             RETURNING put_time, value IS NOT NULL AS is_complete),
+         recorded AS (INSERT INTO {table} AS inbox
+             SELECT '', 'pruned', 0, int8send(max(put_time)), 'infinity' FROM deleted
+             WHERE is_complete HAVING count(*) > 0 ON CONFLICT (queue, message, put_time)
+             DO UPDATE SET value = greatest(inbox.value, excluded.value))
+         SELECT count(*) FROM deleted"
     );
     connection.query(&statement, &[parameter(PRUNE_ROWS)], 0)
 }

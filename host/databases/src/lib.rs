@@ -38,6 +38,7 @@ use std::sync::Arc;
 
 use oncue_core::definition::DatabaseAttributes;
 use oncue_core::names::DatabaseName;
+use oncue_core::time::Timestamp;
 use oncue_manager::contract::database::{
     Begin, Begun, DatabaseFuture, Databases, InboxKey, Lookup, PastCommit, PoolStatus,
 };
@@ -110,6 +111,7 @@ impl Databases for PostgresDatabases {
             if let Some(previous) = pools.get(name) {
                 pool.commits = Arc::clone(&previous.commits);
                 pool.replication = Arc::clone(&previous.replication);
+                pool.pruned = Arc::clone(&previous.pruned);
             }
             pools.insert(name.clone(), Arc::new(pool));
         }
@@ -137,6 +139,10 @@ impl Databases for PostgresDatabases {
 
     fn prune(&self, name: &DatabaseName) -> DatabaseFuture<'static, bool> {
         self.maintain(name, maintenance::prune)
+    }
+
+    fn pruned_through(&self, name: &DatabaseName) -> Option<Timestamp> {
+        self.find(name).ok()?.pruned.get()
     }
 
     fn pool(&self, name: &DatabaseName) -> PoolStatus {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use oncue_core::sql::{Scalar, Value};
 use oncue_manager::contract::database::{InboxKey, Lookup};
 
-use crate::connection::{Connection, HOST_TIMEOUT, text};
+use crate::connection::{Connection, HOST_TIMEOUT, field, text};
 use crate::fault::Fault;
-use crate::inbox;
+use crate::inbox::{self, Pruned};
 use crate::pool::{Lease, Pool, Purpose};
 
 /// Queues the start of a transaction in which each statement sees the latest commits. The
@@ -32,15 +32,19 @@ fn noted<T>(pool: &Pool, result: Result<T, Fault>) -> Result<T, Fault> {
 
 pub(crate) async fn look_up(pool: Arc<Pool>, keys: Vec<InboxKey>) -> Result<Lookup, Fault> {
     let mut lease = pool.lease(Purpose::Maintenance).await?;
-    let found = read(lease.connection()?, &keys).await;
+    let found = read(lease.connection()?, &pool.pruned, &keys).await;
     if found.is_err() {
         lease.close();
     }
     noted(&pool, found)
 }
 
-async fn read(connection: &mut Connection, keys: &[InboxKey]) -> Result<Lookup, Fault> {
-    let table = inbox::prepare(connection).await?.table;
+async fn read(
+    connection: &mut Connection,
+    pruned: &Pruned,
+    keys: &[InboxKey],
+) -> Result<Lookup, Fault> {
+    let table = inbox::prepare(connection, pruned).await?.table;
     begin(connection)?;
     connection.query("SELECT current_setting('synchronous_commit')", &[], 0)?;
     let settings = connection.run(HOST_TIMEOUT).await?;
@@ -81,9 +85,10 @@ pub(crate) async fn ping(pool: Arc<Pool>, needs_inbox: bool) -> Result<String, F
 
 /// Checks the inbox table and returns the server's version. A failure closes the connection.
 async fn examine(lease: &mut Lease, needs_inbox: bool) -> Result<String, Fault> {
+    let pruned = Arc::clone(&lease.pool.pruned);
     let connection = lease.connection()?;
     let checked = match needs_inbox {
-        true => inbox::prepare(connection).await.map(drop),
+        true => inbox::prepare(connection, &pruned).await.map(drop),
         false => inbox::find(connection).await.map(drop),
     };
     let version = checked.map(|()| connection.facts.version.clone());
@@ -101,7 +106,15 @@ pub(crate) async fn prune(pool: Arc<Pool>) -> Result<bool, Fault> {
     };
     begin(connection)?;
     inbox::prune(connection, &table)?;
-    connection.command("COMMIT")?;
+    connection.query(&format!("SELECT {}", inbox::pruned_through(&table)), &[], 0)?;
     let results = connection.run(HOST_TIMEOUT).await?;
-    Ok(results.iter().any(|it| it.affected == inbox::PRUNE_ROWS))
+    let [.., deleted, through] = &results[..] else {
+        return Err(Fault::Unexpected);
+    };
+    // This precedes the commit, so that no task misses a row without knowing that it was pruned.
+    pool.pruned.raise(field(Some(through), 0)?);
+    let is_full = *field(Some(deleted), 0)? == Scalar::Integer(inbox::PRUNE_ROWS.cast_signed());
+    connection.command("COMMIT")?;
+    connection.run(HOST_TIMEOUT).await?;
+    Ok(is_full)
 }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::connection::{Connection, HOST_TIMEOUT};
 use crate::connector::{Backend, Connector};
 use crate::fault::Fault;
+use crate::inbox::Pruned;
 use crate::recent_commits::RecentCommits;
 use crate::replication::Replication;
 use crate::{Passwords, reactor};
@@ -40,6 +41,7 @@ pub(crate) struct Pool {
     pub(crate) attributes: Arc<DatabaseAttributes>,
     pub(crate) commits: Arc<RecentCommits>,
     pub(crate) replication: Arc<Replication>,
+    pub(crate) pruned: Arc<Pruned>,
     connector: Connector,
     handlers: Arc<Semaphore>,
     maintenance: Arc<Semaphore>,
@@ -59,6 +61,7 @@ impl Pool {
             name,
             commits: Arc::default(),
             replication: Arc::default(),
+            pruned: Arc::default(),
             connector: Connector::new(&attributes, passwords),
             handlers: Arc::new(Semaphore::new(attributes.pool_size as usize)),
             maintenance: Arc::new(Semaphore::new(1)),

@@ -80,12 +80,13 @@ impl OpenTransaction {
     /// Starts the transaction. Returns the inbox table's id, and the keys of the requested messages
     /// that the table already records as handled.
     async fn start(&mut self, begin: &Begin) -> Result<Claimed, Fault> {
-        let attributes = self.lease.pool.attributes.clone();
+        let pool = Arc::clone(&self.lease.pool);
+        let attributes = &pool.attributes;
         let connection = self.lease.connection()?;
         let inbox = match (&begin.claims, connection.facts.inbox.clone()) {
             (None, _) => None,
             (Some(_), Some(inbox)) => Some(inbox),
-            (Some(_), None) => Some(inbox::prepare(connection).await?),
+            (Some(_), None) => Some(inbox::prepare(connection, &pool.pruned).await?),
         };
         connection.command("BEGIN")?;
         queue_settings(connection, attributes.statement_timeout, begin.idle_limit)?;
@@ -98,7 +99,7 @@ impl OpenTransaction {
         }
         let table = (inbox.as_ref()).map_or(Parameter::Null, |it| parameter(&it.table));
         connection.query(SESSION, &[table], 0)?;
-        let results = connection.run(host_timeout(&attributes)).await?;
+        let results = connection.run(host_timeout(attributes)).await?;
         let session = results.last();
         let (Scalar::Integer(process), Scalar::Timestamptz(started)) =
             (field(session, 0)?, field(session, 1)?)
@@ -131,7 +132,7 @@ impl OpenTransaction {
             [_] => {
                 let connection = self.lease.connection()?;
                 inbox::claim(connection, &inbox.table, keys, retention)?;
-                let results = connection.run(host_timeout(&attributes)).await?;
+                let results = connection.run(host_timeout(attributes)).await?;
                 inbox::completed(keys, results.last())?
             }
             keys => inbox::completed(keys, claimed)?,

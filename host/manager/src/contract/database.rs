@@ -195,6 +195,12 @@ pub trait Databases: Send + Sync + 'static {
     /// remain.
     fn prune(&self, name: &DatabaseName) -> DatabaseFuture<'static, bool>;
 
+    /// Returns the latest put time of a handled message whose inbox row is known to be pruned. This
+    /// must not block.
+    fn pruned_through(&self, _name: &DatabaseName) -> Option<Timestamp> {
+        None
+    }
+
     /// Returns the current numbers of a database's connections.
     fn pool(&self, name: &DatabaseName) -> PoolStatus;
 

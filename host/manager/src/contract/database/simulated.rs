@@ -19,6 +19,7 @@ use bytes::Bytes;
 use oncue_core::definition::DatabaseAttributes;
 use oncue_core::names::DatabaseName;
 use oncue_core::sql::{Rows, ServerError, SqlAction, SqlError};
+use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -71,6 +72,7 @@ struct Server {
     is_inbox_denied: bool,
     faults: VecDeque<CommitFault>,
     prunes: u64,
+    pruned_through: Option<Timestamp>,
 }
 
 fn unavailable() -> DatabaseError {
@@ -194,6 +196,14 @@ impl SimulatedDatabase {
     #[must_use]
     pub fn prunes(&self) -> u64 {
         self.server.lock().prunes
+    }
+
+    /// Prunes all inbox rows, as if their retention had ended.
+    pub fn expire_inbox(&self) {
+        let mut server = self.server.lock();
+        let rows = std::mem::take(&mut server.inbox);
+        let latest = rows.keys().map(|key| key.put_time).max();
+        server.pruned_through = server.pruned_through.max(latest);
     }
 
     /// Reads or edits the completed inbox rows, as a handler's own connection could.
@@ -322,6 +332,10 @@ impl Databases for SimulatedDatabase {
     fn prune(&self, _: &DatabaseName) -> DatabaseFuture<'static, bool> {
         self.server.lock().prunes += 1;
         Box::pin(std::future::ready(Ok(false)))
+    }
+
+    fn pruned_through(&self, _: &DatabaseName) -> Option<Timestamp> {
+        self.server.lock().pruned_through
     }
 
     fn pool(&self, _: &DatabaseName) -> PoolStatus {

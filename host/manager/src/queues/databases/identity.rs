@@ -5,7 +5,9 @@
 //! never overwrites the records of its original. A backup from before the first transaction has no
 //! record, so a missing row then shows nothing. Neither does a missing row of a message that is
 //! older than `inbox-retention`, because the row may have been pruned. Raising the retention
-//! brings no row back, so the store also records the shortest retention that it has had.
+//! brings no row back, so the store also records the shortest retention that it has had. The
+//! retention that the original store had after the backup is unknown, so the inbox table itself
+//! reports how far it has been pruned.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -133,7 +135,11 @@ fn check_restored(
             // A row is written after its message's put, so a younger message still has its row.
             let age = shared.now().since(key.put_time);
             let current = attributes.as_ref().map_or(0, |it| it.inbox_retention);
-            if age < shortest_retention(shared, database, current) || completed.contains(key) {
+            let pools = shared.databases.pools.as_ref();
+            let pruned = pools.and_then(|pools| pools.pruned_through(database));
+            let is_retained = age < shortest_retention(shared, database, current)
+                && pruned.is_none_or(|through| through < key.put_time);
+            if is_retained || completed.contains(key) {
                 return None;
             }
             (

@@ -98,6 +98,13 @@ fn restored_messages_wait_for_an_operator_if_their_rows_may_have_been_pruned() {
     assert_held_without_its_row(bank);
 }
 
+#[test]
+fn restored_messages_wait_for_an_operator_if_the_retention_was_lowered_after_the_backup() {
+    let bank = restored(None);
+    bank.database.expire_inbox();
+    assert_held_without_its_row(bank);
+}
+
 /// Replaces the inbox table, and asserts that the payment waits until the restore is accepted.
 fn assert_held_without_its_inbox(bank: Bank) {
     bank.database.set_inbox_identity(1);
