@@ -109,8 +109,9 @@ impl Session {
         let text = format!(
             "the put is refused, because an earlier put to {place} has this idempotency key. This \
              token has reused keys for different messages too often, so the host no longer \
-             reveals whether the two messages match (that now needs the right \"browse\"). If this is a \
-             retry, the message is already stored; otherwise give each message its own key"
+             reveals whether the two messages match (that now needs the right \"browse\"). If \
+             this is a retry, the message is already stored; otherwise give each message its own \
+             key"
         );
         Err(ApiError::new(Code::NotPermitted, text))
     }

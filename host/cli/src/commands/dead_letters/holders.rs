@@ -48,8 +48,9 @@ pub(super) fn find(
     Ok(holders)
 }
 
-/// Calls `act` for each queue in `holders`. If the user lacks permission for a queue, prints a warning
-/// and skips that queue. If permission is denied for every queue, returns the first such error.
+/// Calls `act` for each queue in `holders`. If the user lacks permission for a queue, prints a
+/// warning and skips that queue. If permission is denied for every queue, returns the first such
+/// error.
 pub(super) fn each(
     context: &Context,
     holders: &[String],
