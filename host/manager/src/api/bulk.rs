@@ -18,7 +18,7 @@ use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::queues::pending::settlement;
 use crate::queues::{Phase, QueueState, Settler};
-use crate::tasks::request_marks::{self, RequestMark};
+use crate::tasks::request_marks::deletion_if_marked;
 
 /// The number of messages per unit of work in a bulk operation.
 pub(super) const BULK_PAGE: usize = 250;
@@ -338,11 +338,9 @@ impl<'a> BulkUnit<'a> {
             let mut unit = settlement(held.owner, settles.iter().map(settle).collect());
             unit.puts = puts;
             for (message, disposition) in &settles {
-                let id = message.header.id;
-                if matches!(disposition, Disposition::Remove)
-                    && !RequestMark::read(&*shared.store, id)?.is_empty()
-                {
-                    unit.writes.push(request_marks::deletion(id));
+                if matches!(disposition, Disposition::Remove) {
+                    let deletion = deletion_if_marked(&*shared.store, message.header.id)?;
+                    unit.writes.extend(deletion);
                 }
             }
             shared.check_no_move(queue)?;

@@ -20,6 +20,7 @@ use crate::queues::declared::Reservations;
 use crate::queues::pending::settlement;
 use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState, Settler};
+use crate::tasks::request_marks::deletion_if_marked;
 
 /// The maximum number of messages in one page of a browse.
 pub const MAX_PAGE: usize = 1000;
@@ -312,8 +313,12 @@ impl Messages<'_> {
             sequence,
             disposition: disposition.clone(),
         };
-        let unit = settlement(held.owner, vec![settle]);
+        let mut unit = settlement(held.owner, vec![settle]);
         held.places.push((queue.clone(), sequence));
+        if matches!(disposition, Disposition::Remove) {
+            let deletion = deletion_if_marked(&*self.shared.store, id)?;
+            unit.writes.extend(deletion);
+        }
         self.shared.check_no_move(queue)?;
         self.shared.store.commit(unit).await?;
         held.settled();

@@ -15,6 +15,7 @@ use crate::contract::amqp::resent;
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
+use crate::tasks::request_marks::deletion_if_marked;
 
 /// The property of a resent copy that holds the id of the original message.
 const RESENT_FROM: &str = "oncue-resent-from";
@@ -139,9 +140,12 @@ impl Messages<'_> {
     ) -> Result<PutAnswer, ApiError> {
         let (id, remove) = (original.header.id, action == OriginalAction::Remove);
         let mut held = ClaimedMessages::new(self.handle);
-        let mut settle = None;
+        let (mut settle, mut mark_deletion) = (None, None);
         if remove || (action == OriginalAction::Mark && original.dead_letter.is_some()) {
             let taken = self.claim_original(&mut held, queue, id)?;
+            if remove {
+                mark_deletion = deletion_if_marked(&*self.shared.store, id)?;
+            }
             let disposition = match remove {
                 true => Some(Disposition::Remove),
                 false => marked_as_resent(queue, taken),
@@ -158,6 +162,7 @@ impl Messages<'_> {
             if let Some(settle) = settle.take() {
                 unit.owner = Some(owner);
                 unit.settles.push(settle);
+                unit.writes.extend(mark_deletion.take());
             }
         };
         let answers = self.handle.put_amended(vec![copy], putter, amend).await?;

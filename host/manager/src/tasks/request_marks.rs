@@ -30,10 +30,6 @@ impl RequestMark {
         Ok(Self { message, entries })
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
     /// Returns when the key of a handler's first request expires. `is_own` recognizes the digests
     /// of that handler.
     pub(crate) fn first_expiry(&self, is_own: impl Fn(&[u8; 32]) -> bool) -> Option<Timestamp> {
@@ -53,6 +49,15 @@ impl RequestMark {
             ..deletion(self.message)
         }
     }
+}
+
+/// Returns the write that deletes a message's mark, or `None` if the message has no mark.
+pub(crate) fn deletion_if_marked(
+    store: &dyn Store,
+    message: MessageId,
+) -> Result<Option<StateWrite>, StoreError> {
+    let mark = RequestMark::read(store, message)?;
+    Ok((!mark.entries.is_empty()).then(|| deletion(message)))
 }
 
 /// Returns the write that deletes a message's mark.

@@ -294,6 +294,14 @@ fn a_retry_after_the_requests_key_has_expired_is_refused() {
     wait(&mut rig);
     assert_eq!(stopped_attempt(&mut rig), None);
     assert_eq!(rig.depth("serve"), 2);
+
+    assert_eq!(marks(&rig), 1);
+    rig.define("ask", &[("trigger-control", "off")]);
+    let (handle, id) = (rig.handle.clone(), rig.browse("ask")[0].message.header.id);
+    let queue = name("ask");
+    let removed = rig.ask(async move { handle.messages().remove(&queue, id).await });
+    removed.expect("the message is removed");
+    assert_eq!(marks(&rig), 0, "an operator's removal deletes the mark too");
 }
 
 #[test]
