@@ -86,6 +86,10 @@ pub(crate) struct Record {
     /// The rollback or rollout in effect, if any.
     #[serde(default)]
     pub(crate) pin: Option<Pin>,
+    /// Whether the component file was removed and no version has been loaded since. The archived
+    /// versions are then neither a fallback nor the current version of a new rollout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) removed: bool,
 }
 
 /// The on-disk archive of good plugin versions.
@@ -413,6 +417,7 @@ mod tests {
         let record = Record {
             versions: vec![version],
             pin: Some(pin),
+            removed: true,
         };
         kept.write_record(&name(), &record).expect("written");
         fs::write(folder.path().join("records/bad.json"), "{").expect("a file");

@@ -168,6 +168,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
             self.catalog.stalled(file);
         }
         self.reconcile().await;
+        let actions = self.catalog.mark_absent_as_removed();
+        self.perform(actions).await;
     }
 
     /// Reads a completely written file, or notes its removal, and passes the result to the catalog.

@@ -137,7 +137,7 @@ impl PluginEntry {
             .map(|version| Candidate::kept(plugin, version));
         Self {
             bound: last.map(|last| last.queues()).unwrap_or_default(),
-            may_restore: !record.versions.is_empty(),
+            may_restore: !record.versions.is_empty() && !record.removed,
             record,
             ..Self::default()
         }
@@ -227,6 +227,7 @@ impl PluginEntry {
                     facts: lasting(&update.facts),
                 });
                 self.may_restore = false;
+                self.record.removed = false;
                 self.remember(version.component.clone());
             }
             ServingState::Quarantined {
@@ -238,6 +239,7 @@ impl PluginEntry {
             ServingState::Missing => {
                 self.good = None;
                 self.may_restore = false;
+                self.record.removed = !self.record.versions.is_empty();
             }
             _ => {}
         }

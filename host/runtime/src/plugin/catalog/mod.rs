@@ -344,6 +344,20 @@ impl Catalog {
         actions
     }
 
+    /// Records the removal of the plugins whose files were deleted while the host was down. Their
+    /// histories and rollbacks are kept, because the same files may come back. Call this only after
+    /// [`Self::decide`] has seen a complete listing of the plugins directory.
+    pub(crate) fn mark_absent_as_removed(&mut self) -> Vec<Action> {
+        let mut actions = Vec::new();
+        for (plugin, record) in &mut self.records {
+            if self.unsettled.is_empty() && !record.removed {
+                record.removed = true;
+                actions.push(Action::Remember(plugin.clone(), record.clone()));
+            }
+        }
+        actions
+    }
+
     /// Updates each plugin's desired state from the current files.
     fn refresh(&mut self) -> Vec<Action> {
         let derived = candidate::derive(&self.files, &self.unsettled);

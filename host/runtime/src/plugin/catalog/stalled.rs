@@ -30,9 +30,9 @@ impl Catalog {
     }
 
     /// Rebuilds the plugin's desired state from its newest archived version. Returns `None` if
-    /// `file` is not one of the plugin's files.
+    /// `file` is not one of the plugin's files, or if that version was removed.
     fn remembered(&self, plugin: &PluginName, record: &Record, file: &str) -> Option<Candidate> {
-        let version = record.versions.first()?;
+        let version = record.versions.first().filter(|_| !record.removed)?;
         let manifest = format!("{plugin}.toml");
         let is_named = file == version.file && self.files.contains_key(&manifest);
         if !(is_named || file == manifest || file == format!("{plugin}.wasm")) {

@@ -203,3 +203,41 @@ fn a_version_whose_predecessor_was_removed_gets_all_messages_with_a_warning() {
         assert!(host.warnings[0].contains("rollout.share is 10"));
     }
 }
+
+#[test]
+fn a_removed_version_does_not_serve_again_after_a_restart() {
+    for manifest in [SHARED, "-"] {
+        for (file, state) in [("two", "ready two"), ("bad", "quarantined")] {
+            let mut host = Host::new();
+            host.load("one");
+            if manifest == "-" {
+                // Both files were deleted while the host was down.
+                host = Host::after_restart(host.records);
+            }
+            host.files(&[("p.toml", manifest), ("p.wasm", "-")]);
+            let actions = host.catalog.mark_absent_as_removed();
+            host.perform(actions);
+            host = Host::after_restart(host.records);
+            host.catalog.set_unsettled(["p.wasm".to_owned()].into());
+            host.catalog.stalled("p.wasm");
+            assert!(host.catalog.entries.is_empty(), "nothing stands in");
+            host.catalog.set_unsettled(BTreeSet::new());
+            host.load(file);
+            host.check("p", state);
+            assert_eq!(host.next(), None);
+
+            // The removal does not affect the version after the next.
+            host.load("two");
+            host = Host::after_restart(host.records);
+            host.load("three");
+            host.check_both("two", "three");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_has_not_settled_at_start_up_is_not_a_removal() {
+    let mut host = Host::after_restart(Host::rolling_out().records);
+    host.catalog.set_unsettled(["p.toml".to_owned()].into());
+    assert!(host.catalog.mark_absent_as_removed().is_empty());
+}
