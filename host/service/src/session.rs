@@ -183,6 +183,17 @@ impl Session {
         self.may_read(queue) || self.require(Right::Get, queue).is_ok()
     }
 
+    /// Returns whether the caller could work on the dead letters of `queue`, or choose their
+    /// process, only because of where they go. `has_there` tests a right on their destination.
+    pub(crate) fn gains_processing(
+        &self,
+        queue: &QueueName,
+        has_there: impl Fn(Right) -> bool,
+    ) -> bool {
+        let gains = |right| has_there(right) && !self.identity().may_on(right, queue);
+        gains(Right::Work) || gains(Right::Bind)
+    }
+
     /// Requires the right to read a queue whose dead letters the caller sends to a destination that
     /// it can read. Otherwise the right `define` would be enough to read the queue's messages.
     pub(crate) fn require_read_to_divert(&self, queue: &QueueName) -> Result<()> {

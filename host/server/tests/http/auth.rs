@@ -308,6 +308,31 @@ async fn binding_is_a_right_of_its_own() {
 }
 
 #[tokio::test]
+async fn a_backout_queue_widens_no_indirect_right() {
+    let definer = |name, grant: fn(&mut Grants)| {
+        let mut grants = Grants {
+            define: patterns(&["a", "b"]),
+            ..Grants::default()
+        };
+        grant(&mut grants);
+        (name, Role::Application, grants)
+    };
+    let tokens = [
+        definer("worker", |it| it.work = patterns(&["b"])),
+        definer("binder", |it| it.bind = patterns(&["b"])),
+        definer("sender", |it| it.transfer = patterns(&["a"])),
+        definer("publisher", |it| it.publish = patterns(&["x"])),
+        definer("worker-of-both", |it| it.work = patterns(&["a", "b"])),
+    ];
+    let (guarded, _, made) = Guarded::with(&tokens).await;
+    for (token, status) in made.iter().zip([403, 403, 403, 403, 200]) {
+        let body = json!({"backout-queue": "b"});
+        let answer = guarded.json(token, "PATCH", "/v1/queues/a", body).await;
+        answer.is(status);
+    }
+}
+
+#[tokio::test]
 async fn with_tokens_any_name_of_the_host_will_do_and_no_page_of_another() {
     let (guarded, admin) = Guarded::start().await;
     let bearer = format!("Bearer {admin}");

@@ -175,13 +175,18 @@ impl Declared<'_> {
         let could_read = match (arguments.dead_letter_exchange.as_deref(), key) {
             (None, _) => false,
             // `QUEUE@MANAGER` is also read as `QUEUE` if that manager is this one or its home.
-            (Some(""), Some(key)) => QueueName::from_amqp_address(key)
-                .is_some_and(|to| self.may_receive_on(&to) || self.may_receive_on(&to.local())),
+            (Some(""), Some(key)) => QueueName::from_amqp_address(key).is_some_and(|to| {
+                [to.local(), to].iter().any(|to| {
+                    self.may_receive_on(to)
+                        || self.gains_processing(queue, |right| identity.may_on(right, to))
+                })
+            }),
             // Later bindings and routing keys decide which queues get the dead letters.
             (Some(_), _) => {
                 identity.may_somewhere(Right::Get)
                     || identity.may_somewhere(Right::Browse)
                     || identity.may_on_some_exchange(ExchangeRight::Subscribe)
+                    || self.gains_processing(queue, |right| identity.may_somewhere(right))
             }
         };
         match could_read {

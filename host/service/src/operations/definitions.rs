@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use oncue_access::audit::Entry;
-use oncue_access::identity::Right;
+use oncue_access::identity::{ExchangeRight, Right};
 use oncue_access::quota::share_of;
 use oncue_core::code::Code;
 use oncue_core::definition::{QueuePatch, Raw};
@@ -305,12 +305,17 @@ impl Definitions<'_> {
     /// put to `backout` nor read `queue` without the right to do so.
     fn check_backout(self, queue: &QueueName, backout: &QueueName) -> Result<()> {
         let identity = self.identity();
-        // A private queue or a direct reply queue takes puts from callers that have no grant.
-        let may_fill = identity.may_on(Right::Put, queue) || queue.is_server_named();
+        // A private queue or a direct reply queue takes puts from callers that have no grant. Any
+        // exchange may be bound to the queue later.
+        let may_fill = identity.may_on(Right::Put, queue)
+            || identity.may_on(Right::Transfer, queue)
+            || identity.may_on_some_exchange(ExchangeRight::Publish)
+            || queue.is_server_named();
         if may_fill || !identity.may_on(Right::Define, backout) {
             self.require(Right::Put, backout)?;
         }
-        if self.may_receive_on(backout) {
+        let has_there = |right| identity.may_on(right, backout);
+        if self.may_receive_on(backout) || self.gains_processing(queue, has_there) {
             self.require_read_to_divert(queue)?;
         }
         Ok(())
