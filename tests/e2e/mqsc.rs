@@ -84,7 +84,10 @@ fn a_command_that_is_cut_off_is_not_done() {
     let home = Dirs::new();
     let host = home.start();
     let (code, said) = mqsc(&host, "DEF QL(WHOLE)\nDEF QL(HALF) +\n TRIGGER +\n");
-    assert!(code == 4 && said.contains("lines to correct: 2"), "{said}");
+    assert!(
+        code == 4 && said.contains("correct these lines: 2"),
+        "{said}"
+    );
     host.get("/v1/queues/WHOLE").expect(200);
     host.get("/v1/queues/HALF").expect(404);
 }

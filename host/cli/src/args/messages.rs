@@ -51,9 +51,9 @@ Examples:
   oncue message resend orders 00c0ffee0000000000000042 --file order.json --to test
 
 The copy has the original's body, fields and properties unless you override them, but not its \
-expiry or delay. The id of the copy is printed. The original is kept unless --remove is given. A \
-dead letter that is kept is marked as resent, so that a redrive skips it. This needs the right \
-operate.";
+expiry or delay. The queue's default-expiry applies unless you pass --expiry. The id of the copy \
+is printed. The original is kept unless --remove is given. A dead letter that is kept is marked \
+as resent, so that a redrive skips it. This needs the right operate.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:

@@ -134,7 +134,7 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Translation {
     if keyword == "BOTHRESH" && text == Some("0") {
         return Translation::Ignored(
             "a backout threshold of 0 means unlimited retries in IBM MQ, which oncue does not \
-             allow; the default threshold applies"
+             allow; backout-threshold is left unchanged (5 by default)"
                 .into(),
         );
     }

@@ -77,7 +77,7 @@ impl Tally {
         } else {
             ""
         };
-        sentences.push(format!("lines to correct: {}{more}", lines.join(", ")));
+        sentences.push(format!("correct these lines: {}{more}", lines.join(", ")));
         if self.gives_up() {
             sentences.push(format!(
                 "stopped after line {last} because {MAX_UNKNOWN} keywords or commands were not \
