@@ -344,6 +344,23 @@ fn only_a_drop_that_no_client_asked_for_raises_an_alarm() {
 }
 
 #[test]
+fn a_dead_letter_that_one_of_several_queues_refuses_raises_an_alarm() {
+    let (mut rig, overflow) = (Rig::new(), ("x-overflow", Text("reject-publish")));
+    let exchange = ("x-dead-letter-exchange", Text("amq.fanout"));
+    declare(&mut rig, "q", &[("x-max-length", Integer(0)), exchange]);
+    declare(&mut rig, "retry", &[("x-max-length", Integer(1)), overflow]);
+    declare(&mut rig, "audit", &[]);
+    bind_to_fanout(&mut rig, "retry");
+    bind_to_fanout(&mut rig, "audit");
+    rig.put("q", "a");
+    assert_eq!(loss(&mut rig), None);
+    rig.put("q", "b");
+    assert!(loss(&mut rig).is_some_and(|it| it.contains("\"retry\" dropped")));
+    assert_eq!(rig.bodies("audit"), ["a", "b"]);
+    assert_eq!(discarded(&mut rig, "retry"), (0, 1));
+}
+
+#[test]
 fn a_dead_letter_that_its_queue_refuses_is_kept_as_undeliverable() {
     let cases = [
         (("put", "disabled"), 0),

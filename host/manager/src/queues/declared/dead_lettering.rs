@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use oncue_core::amqp::Publication;
 use oncue_core::channel::envelope;
-use oncue_core::declared::{Death, DeathReason};
+use oncue_core::declared::{Death, DeathReason, Overflow};
 use oncue_core::exchange::{ExchangeName, MessageHeaders};
 use oncue_core::message::{Body, Header, MAX_PRIORITY, Message};
 use oncue_core::names::QueueName;
@@ -83,7 +83,7 @@ impl ManagerState {
         reservations: &mut Reservations,
         hops: u8,
     ) -> Vec<Put> {
-        let mut puts = Vec::new();
+        let (mut puts, mut full) = (Vec::new(), Vec::new());
         let (branches, mut loss) = (branches_of(header, reason), None);
         if hops > MAX_HOPS || reservations.passed_on > MAX_FAN_OUT_BYTES {
             loss = Some(Loss::TooManyCopies);
@@ -100,7 +100,8 @@ impl ManagerState {
             }
             if reservations.passed_on <= MAX_FAN_OUT_BYTES {
                 for queue in &queues {
-                    puts.extend(self.copy_to(queue, (&header, body), reservations, hops));
+                    let letter = (&header, body);
+                    puts.extend(self.copy_to(queue, letter, reservations, hops, &mut full));
                 }
             } else {
                 loss = Some(Loss::TooManyCopies);
@@ -108,7 +109,12 @@ impl ManagerState {
         } else {
             loss = Some(Loss::NoExchange);
         }
+        reservations.has_lost_copy |= !full.is_empty();
         if !reservations.is_retry && reservations.switching.is_none() {
+            // If no queue took a copy, the loss is reported for the source queue instead.
+            if !puts.is_empty() {
+                full.iter().for_each(|queue| self.drop_for_length(queue));
+            }
             let loss = loss.or(puts.is_empty().then_some(Loss::NoQueue));
             self.declared.count(source.1, reason, loss.is_none());
             // Without a dead-letter exchange, the client has asked for the message to be dropped.
@@ -118,6 +124,16 @@ impl ManagerState {
             }
         }
         puts
+    }
+
+    /// Counts a dead letter that a queue refused at its length limit, and raises the alarm.
+    fn drop_for_length(&self, name: &QueueName) {
+        if let Some(queue) = self.queue_state(name)
+            && let Some(declared) = queue.declared.as_deref()
+        {
+            self.declared.count(declared, DeathReason::MaxLength, false);
+        }
+        self.declared.losses.note(name, Loss::Full, self.now());
     }
 
     /// Returns the header of a message's dead letters and the queues that they go to, or `None` if
@@ -157,12 +173,14 @@ impl ManagerState {
     }
 
     /// Returns the put of a dead letter to one queue, or what replaces it if that queue is full.
+    /// Adds the queue to `full` if it refuses the dead letter under `reject-publish`.
     fn copy_to(
         &self,
         queue: &QueueName,
         (header, body): (&Header, &Bytes),
         reservations: &mut Reservations,
         hops: u8,
+        full: &mut Vec<QueueName>,
     ) -> Vec<Put> {
         let route = match self.check_no_switch(queue) {
             Ok(()) => self.route(queue),
@@ -206,7 +224,12 @@ impl ManagerState {
                     self.drop_for_share(&route.queue);
                     return Vec::new();
                 }
-                Admission::Reject(letters) => return letters,
+                Admission::Reject(letters) => {
+                    if declared.declaration.arguments.overflow == Some(Overflow::RejectPublish) {
+                        full.push(route.queue.name.clone());
+                    }
+                    return letters;
+                }
             }
         }
         // A quorum queue made its message persistent, whatever the delivery mode says.

@@ -159,6 +159,8 @@ pub(crate) struct Reservations {
     pub(super) switching: Option<QueueName>,
     /// Whether an earlier attempt at this unit of work has already counted its dead letters.
     pub(crate) is_retry: bool,
+    /// Whether a queue at its `reject-publish` limit has refused a dead letter.
+    pub(crate) has_lost_copy: bool,
 }
 
 impl Reservations {

@@ -29,6 +29,8 @@ pub(super) enum Loss {
     NoQueue,
     /// The dead letter exceeded a limit on its branches or copies.
     TooManyCopies,
+    /// The queue refused a dead letter at its `reject-publish` limit, while others took theirs.
+    Full,
 }
 
 impl Loss {
@@ -43,6 +45,10 @@ impl Loss {
             Self::NoExchange => "its dead-letter exchange does not exist",
             Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",
             Self::TooManyCopies => "dead-lettering would have made too many copies",
+            Self::Full => {
+                "a dead letter arrived while it was at its length limit; drain the queue, or \
+                 declare it with a higher limit"
+            }
         }
     }
 }

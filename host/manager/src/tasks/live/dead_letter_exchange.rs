@@ -62,9 +62,10 @@ fn letters(
     let mut message = failed.message.clone();
     message.header.put_time = Skew(-failed.skew.0).to_wall(message.header.put_time);
     let routed = shared.discard(&queue, &message, reason, &mut unit, reservations);
+    let has_lost_copy = std::mem::take(&mut reservations.has_lost_copy);
     // A message that came straight back would fail again in a tight loop.
     let comes_back = unit.puts.iter().any(|put| put.queue == queue.name);
-    if routed.is_err() || unit.puts.is_empty() || comes_back {
+    if routed.is_err() || unit.puts.is_empty() || comes_back || has_lost_copy {
         return None;
     }
     *room = room.checked_sub(unit.puts.iter().map(|put| put.header.size).sum())?;
