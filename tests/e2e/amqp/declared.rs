@@ -15,6 +15,7 @@ fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
     a_waiting_consumer_gets_what_could_not_be_queued(client);
     a_waiting_consumer_comes_before_a_purge_and_a_length_limit(client);
     unacknowledged_messages_do_not_count_towards_the_length(client);
+    a_line_break_does_not_name_the_last_declared_queue(client);
     an_auto_delete_queue_goes_with_its_last_consumer(client);
     deleted_messages_are_logged_except_for_reply_queues(&mut Client::connect(&address), &host);
     a_stopping_follower_deletes_no_queue(client, Client::connect(&address));
@@ -120,6 +121,13 @@ fn unacknowledged_messages_do_not_count_towards_the_length(client: &mut Client) 
         assert_eq!(client.drain(queue), [kept], "{queue}");
         client.reopen();
     }
+}
+
+fn a_line_break_does_not_name_the_last_declared_queue(client: &mut Client) {
+    client.declare("last", Kind::Durable).unwrap();
+    client.put("last", "kept");
+    assert_eq!(client.delete("\n", [false, false]).unwrap(), 0);
+    assert_eq!(client.drain("last"), ["kept"]);
 }
 
 fn a_stopping_follower_deletes_no_queue(client: &mut Client, mut relayed: Client) {

@@ -1,5 +1,7 @@
 //! The methods of the class `queue`.
 
+use std::borrow::Cow;
+
 use oncue_core::code::Code;
 use oncue_core::exchange::{Binding, Destination};
 use oncue_core::names::QueueName;
@@ -64,7 +66,7 @@ impl Queues {
         }
         let is_implied = queue.is_empty() && key.is_empty();
         let key = if is_implied { &self.last_declared } else { key };
-        let queue = self.usable(context, &names::without_line_breaks(queue))?;
+        let queue = self.usable(context, &stripped(queue))?;
         exchanges::binding(exchange, Destination::Queue(queue), key, arguments)
     }
 
@@ -78,7 +80,7 @@ impl Queues {
     }
 
     pub(super) async fn delete(&self, context: &Context, method: QueueDelete) -> Result {
-        let queue = self.resolve(&names::without_line_breaks(&method.queue))?;
+        let queue = self.resolve(&stripped(&method.queue))?;
         let condition = DeleteIf {
             unused: method.if_unused,
             empty: method.if_empty,
@@ -116,6 +118,13 @@ impl Queues {
             ("", name) | (name, _) => names::queue(name),
         }
     }
+}
+
+/// Removes line breaks from a name. A name that has nothing else is kept, so that it matches no
+/// queue. An empty name would refer to the queue that the channel declared last.
+fn stripped(name: &str) -> Cow<'_, str> {
+    let rest = names::without_line_breaks(name);
+    if rest.is_empty() { name.into() } else { rest }
 }
 
 async fn declare(context: &Context, name: &str, method: &QueueDeclare) -> Result<QueueDeclareOk> {
