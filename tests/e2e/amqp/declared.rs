@@ -33,6 +33,9 @@ fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
         client.put(queue, "before the crash");
     }
     assert_eq!(client.ready("transient"), 1);
+    let alternate = [("alternate-exchange", "absent".into())];
+    let declared = client.declare_exchange("front", "direct", &alternate);
+    declared.expect("an exchange");
     host.kill();
 
     let (host, address) = start(&dirs, &[]);
@@ -43,6 +46,9 @@ fn declared_queues_keep_their_rules_with_consumers_and_across_a_crash() {
     host.wait_for_depth("results", 1);
     assert_eq!(client.drain("results"), ["before the crash"]);
     assert_eq!(client.ready("delay"), 0);
+    until("the missing alternate is logged", || {
+        host.log().contains("declare the alternate as durable")
+    });
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The stored form of exchanges and bindings. Each has a row of its own, so the cost of a change
 //! does not grow with their number. Transient ones have no row.
 
+use std::ops::Bound;
+
 use oncue_core::code::Code;
 use oncue_core::definition::Pattern;
 use oncue_core::exchange::{
@@ -110,6 +112,24 @@ pub(crate) fn recover_exchanges(
             stale.push(delete_row(RecordKind::Host, row_name.to_owned()));
         }
     }
+    warn_of_missing_alternates(&table);
     *shared.exchanges.write() = table;
     Ok(stale)
+}
+
+/// Logs each exchange whose alternate does not exist. A non-durable alternate is gone after a
+/// restart, and the messages that it would have kept are then confirmed and dropped.
+fn warn_of_missing_alternates(table: &ExchangeTable) {
+    for (name, exchange) in table.range(Bound::Unbounded) {
+        if let Some(alternate) = &exchange.entry.definition.alternate
+            && !alternate.is_default()
+            && table.get(alternate).is_none()
+        {
+            tracing::warn!(
+                "the alternate \"{alternate}\" of exchange \"{name}\" does not exist, so messages \
+                 that match no binding reach no queue; declare the alternate as durable and bind a \
+                 queue to it"
+            );
+        }
+    }
 }
