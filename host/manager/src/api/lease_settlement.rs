@@ -131,7 +131,10 @@ impl Leases<'_> {
         reservations: &mut Reservations,
     ) -> Result<Disposition, ApiError> {
         let queue = self.handle.queue_state(&one.queue)?;
-        if queue.declaration().is_none() {
+        // Unlike AMQP's rejection, this one promises a dead letter even without an exchange for it.
+        let has_exchange =
+            (queue.declaration()).is_some_and(|it| it.arguments.dead_letter_exchange.is_some());
+        if !has_exchange {
             let why = reason.unwrap_or("rejected by the consumer");
             let trouble = Trouble::Rejected(why[..why.floor_char_boundary(MAX_REASON)].to_owned());
             let moved = consumer_failed(self.shared, &one.queue, &one.message, &trouble, None);

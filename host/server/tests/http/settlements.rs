@@ -86,3 +86,14 @@ async fn a_malformed_settlement_is_refused() {
         answer.problem(400, "invalid-json");
     }
 }
+
+#[tokio::test]
+async fn a_rejection_makes_a_dead_letter_on_a_declared_queue_that_has_no_exchange_for_it() {
+    let server = Server::start().await;
+    let set = json!({ "declared": { "q": { "x-queue-type": "classic" } } });
+    server.json("POST", "/v1/definitions", set).await.is(200);
+    let (id, lease) = leased(&server, "q").await;
+    let path = format!("/v1/leases/{lease}/reject");
+    server.post(&path).await.is(204);
+    assert_eq!(server.ids("oncue.dead-letter").await, [id]);
+}
