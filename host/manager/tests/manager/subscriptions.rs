@@ -430,3 +430,16 @@ fn a_consumer_keeps_trigger_first_from_starting_a_task_until_it_leaves() {
     rig.advance(2_000);
     assert_eq!(rig.run_all(), ["a", "b"]);
 }
+
+#[test]
+fn a_get_takes_nothing_from_a_paused_queue() {
+    let mut rig = declared(&[]);
+    put(&mut rig, "a");
+    let (mut receiver, handle) = (open(&mut rig), rig.handle.clone());
+    for is_paused in [true, false] {
+        let pause = handle.queues().pause(name("in"), is_paused);
+        rig.ask(pause).expect("the queue exists");
+        let got = receiver.get(&name("in"), false).expect("a get");
+        assert_eq!(got.is_none(), is_paused);
+    }
+}

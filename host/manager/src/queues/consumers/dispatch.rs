@@ -183,13 +183,16 @@ impl Subscribers {
         to_wake.into_iter().for_each(Waker::wake);
     }
 
-    /// Takes the next message for a get.
+    /// Takes the next message for a get. A paused queue has none to give.
     pub(crate) fn take_one(
         self: &Arc<Self>,
         shared: &ManagerState,
     ) -> Result<Option<(Held, Message)>, ApiError> {
         let mut state = self.state.lock();
         self.check_present(shared)?;
+        if self.is_held_by_operator(&shared.consumers) {
+            return Ok(None);
+        }
         let Some(message) = self.take(shared, 1, shared.now())?.pop() else {
             return Ok(None);
         };

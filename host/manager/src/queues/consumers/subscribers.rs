@@ -201,7 +201,7 @@ impl Subscribers {
         declaration.is_some_and(|it| it.arguments.single_active_consumer)
     }
 
-    /// Returns whether an operator has stopped deliveries to subscriptions.
+    /// Returns whether an operator has stopped deliveries to subscriptions and gets.
     pub(super) fn is_held_by_operator(&self, table: &ConsumerTable) -> bool {
         let is_paused =
             self.is_paused.load(Ordering::SeqCst) || table.is_host_paused.load(Ordering::SeqCst);
