@@ -110,6 +110,19 @@ fn fields<'a>(entry: &'a Raw, name: &str) -> &'a [(String, Raw)] {
     }
 }
 
+/// Refuses arguments that would otherwise be left out. Old exports write an empty table as `[]`.
+fn check_arguments(entry: &Raw) -> Result<(), String> {
+    let is_unreadable = match entry.get("arguments") {
+        Some(Raw::List(items)) => !items.is_empty(),
+        Some(Raw::Text(text)) => !text.is_empty(),
+        _ => false,
+    };
+    if is_unreadable {
+        return Err("its \"arguments\" are not a JSON object; write them as one".to_owned());
+    }
+    Ok(())
+}
+
 /// Returns the virtual host to import. The export of a single virtual host names none.
 fn choose_vhost<'a>(file: &'a Raw, wanted: Option<&'a str>) -> Result<Option<&'a str>, String> {
     let entries = CONVERTED.iter().flat_map(|name| list(file, name));
@@ -228,6 +241,7 @@ fn add_exchange(
     if flag(entry, "durable") == Some(false) {
         return Err(NOT_DURABLE.to_owned());
     }
+    check_arguments(entry)?;
     let kind = text(entry, "type")
         .unwrap_or("direct")
         .parse::<ExchangeKind>();
@@ -260,6 +274,7 @@ fn add_queue(topology: &mut Topology, entry: &Raw) -> Result<(), String> {
     if flag(entry, "durable") == Some(false) {
         return Err(NOT_DURABLE.to_owned());
     }
+    check_arguments(entry)?;
     let arguments = fields(entry, "arguments").iter();
     let arguments = arguments.map(|(name, value)| (name.as_str(), declaration_argument(value)));
     // The type can come from the virtual host's default. An argument takes precedence.
@@ -329,6 +344,7 @@ impl Import {
                 Destination::Queue(queue.ok_or("its queue is not imported")?)
             }
         };
+        check_arguments(entry)?;
         // RabbitMQ exports both an argument without a value and this text as "undefined".
         let exact =
             |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));
@@ -348,6 +364,16 @@ impl Import {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn arguments_that_are_not_an_object_are_reported() {
+        let file = r#"{"queues": [{"name": "empty", "arguments": []},
+                                  {"name": "pairs", "arguments": [["x-max-length", 1]]}]}"#;
+        let file: Raw = serde_json::from_str(file).expect("JSON");
+        let import = convert(&file, None).expect("an import");
+        let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+        assert_eq!(skipped, ["pairs"]);
+    }
 
     #[test]
     fn a_default_queue_type_of_quorum_is_reported() {
