@@ -68,6 +68,42 @@ fn a_token_reaches_only_what_it_is_granted() {
 }
 
 #[test]
+fn a_token_that_can_only_look_up_a_direct_reply_address_cannot_reply() {
+    let dirs = Dirs::new();
+    let tokens = [
+        "caller --role application --put rpc --define rpc",
+        "server --role application --get rpc --browse rpc",
+        "monitor --role observer",
+        "support --role application --get other --browse rpc",
+    ];
+    let tokens = tokens.map(|it| token(&dirs, &Vec::from_iter(it.split(' '))));
+    let (_host, address) = start(&dirs, &[]);
+    let [mut caller, mut server, monitor, support] =
+        tokens.map(|it| Client::login(&address, "", &it).expect("a login"));
+    let pseudo_queue = "amq.rabbitmq.reply-to";
+    caller.declare("rpc", Kind::Durable).expect("a queue");
+    let consumed = caller.consume(pseudo_queue, "replies", [true, false]);
+    consumed.expect("a consumer");
+    let properties = Properties {
+        reply_to: Some(pseudo_queue.into()),
+        ..Properties::default()
+    };
+    caller.publish("", "rpc", &properties, "question");
+    caller.flush();
+    let consumed = server.consume("rpc", "", [true, false]);
+    consumed.expect("a consumer");
+    let reply_to = server.delivery().properties.reply_to.expect("an address");
+
+    for mut onlooker in [monitor, support] {
+        onlooker.put(&reply_to, "forged");
+        assert_refused(onlooker.declare("rpc", Kind::Passive));
+    }
+    server.put(&reply_to, "answer");
+    server.flush();
+    assert_eq!(caller.delivery().body, "answer");
+}
+
+#[test]
 fn a_manager_suffix_does_not_let_define_read_dead_letters() {
     let dirs = Dirs::new();
     let grants = "setup --role application --define pay --put * --get mine";
