@@ -21,6 +21,18 @@ fn amqp_messages_pass_through_handlers_and_operators_intact() {
     a_plugin_keeps_an_auto_delete_queue(&mut client, &host);
     an_exported_dead_letter_comes_back(&mut client, &host);
     operators_reach_a_queue_of_any_name(&mut client, &host);
+    only_a_messages_own_expiry_is_its_expiration(&mut client, &host);
+}
+
+fn only_a_messages_own_expiry_is_its_expiration(client: &mut Client, host: &Host) {
+    let ttl = [("x-message-ttl", Field::Int(3_600_000))];
+    client.declare_with("ttl", Kind::Durable, &ttl).unwrap();
+    done(host, &["put", "ttl", "plain"]);
+    done(host, &["put", "ttl", "own", "--expiry", "10m"]);
+    for wanted in [None, Some("600000")] {
+        let message = client.get("ttl", true).unwrap().unwrap();
+        assert_eq!(message.properties.expiration.as_deref(), wanted);
+    }
 }
 
 fn typed() -> Properties {

@@ -219,6 +219,12 @@ impl Receiver {
         if let Some(consumer) = &held.consumer {
             consumer.delivered.fetch_add(1, Ordering::Relaxed);
         }
+        if let Some(expires) = message.header.expires
+            && held.is_queue_lifetime(expires.since(message.header.put_time))
+        {
+            // A client that publishes its delivery again would pass the limit on to the copy.
+            message.header.expires = None;
+        }
         let delivery = Delivery {
             tag: self.last_tag,
             consumer: held.consumer.as_ref().map(|it| it.id),

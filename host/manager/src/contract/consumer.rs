@@ -75,7 +75,8 @@ pub struct Delivery {
     pub redelivered: bool,
     /// The number of earlier deliveries that were counted against the message.
     pub delivery_count: u32,
-    /// The message, with its whole body and wall-clock times.
+    /// The message, with its whole body and wall-clock times. It has no expiry time if that time
+    /// only comes from the queue's time to live.
     pub message: Message,
 }
 

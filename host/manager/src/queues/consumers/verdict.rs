@@ -77,6 +77,15 @@ impl Held {
         self.history.queue == *self.queue()
     }
 
+    /// Returns whether a time to live, in milliseconds, is the queue's and not the message's own.
+    pub(crate) fn is_queue_lifetime(&self, lifetime: u64) -> bool {
+        let queue = &self.subscribers.queue;
+        // A delay extends `x-message-ttl`.
+        let limit = queue.declaration().and_then(|it| it.arguments.message_ttl);
+        limit.is_some_and(|ttl| lifetime >= ttl)
+            || queue.attributes.load().default_expiry == Some(lifetime)
+    }
+
     /// Returns the number of earlier deliveries. Only a quorum queue counts them.
     pub(crate) fn delivery_count(&self) -> u32 {
         match self.is_on_quorum_queue() {
