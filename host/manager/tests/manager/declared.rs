@@ -235,6 +235,26 @@ fn the_oldest_messages_beyond_the_limit_become_dead_letters_in_order() {
 }
 
 #[test]
+fn a_copied_property_does_not_hide_why_a_message_became_a_dead_letter() {
+    let mut rig = Rig::new();
+    rig.define("dead", &[]);
+    let limit = ("x-max-length", Integer(1));
+    declare(&mut rig, "q", &[limit, TO_DEFAULT, dead_letters_to("dead")]);
+    let reason = |text: &str| ("x-last-death-reason".to_owned(), text.to_owned());
+    let copied = PutOptions {
+        properties: vec![reason("expired")],
+        ..PutOptions::default()
+    };
+    let puts = ["a", "b"].map(|it| request("q", it, copied.clone()));
+    rig.put_all(puts.to_vec()).unwrap();
+    assert_eq!(rig.bodies("q"), ["b"]);
+    let letter = rig.browse("dead").remove(0).message.header;
+    let shown = oncue_core::amqp::text_properties(&letter);
+    assert!(shown.contains(&reason("maxlen")), "{shown:?}");
+    assert!(!shown.contains(&reason("expired")), "{shown:?}");
+}
+
+#[test]
 fn a_rejecting_queue_counts_the_earlier_puts_of_a_batch() {
     let mut rig = Rig::new();
     let overflow = ("x-overflow", Text("reject-publish"));

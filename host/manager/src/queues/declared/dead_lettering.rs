@@ -34,6 +34,13 @@ const MIN_COPY_BYTES: u64 = MAX_FAN_OUT_BYTES / MAX_FAN_OUT as u64;
 
 type Source<'a> = (&'a QueueState, &'a DeclaredQueue);
 
+/// Returns whether a name is that of a header in which the host records a dead letter's history.
+fn is_death_header(name: &str) -> bool {
+    let field = name.strip_prefix("x-first-death-");
+    let field = field.or_else(|| name.strip_prefix("x-last-death-"));
+    name == "x-death" || matches!(field, Some("reason" | "queue" | "exchange"))
+}
+
 impl ManagerState {
     /// Counts a message that leaves a declared queue unacknowledged, and adds its dead letters to
     /// `unit`. The caller removes the message in the same unit, and holds no lock of any consumers.
@@ -158,6 +165,9 @@ impl ManagerState {
         let original = Publication::of(&header, &queue.name);
         let letter = death.republish(&original, arguments).ok()?;
         envelope::keep_correlation(&mut header);
+        // A sender may have copied these from an earlier dead letter. As text properties, they
+        // would hide the new headers from handlers and HTTP clients.
+        header.properties.retain(|(name, _)| !is_death_header(name));
         header.amqp = Some(letter.publication.clone());
         header.put_by = Some(format!("{PUT_BY_QUEUE}{}", queue.name));
         header.put_time = self.now();
