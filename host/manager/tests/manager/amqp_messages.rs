@@ -2,6 +2,7 @@
 
 use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
 use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue;
 use oncue_core::message::Header;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ApiError;
@@ -203,6 +204,24 @@ fn a_forwarded_copy_keeps_everything_but_the_user_id() {
         (copy.routing_key(), copy.properties()),
         ("order.new", wanted)
     );
+}
+
+#[test]
+fn a_forwarded_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("rpc", &[("grants.put", "next")], &[("rpc", &[])]);
+    let scale = ("x-max-priority", ArgumentValue::Integer(255));
+    crate::declared::declare(&mut rig, "next", &[scale]);
+    let low = Properties {
+        priority: Some(10),
+        ..Properties::default()
+    };
+    rig.put_with("rpc", "m", options(&low).unwrap());
+    handle(&mut rig, |task, message| {
+        task.forward(message, &name("next"))
+    })
+    .unwrap();
+    assert_eq!(only_header(&rig, "next").priority, 1);
 }
 
 #[test]

@@ -155,6 +155,11 @@ impl ManagerState {
                 }
             }
         }
+        // A forwarded or transferred message is ordered like one that was published to this queue.
+        let publication = put.header.amqp.as_ref();
+        if let Some(priority) = publication.and_then(|it| it.properties().priority) {
+            put.header.priority = declared.declaration.priority(priority);
+        }
         self.apply_lifetime(queue, self.now(), put);
         Ok(())
     }
