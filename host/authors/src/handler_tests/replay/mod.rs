@@ -23,6 +23,7 @@ use super::plugin;
 use crate::args::replay::{ReplayArgs, Verdict};
 use crate::project::Project;
 
+mod grants;
 mod report;
 mod seeds;
 
@@ -115,6 +116,10 @@ pub fn run(
         }
     }
     report.notes.extend(input_notes(args, &changes));
+    if args.manifest.is_some() {
+        let (used, granted) = (&tried.process.grants, &plugin.attributes.grants);
+        report.notes.extend(grants::lacking_note(used, granted));
+    }
     report.show(screen)?;
     let tries_a_fix = args.plugin.is_some() || args.manifest.is_some();
     let usual = if tries_a_fix {
