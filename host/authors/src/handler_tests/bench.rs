@@ -64,7 +64,7 @@ pub(super) struct Bench {
     runtime: Runtime,
     pub(super) tasks: Arc<WasmTaskHost>,
     network: Network,
-    masks: Masks,
+    pub(super) masks: Masks,
     /// The real databases that a run may use.
     pub(super) live: Option<LiveDatabases>,
     /// The profiler, if runs are profiled.

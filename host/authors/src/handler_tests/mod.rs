@@ -44,6 +44,7 @@ mod reordering;
 pub mod replay;
 mod report;
 mod responses;
+mod saved;
 mod suite;
 mod trial;
 mod verdict;

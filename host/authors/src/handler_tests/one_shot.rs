@@ -21,6 +21,7 @@ use super::case::{self, CaseMessage, Fields, Input, Reply};
 use super::job::Job;
 use super::probe::InjectedFault;
 use super::responses::Mode;
+use super::saved::secret_warnings;
 use super::{live, plugin, profile, report};
 use crate::args::handler_tests::RunArgs;
 
@@ -83,8 +84,9 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
             queue: Some(job.queue.clone()),
             ..input
         };
-        let replaces = case::is_case(folder);
-        case::write_case(folder, &input, &observed.expected())?;
+        let (replaces, expected) = (case::is_case(folder), observed.expected());
+        case::write_case(folder, &input, &expected)?;
+        warn_of_secrets(screen, &bench, &input, &expected);
         case::write_responses(folder, &running.outside.responses())?;
         screen.say(&format!("saved the test case in \"{}\"", folder.display()));
         if replaces {
@@ -96,6 +98,14 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
     } else {
         // The printed results already explain the failure.
         Err(Failure::new(Exit::Failed, ""))
+    }
+}
+
+fn warn_of_secrets(screen: &Screen, bench: &Bench, input: &Input, expected: &case::Expected) {
+    let mut warnings = secret_warnings(bench, case::INPUT, input);
+    warnings.extend(secret_warnings(bench, case::EXPECTED, expected));
+    for warning in warnings {
+        screen.say(&format!("warning: {warning}"));
     }
 }
 

@@ -17,7 +17,7 @@ use super::observed::Observed;
 use super::probe::InjectedFault;
 use super::responses::{Mode, Sources};
 use super::trial::{CaseReport, Trial, describe_failure};
-use super::{faults, junit, live, plugin, refusals, report};
+use super::{faults, junit, live, plugin, refusals, report, saved};
 use crate::args::handler_tests::TestArgs;
 use crate::project::Project;
 
@@ -178,6 +178,8 @@ fn run_case(
         (expected, true) => match bless(bench, case, &mut job, &seen)? {
             Ok(written) => {
                 blessed = expected.as_ref() != Some(&written);
+                plain.remarks = saved::failures(&written);
+                warnings.extend(saved::secret_warnings(bench, case::EXPECTED, &written));
                 written
             }
             Err(wrong) => {

@@ -85,6 +85,23 @@ impl Masks {
         text
     }
 
+    /// Returns whether `text` contains the value of the named secret. A short value counts only as
+    /// a whole word, and a placeholder that stands in for an unset secret does not count.
+    pub(crate) fn reveals(&self, name: &str, text: &str) -> bool {
+        let mask = placeholder(name);
+        let mut forms = self.0.iter().filter(|(_, it)| *it == mask);
+        if forms.clone().any(|(value, _)| value.is_empty() || *value == mask) {
+            return false;
+        }
+        forms.any(|(value, _)| {
+            text.match_indices(value.as_str()).any(|(at, _)| {
+                let is_in_word = text[..at].ends_with(char::is_alphanumeric)
+                    || text[at + value.len()..].starts_with(char::is_alphanumeric);
+                value.len() >= MIN_SEARCHED || !is_in_word
+            })
+        })
+    }
+
     /// Masks a URL, or a header's value that may be one.
     pub(super) fn url(&self, url: &str) -> String {
         let url = self.secrets(url);
@@ -177,6 +194,18 @@ pub(super) fn without_ids(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_secret_is_found_by_name_unless_it_is_a_placeholder() {
+        let unset = placeholder("unset");
+        let secrets = [("key", "open sesame"), ("pin", "4711"), ("unset", unset.as_str())];
+        let secrets = secrets.map(|(name, value)| (value.to_owned(), placeholder(name)));
+        let masks = Masks::of(secrets.into_iter());
+        assert!(masks.reveals("key", "xopen%20sesame"));
+        assert!(masks.reveals("pin", "pin=4711"));
+        assert!(!masks.reveals("pin", "147110 open sesame"));
+        assert!(!masks.reveals("unset", &unset));
+    }
 
     #[test]
     fn secrets_and_credential_fields_are_masked_and_other_text_is_kept() {
