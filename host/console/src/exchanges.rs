@@ -171,7 +171,9 @@ fn verdict(trace: &RouteTrace) -> String {
     let count = trace.queues.len() as u64 + trace.unlisted;
     let mut names = Vec::from_iter(trace.queues.iter().take(DRAWN).map(ToString::to_string));
     let others = count - names.len() as u64;
-    names.extend((others > 0).then(|| format!("{} not listed", format::number(others))));
+    names.extend(
+        (others > 0).then(|| format!("{} that you have no right to see", format::number(others))),
+    );
     match count {
         0 => "The message would reach no queue.".to_owned(),
         _ => format!(

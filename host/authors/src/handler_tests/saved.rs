@@ -36,7 +36,9 @@ fn any_text(value: &Value, matches: &dyn Fn(&str) -> bool) -> bool {
             let encoded = fields.get("base64").and_then(Value::as_str);
             let bytes = encoded.and_then(from_base64);
             bytes.is_some_and(|bytes| matches(&String::from_utf8_lossy(&bytes)))
-                || fields.iter().any(|(key, field)| matches(key) || any_text(field, matches))
+                || fields
+                    .iter()
+                    .any(|(key, field)| matches(key) || any_text(field, matches))
         }
         Value::Null | Value::Bool(_) => false,
     }

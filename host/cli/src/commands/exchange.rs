@@ -290,7 +290,8 @@ fn route(context: &Context, args: &RouteArgs) -> Result<(), Failure> {
 fn verdict(trace: &RouteTrace) -> String {
     let count = trace.queues.len() as u64 + trace.unlisted;
     let mut names = trace.queues.clone();
-    names.extend((trace.unlisted > 0).then(|| format!("{} not listed", trace.unlisted)));
+    let hidden = trace.unlisted;
+    names.extend((hidden > 0).then(|| format!("{hidden} that you have no right to see")));
     match count {
         0 => "the message would reach no queue".to_owned(),
         _ => format!(

@@ -114,9 +114,11 @@ fn ids_of_ended(records: &[Record]) -> HashSet<u64> {
 
 fn nothing(args: &LogsArgs) -> &'static str {
     if args.queue.is_some() || args.plugin.is_some() || args.failed {
-        "none of the recently finished tasks that match has written log output"
+        "none of the recently finished tasks that match has written log output that you may \
+         read; reading a task's log needs the browse right on its queue"
     } else {
-        "none of the recently finished tasks has written log output"
+        "none of the recently finished tasks has written log output that you may \
+         read; reading a task's log needs the browse right on its queue"
     }
 }
 

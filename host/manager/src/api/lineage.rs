@@ -177,11 +177,13 @@ impl Messages<'_> {
             ),
             _ if self.handle.homes().in_use() => format!(
                 "message {id} was not found on any local queue that you may browse; it was already \
-                 processed, or is on another queue manager"
+                 processed, is on another queue manager, or is on a queue that you may not browse \
+                 (the dead-letter queue needs its own browse right)"
             ),
             _ => format!(
                 "message {id} was not found on any queue that you may browse; it was already \
-                 processed, or was never on this host"
+                 processed, was never on this host, or is on a queue that you may not browse (the \
+                 dead-letter queue needs its own browse right)"
             ),
         };
         ApiError::new(Code::UnknownMessage, text)

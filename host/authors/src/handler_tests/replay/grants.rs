@@ -64,7 +64,8 @@ mod tests {
         let mut used = manifest.clone();
         assert_eq!(lacking_note(&used, &manifest), None);
         used.secrets.push("key".to_owned());
-        used.environment.insert("MODE".to_owned(), "live".to_owned());
+        used.environment
+            .insert("MODE".to_owned(), "live".to_owned());
         let note = lacking_note(&used, &manifest).expect("a note");
         let listed = r#"lacks: grants.environment "MODE", grants.secrets "key";"#;
         assert!(note.contains(listed), "{note}");

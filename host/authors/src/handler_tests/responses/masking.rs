@@ -90,7 +90,10 @@ impl Masks {
     pub(crate) fn reveals(&self, name: &str, text: &str) -> bool {
         let mask = placeholder(name);
         let mut forms = self.0.iter().filter(|(_, it)| *it == mask);
-        if forms.clone().any(|(value, _)| value.is_empty() || *value == mask) {
+        if forms
+            .clone()
+            .any(|(value, _)| value.is_empty() || *value == mask)
+        {
             return false;
         }
         forms.any(|(value, _)| {
@@ -198,7 +201,11 @@ mod tests {
     #[test]
     fn a_secret_is_found_by_name_unless_it_is_a_placeholder() {
         let unset = placeholder("unset");
-        let secrets = [("key", "open sesame"), ("pin", "4711"), ("unset", unset.as_str())];
+        let secrets = [
+            ("key", "open sesame"),
+            ("pin", "4711"),
+            ("unset", unset.as_str()),
+        ];
         let secrets = secrets.map(|(name, value)| (value.to_owned(), placeholder(name)));
         let masks = Masks::of(secrets.into_iter());
         assert!(masks.reveals("key", "xopen%20sesame"));
