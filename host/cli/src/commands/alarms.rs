@@ -25,7 +25,7 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
 }
 
 fn table(view: &AlarmsView) -> Table {
-    let mut table = Table::new(&["SINCE", "ALARM", "WHAT", "CURE"]);
+    let mut table = Table::new(&["SINCE", "ALARM", "WHAT", "FIX"]);
     for alarm in &view.alarms {
         let tone = match alarm.needs_a_person {
             true => Tone::Bad,

@@ -101,8 +101,8 @@ const WIDE: u16 = 160;
 /// a table are printed on separate lines below each row.
 const PROSE: [&str; 7] = [
     "BODY",
-    "CURE",
     "DETAIL",
+    "FIX",
     "LAST FAILURE",
     "REASON",
     "WARNING",

@@ -309,8 +309,8 @@ fn accept_loss(
     }
     if dir.archive.lines().is_empty() {
         tracing::warn!(
-            "the recorded queue depths show that no message was lost; omit --accept-loss at the \
-             next start"
+            "this store has every message that its own records count, but a store that it replaces \
+             was not checked; omit --accept-loss at the next start"
         );
     }
     let format = FormatRow {
