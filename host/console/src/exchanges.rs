@@ -170,10 +170,12 @@ fn surroundings(viewer: &Viewer, name: &ExchangeName) -> Result<Vec<RouteStep>, 
 fn verdict(trace: &RouteTrace) -> String {
     let count = trace.queues.len() as u64 + trace.unlisted;
     let mut names = Vec::from_iter(trace.queues.iter().take(DRAWN).map(ToString::to_string));
-    let others = count - names.len() as u64;
-    names.extend(
-        (others > 0).then(|| format!("{} that you have no right to see", format::number(others))),
-    );
+    let (cut, hidden) = ((trace.queues.len() - names.len()) as u64, trace.unlisted);
+    names.extend((cut > 0).then(|| format!("{} not listed", format::number(cut))));
+    if hidden > 0 {
+        let hidden = format::number(hidden);
+        names.push(format!("{hidden} that you have no right to see"));
+    }
     match count {
         0 => "The message would reach no queue.".to_owned(),
         _ => format!(
