@@ -17,17 +17,18 @@ SETTINGS = (
     "SELECT current_setting('server_version_num')::int, current_schema()::text, "
     "current_setting('transaction_isolation'), current_setting('standard_conforming_strings')"
 )
-# A type with a length, a scale or fields, to which a cast silently rounds or cuts a value.
+# A type with a length, a scale or fields, to which a cast silently rounds or cuts a value. An array
+# of FLOAT(n) keeps its precision, because operators like @> need the column's exact type.
 LIMITED_TYPE = re.compile(
-    r"^::(?:(BIT|BIT VARYING|CHAR|DECIMAL|NCHAR|NUMERIC|TIME|TIMESTAMP|VARCHAR)\(.*?\)"
-    r"|(INTERVAL) [^[]*|(CHAR|NCHAR)(?=\[))"
+    r"^::(?:(BIT|BIT VARYING|CHAR|DECIMAL|FLOAT(?=\(\d+\)$)|NCHAR|NUMERIC|TIME|TIMESTAMP|VARCHAR)"
+    r"\(.*?\)|(INTERVAL) [^[]*|(CHAR|NCHAR)(?=\[))"
 )
 # Without a length, these keywords would mean BIT(1) and CHAR(1).
 UNLIMITED_NAMES = {"BIT": '"bit"', "CHAR": "BPCHAR", "NCHAR": "BPCHAR"}
 # The casts that change only some values. A mark tells them from casts that the handler wrote.
-NARROWING_CASTS = ("::BIGINT", "::DATE", "::INTEGER", "::SMALLINT")
+NARROWING_CASTS = ("::BIGINT", "::DATE", "::DATE[]", "::INTEGER", "::SMALLINT")
 MARK = "/*implied*/"
-MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?{re.escape(MARK)}(::[A-Z]+)")
+MARKED_CAST = re.compile(rf"(%\(([^)]*)\)s)?{re.escape(MARK)}(::[A-Z]+(?:\[\])?)")
 
 
 def _without_limit(found: re.Match[str]) -> str:
@@ -39,6 +40,8 @@ def _would_change(value: object, cast: str) -> bool:
     """Returns whether one of the narrowing casts would drop a fraction or a time of day."""
     if cast == "::DATE":
         return isinstance(value, datetime)
+    if cast == "::DATE[]":
+        return isinstance(value, (list, tuple)) and any(isinstance(it, datetime) for it in value)
     if isinstance(value, Decimal):
         return value != value.to_integral_value()
     return isinstance(value, float) and not value.is_integer()
