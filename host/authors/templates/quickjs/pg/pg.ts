@@ -124,7 +124,11 @@ abstract class Queryable {
       throw new TypeError("query takes no callback, cursor or stream here; await its result");
     }
     const config = { ...given, text: given.text, types: given.types ?? this.options.types };
-    const parameters = Array.from(values ?? given.values ?? [], parameter);
+    const list = values ?? given.values ?? [];
+    if (!Array.isArray(list)) {
+      throw new TypeError("the parameters must be an array; write query(text, [value])");
+    }
+    const parameters = Array.from(list, parameter);
     const origin = new Error();
     return this.#session.enqueue(() => {
       try {
