@@ -10,12 +10,13 @@ use oncue_core::definition::cut_text;
 use oncue_core::definition::limits::MAX_AGE;
 use oncue_core::names::PluginName;
 use oncue_core::time::Millis;
-use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
+use oncue_core::unit_of_work::{StateRead, StateWrite, Unit};
 use oncue_store::CommitError;
 
 use super::handle::State;
 use crate::contract::error::ApiError;
 use crate::contract::state_value::{self, Expiry, has_expired};
+use crate::queues::revision_base;
 use crate::queues::state_expiry::{NAMESPACE, guard};
 use crate::tasks::state::{BUCKET, MAX_KEY, MAX_VALUE, SEPARATOR};
 
@@ -114,7 +115,7 @@ impl State<'_> {
         if after.is_none() && store.state(plugin.as_str(), &start)?.is_some() {
             keys.insert(0, start);
         }
-        let bucket = stored_key("");
+        let (bucket, base) = (stored_key(""), self.revision_base()?);
         let keys = keys.iter().map_while(|key| key.strip_prefix(&bucket));
         let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
         for (index, key) in keys.take_while(|key| key.starts_with(prefix)).enumerate() {
@@ -125,7 +126,7 @@ impl State<'_> {
             if let Some((stored, revision)) = store.state(plugin.as_str(), &stored_key(key))? {
                 bytes += stored.len();
                 let is_live = !has_expired(&stored, || self.shared.now());
-                page.extend(is_live.then(|| self.entry(key, &stored, revision)));
+                page.extend(is_live.then(|| self.entry(key, &stored, base + revision.0)));
             }
         }
         Ok((page, None))
@@ -140,7 +141,7 @@ impl State<'_> {
         let found = self.shared.store.state(plugin.as_str(), &stored_key(key))?;
         let found = found.filter(|(stored, _)| !has_expired(stored, || self.shared.now()));
         let (stored, revision) = found.ok_or_else(|| unknown_key(plugin, key))?;
-        let entry = self.entry(key, &stored, revision);
+        let entry = self.entry(key, &stored, self.revision_base()? + revision.0);
         Ok(entry.with_value(&state_value::content(stored)))
     }
 
@@ -186,7 +187,7 @@ impl State<'_> {
         key: &str,
         value: Option<Bytes>,
         if_revision: Option<u64>,
-    ) -> Result<Revision, ApiError> {
+    ) -> Result<u64, ApiError> {
         check_key(key)?;
         let (shared, namespace, stored_key) = (self.shared, plugin.as_str(), stored_key(key));
         // A handler that has had repeated conflicts holds this lock until it has committed.
@@ -194,6 +195,7 @@ impl State<'_> {
             Some(lock) => Some(lock.read_owned().await),
             None => None,
         };
+        let base = self.revision_base()?;
         let (old, revision) = shared.store.state(namespace, &stored_key)?.unzip();
         let is_live = old
             .as_ref()
@@ -209,7 +211,7 @@ impl State<'_> {
             if wanted
                 != revision
                     .filter(|_| is_live)
-                    .map_or(0, |revision| revision.0)
+                    .map_or(0, |revision| base + revision.0)
             {
                 return Err(changed(plugin, key));
             }
@@ -231,17 +233,22 @@ impl State<'_> {
             });
         }
         match shared.store.commit(unit).await {
-            Ok(receipt) => Ok(Revision(receipt.commit)),
+            Ok(receipt) => Ok(base + receipt.commit),
             Err(CommitError::Conflict(_)) => Err(changed(plugin, key)),
             Err(error) => Err(self.refusal(error)),
         }
     }
 
-    fn entry(self, key: &str, stored: &[u8], revision: Revision) -> StateEntry {
+    /// Returns the number that is added to the store's revisions in requests and responses.
+    fn revision_base(self) -> Result<u64, ApiError> {
+        Ok(revision_base::read(self.shared.store.as_ref())?)
+    }
+
+    fn entry(self, key: &str, stored: &[u8], revision: u64) -> StateEntry {
         StateEntry {
             key: key.to_owned(),
             size: state_value::content_length(stored) as u64,
-            revision: revision.0,
+            revision,
             expires: self.shared.to_wall(state_value::deadline(stored)),
             value: None,
             value_base64: None,

@@ -24,6 +24,7 @@ pub(crate) mod own_name;
 pub mod pending;
 mod plugin_pins;
 mod recent;
+pub(crate) mod revision_base;
 pub(crate) mod route;
 pub(crate) mod routing;
 mod share_refusals;

@@ -28,6 +28,7 @@ use crate::contract::error::ApiError;
 use crate::queues::QueueState;
 use crate::queues::databases::intent;
 use crate::queues::in_flight::{Mark, with_full_names};
+use crate::queues::revision_base;
 use crate::queues::state_expiry::GUARD_ROW;
 use crate::queues::versions::AMQP_ROW;
 
@@ -76,7 +77,8 @@ impl Manager {
     }
 
     /// Prepares the write that keeps a store that was just restored from the store `original` from
-    /// affecting other queue managers. The same write deletes the record of the restore.
+    /// affecting other queue managers, and from repeating state revisions. The same write deletes
+    /// the record of the restore.
     fn stage_restore(&self, original: u32) -> Staged<()> {
         let mut channels = self.shared.channels.all();
         channels.retain(|it| it.name.as_str() != self.shared.name);
@@ -86,6 +88,8 @@ impl Manager {
         };
         let marks = channels.iter().filter_map(|it| it.mark_restored(original));
         staged.unit.writes.extend(marks);
+        let base = revision_base::renewal(self.shared.wall());
+        staged.unit.writes.push(base);
         let done = delete_row(RecordKind::Host, RESTORED_ROW.to_owned());
         staged.unit.records.push(done);
         staged

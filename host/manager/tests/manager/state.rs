@@ -6,12 +6,14 @@ use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
 use oncue_core::outcome::CallEnd;
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::NewValue;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::tasks::TaskSession;
 use oncue_manager::tasks::state::BUCKET;
 use oncue_store::Store as _;
+use oncue_store::backup::RESTORED_ROW;
 
 use crate::rig::Rig;
 use crate::values::{at_once, request};
@@ -161,6 +163,33 @@ fn a_handler_that_read_a_key_before_an_operator_changed_it_runs_again() {
     assert_eq!(set("0", Some(seen)).unwrap_err().code, Code::StateConflict);
     let entry = handle.state().get(&plugin(), "n").unwrap();
     assert_eq!(entry.value.as_deref(), Some("101"));
+}
+
+#[test]
+fn a_revision_from_before_a_restore_matches_nothing_after_it() {
+    let set = |rig: &Rig, if_revision| {
+        let (state, new) = (rig.handle.state(), NewValue::default());
+        at_once(state.set(&plugin(), "n", new, if_revision))
+    };
+    let mut rig = Rig::new();
+    let old = set(&rig, None).unwrap().revision;
+    let mut unit = Unit::default();
+    unit.records.push(RecordChange {
+        kind: RecordKind::Host,
+        name: RESTORED_ROW.to_owned(),
+        value: Some("9".into()),
+    });
+    rig.memory.commit(unit).wait().unwrap();
+    rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    assert_eq!(set(&rig, Some(old)).unwrap_err().code, Code::StateConflict);
+    let restored = rig.handle.state().get(&plugin(), "n").unwrap().revision;
+    let changed = set(&rig, Some(restored)).unwrap().revision;
+    assert!(old < restored && restored < changed);
+
+    rig.advance(1000);
+    rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    let (listed, _) = rig.handle.state().list(&plugin(), "", None, 1).unwrap();
+    assert_eq!(listed[0].revision, changed, "a restart keeps revisions");
 }
 
 #[test]

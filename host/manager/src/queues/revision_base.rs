@@ -1,0 +1,30 @@
+//! Keeps the state revisions that clients see from repeating after a restore.
+//!
+//! A revision in the store is a commit number, and a restored store counts its commits from the
+//! beginning. Clients therefore see the commit number plus a base, which is the time of the first
+//! start after the restore, in microseconds. A store makes less than one commit per microsecond, so
+//! the base is above every revision of the original store and of earlier restores.
+
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::StateWrite;
+use oncue_store::{Store, StoreError};
+
+const NAMESPACE: &str = "oncue/restore";
+const KEY: &str = "revision-base";
+
+/// Returns the base, which is 0 for a store that was never restored.
+pub(crate) fn read(store: &dyn Store) -> Result<u64, StoreError> {
+    let stored = store.state(NAMESPACE, KEY)?;
+    let bytes = stored.and_then(|(bytes, _)| bytes.first_chunk::<8>().copied());
+    Ok(bytes.map_or(0, u64::from_be_bytes))
+}
+
+/// Returns the write that sets the base of a store that first starts at the wall-clock time `now`.
+pub(crate) fn renewal(now: Timestamp) -> StateWrite {
+    let base = now.0.saturating_mul(1000);
+    StateWrite {
+        namespace: NAMESPACE.to_owned(),
+        key: KEY.to_owned(),
+        value: Some(base.to_be_bytes().to_vec().into()),
+    }
+}
