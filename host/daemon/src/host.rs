@@ -141,7 +141,9 @@ pub(super) fn start_on(
         .context("cannot start the threads that run tasks")?
         .with_network(runtime.network.clone())
         .with_secrets(handler_secrets(config));
+    let directories = secrets.directories().to_vec();
     let passwords = move |name: &str| secrets.find(name).map_err(|error| error.0);
+    let pools = PostgresDatabases::new(Arc::new(passwords)).with_secret_directories(directories);
     let is_volatile = config.is_on("volatile");
     let manager_config = ManagerConfig {
         name: config.text("name").to_owned(),
@@ -155,7 +157,7 @@ pub(super) fn start_on(
         awaits_plugins: true,
         labels: config.labels(),
         ignores_runs_on: home.is_dev,
-        databases: Some(Arc::new(PostgresDatabases::new(Arc::new(passwords)))),
+        databases: Some(Arc::new(pools)),
         ..given
     };
     let mut manager = QueueManager::start(

@@ -3,6 +3,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `pool`, `connector` | the connections of one database; logging in and checking a server |
+//! | `client_keys` | which secrets are the private key of a client certificate |
 //! | `transaction` | the transaction of one unit of work |
 //! | `guard`, `savepoints` | which statements are sent; the savepoints that a handler may name |
 //! | `inbox`, `maintenance` | the inbox table's SQL; lookups, checks and pruning |
@@ -17,6 +18,7 @@
 
 #![forbid(unsafe_code)]
 
+mod client_keys;
 mod connection;
 mod connector;
 mod fault;
@@ -34,6 +36,7 @@ mod values;
 mod wire;
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use oncue_core::definition::DatabaseAttributes;
@@ -45,6 +48,7 @@ use oncue_manager::contract::database::{
 use oncue_postgres::{ConnectError, Endpoint};
 use parking_lot::RwLock;
 
+use self::client_keys::ClientKeys;
 use self::fault::Fault;
 use self::pool::Pool;
 
@@ -55,6 +59,7 @@ pub type Passwords = Arc<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
 /// The connection pools of all defined databases. Its futures work on any executor.
 pub struct PostgresDatabases {
     passwords: Passwords,
+    client_keys: ClientKeys,
     pools: RwLock<HashMap<DatabaseName, Arc<Pool>>>,
 }
 
@@ -64,8 +69,16 @@ impl PostgresDatabases {
     pub fn new(passwords: Passwords) -> Self {
         Self {
             passwords,
+            client_keys: ClientKeys::default(),
             pools: RwLock::default(),
         }
+    }
+
+    /// Sets the directories in which [`Databases::with_client_key`] looks for a secret's file.
+    #[must_use]
+    pub fn with_secret_directories(mut self, directories: Vec<PathBuf>) -> Self {
+        self.client_keys.secret_directories = directories;
+        self
     }
 
     fn find(&self, name: &DatabaseName) -> Result<Arc<Pool>, Fault> {
@@ -99,7 +112,13 @@ impl Databases for PostgresDatabases {
         Some(oncue_core::definition::Fault::new("url", message))
     }
 
+    fn with_client_key(&self, secret: &str) -> Option<DatabaseName> {
+        self.client_keys.database_of(secret)
+    }
+
     fn define(&self, name: &DatabaseName, attributes: Option<Arc<DatabaseAttributes>>) {
+        let url = attributes.as_ref().map(|it| it.url.as_str());
+        self.client_keys.define(name, url);
         let mut pools = self.pools.write();
         let Some(attributes) = attributes else {
             pools.remove(name);

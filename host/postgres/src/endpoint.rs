@@ -7,6 +7,7 @@ mod socket;
 
 use std::error::Error as _;
 use std::future::{Ready, ready};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -96,6 +97,12 @@ impl Endpoint {
     /// Parses a connection string without connecting. No environment variable applies to it.
     pub fn parse(url: &str) -> Result<Self, ConnectError> {
         Ok(Self(Arc::new(Address::parse_isolated(url)?)))
+    }
+
+    /// Returns the file that holds the private key of the client certificate.
+    #[must_use]
+    pub fn key_file(&self) -> Option<PathBuf> {
+        self.0.tls.key_file()
     }
 
     /// Returns the host and port of each server that the URL lists.

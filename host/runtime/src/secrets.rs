@@ -89,6 +89,12 @@ impl Secrets {
         }
     }
 
+    /// Returns the directories that are searched for a secret's file.
+    #[must_use]
+    pub fn directories(&self) -> &[PathBuf] {
+        &self.directories
+    }
+
     /// Makes the lookup refuse the host's own keys and passwords.
     #[must_use]
     pub fn without(self, host_files: HostFiles) -> Self {

@@ -170,6 +170,11 @@ pub trait Databases: Send + Sync + 'static {
         None
     }
 
+    /// Returns a database whose client key is the same file as the given secret.
+    fn with_client_key(&self, _secret: &str) -> Option<DatabaseName> {
+        None
+    }
+
     /// Sets a database's definition, or removes it for `None`. Open transactions are not affected.
     /// This must not block.
     fn define(&self, name: &DatabaseName, attributes: Option<Arc<DatabaseAttributes>>);

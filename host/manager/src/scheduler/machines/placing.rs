@@ -81,10 +81,13 @@ impl Starter<'_> {
 
 /// Fails if the host itself uses the secret, as a database's credential or a channel's token.
 fn check_grant(shared: &ManagerState, secret: &str) -> Result<(), StartError> {
+    let pools = shared.databases.pools.as_ref();
     let purpose = if let Some(database) = shared.database_definitions.with_password(secret) {
         format!("the password of database \"{database}\"")
     } else if let Some(database) = shared.database_definitions.with_key_file(secret) {
         format!("named like the sslkey file of database \"{database}\"")
+    } else if let Some(database) = pools.and_then(|it| it.with_client_key(secret)) {
+        format!("the client key of database \"{database}\"")
     } else if let Some(channel) = shared.channels.with_token(secret) {
         format!("the token of channel \"{channel}\"")
     } else {
