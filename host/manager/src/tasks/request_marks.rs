@@ -2,8 +2,12 @@
 //!
 //! A request's idempotency key expires, but a dead letter or a paused queue can keep its message
 //! for longer. The message's mark then shows that a request without a key may not be new. The mark
-//! is written in the same commit as the handler's first request, and is deleted in the commit that
-//! removes the message.
+//! is written in the same commit as the handler's first request, and is deleted when the
+//! message is removed by an operator, or by an attempt that sent a request. Other removals leave
+//! the mark behind.
+//!
+//! There is no sweep for stale marks, because the store cannot search all queues atomically. A
+//! search of one queue after another could miss a message that is being moved.
 
 use oncue_core::message::MessageId;
 use oncue_core::time::Timestamp;
