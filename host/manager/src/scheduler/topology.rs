@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_api_types::{ExchangeAttributes, ExchangeView, Topology, declaration_to_raw};
+use oncue_core::code::Code;
 use oncue_core::declared::Declaration;
 use oncue_core::definition::{Fault, Patch as _};
 use oncue_core::exchange::{Creator, Destination, Plan};
@@ -152,7 +153,12 @@ pub(super) fn plan_routing(
                 Defined::Binding,
                 binding.to_string(),
             )),
-            Err(error) => faults.push(fault("binding", &binding.summary(), error.message)),
+            Err(error) => {
+                // The error that lists all faults ends with this code.
+                let code = format!(" [{}]", Code::InvalidDefinition);
+                let reason = error.message.trim_end_matches(code.as_str());
+                faults.push(fault("binding", &binding.summary(), reason));
+            }
         }
     }
     changes

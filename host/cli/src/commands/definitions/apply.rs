@@ -19,8 +19,9 @@ use crate::client::{Request, decode};
 /// Applies a definitions file to the host and prints the changes.
 pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<(), Failure> {
     let mut file = reading::file(&args.file, args.vhost.as_deref())?;
-    if file.skipped.is_some() {
-        topology::keep_additions(context, &mut file.topology)?;
+    if let Some(skipped) = &mut file.skipped {
+        let on_host = topology::keep_additions(context, &mut file.topology)?;
+        skipped.retain(|it| !it.is_resolved_by(&on_host));
     }
     let wanted = &file.objects;
     let tables = ObjectKind::ALL.map(|what| {

@@ -3,7 +3,7 @@
 //! Queues become declared queues, so that their clients can go on declaring them unchanged. For the
 //! same reason a policy is not turned into arguments: every redeclaration would then be refused.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_api_types::{ExchangeAttributes, Topology, declaration_argument};
 use oncue_core::declared::{ArgumentValue, Declaration, SERVER_PREFIX};
@@ -57,6 +57,9 @@ const NOT_EXPORTED: &str = "it is used as a dead-letter or alternate exchange, b
                             not define it (RabbitMQ does not export internal exchanges); define \
                             and bind the exchange, or its messages are dropped";
 
+const DUPLICATE: &str = "an earlier entry has the same name but other settings, and only that \
+                         entry is imported; remove one of the entries";
+
 const NO_DEFAULT_TYPE: &str = "oncue has no default queue type, so a client that declares an \
      imported quorum queue without x-queue-type is refused; have clients pass \
      x-queue-type";
@@ -67,6 +70,13 @@ pub(super) struct Skipped {
     pub(super) what: String,
     pub(super) name: String,
     pub(super) reason: String,
+}
+
+impl Skipped {
+    /// Returns whether this entry reports that one of `exchanges` is used but not defined.
+    pub(super) fn is_resolved_by(&self, exchanges: &BTreeSet<String>) -> bool {
+        self.reason == NOT_EXPORTED && exchanges.contains(&self.name)
+    }
 }
 
 /// The result of a conversion.
@@ -96,11 +106,28 @@ fn text<'a>(entry: &'a Raw, name: &str) -> Option<&'a str> {
     }
 }
 
-fn flag(entry: &Raw, name: &str) -> Option<bool> {
-    match entry.get(name)? {
-        Raw::Boolean(value) => Some(*value),
-        _ => None,
+/// Reads a boolean, which a generated file may have in quotes.
+fn flag(entry: &Raw, name: &str, default: bool) -> Result<bool, String> {
+    let invalid = || format!("its \"{name}\" is not a boolean; use true or false");
+    match entry.get(name) {
+        None | Some(Raw::Null) => Ok(default),
+        Some(Raw::Boolean(value)) => Ok(*value),
+        Some(Raw::Text(text)) => text.parse::<bool>().ok().ok_or_else(invalid),
+        Some(_) => Err(invalid()),
     }
+}
+
+/// Adds a definition unless its name is taken. A repeated entry is an error only if it differs.
+fn insert_first<K: Ord, V: PartialEq>(
+    definitions: &mut BTreeMap<K, V>,
+    name: K,
+    definition: V,
+) -> Result<(), String> {
+    if definitions.get(&name).is_some_and(|it| *it != definition) {
+        return Err(DUPLICATE.to_owned());
+    }
+    definitions.insert(name, definition);
+    Ok(())
 }
 
 fn fields<'a>(entry: &'a Raw, name: &str) -> &'a [(String, Raw)] {
@@ -238,7 +265,7 @@ fn add_exchange(
     if name.is_reserved() {
         return Err("it is one of RabbitMQ's own exchanges".to_owned());
     }
-    if flag(entry, "durable") == Some(false) {
+    if !flag(entry, "durable", true)? {
         return Err(NOT_DURABLE.to_owned());
     }
     check_arguments(entry)?;
@@ -249,20 +276,17 @@ fn add_exchange(
         .get("arguments")
         .and_then(|it| text(it, "alternate-exchange"));
     let definition = ExchangeDefinition {
-        auto_delete: flag(entry, "auto_delete").unwrap_or(false),
-        internal: flag(entry, "internal").unwrap_or(false),
+        auto_delete: flag(entry, "auto_delete", false)?,
+        internal: flag(entry, "internal", false)?,
         alternate: alternate.map(exchange_name).transpose()?,
         ..ExchangeDefinition::new(kind.map_err(|error| error.to_string())?)
     };
     let subscribers = Vec::new();
-    topology.exchanges.insert(
-        name,
-        ExchangeAttributes {
-            definition,
-            subscribers,
-        },
-    );
-    Ok(())
+    let attributes = ExchangeAttributes {
+        definition,
+        subscribers,
+    };
+    insert_first(&mut topology.exchanges, name, attributes)
 }
 
 fn add_queue(topology: &mut Topology, entry: &Raw) -> Result<(), String> {
@@ -271,7 +295,7 @@ fn add_queue(topology: &mut Topology, entry: &Raw) -> Result<(), String> {
     if name.is_reserved() || name.as_str().starts_with(SERVER_PREFIX) {
         return Err("names that start with \"amq.\" or \"oncue.\" are reserved".to_owned());
     }
-    if flag(entry, "durable") == Some(false) {
+    if !flag(entry, "durable", true)? {
         return Err(NOT_DURABLE.to_owned());
     }
     check_arguments(entry)?;
@@ -279,12 +303,13 @@ fn add_queue(topology: &mut Topology, entry: &Raw) -> Result<(), String> {
     let arguments = arguments.map(|(name, value)| (name.as_str(), declaration_argument(value)));
     // The type can come from the virtual host's default. An argument takes precedence.
     let kind = text(entry, "type").map(|kind| ("x-queue-type", ArgumentValue::Text(kind)));
-    let auto_delete = flag(entry, "auto_delete").unwrap_or(false);
-    let declaration = Declaration::new(true, false, auto_delete, arguments.chain(kind));
-    topology
-        .declared
-        .insert(name, declaration.map_err(|error| error.to_string())?);
-    Ok(())
+    let auto_delete = flag(entry, "auto_delete", false)?;
+    // RabbitMQ can export this type for a classic queue that was declared without a type.
+    let untyped = ("x-queue-type", ArgumentValue::Text("undefined"));
+    let arguments = arguments.chain(kind).filter(|it| *it != untyped);
+    let declaration = Declaration::new(true, false, auto_delete, arguments);
+    let declaration = declaration.map_err(|error| error.to_string())?;
+    insert_first(&mut topology.declared, name, declaration)
 }
 
 impl Import {
@@ -388,5 +413,37 @@ mod tests {
         };
         assert!(is_reported("a"));
         assert!(!is_reported("b"));
+    }
+
+    #[test]
+    fn duplicates_quoted_flags_and_undefined_types_are_not_misread() {
+        let file = r#"{"queues": [
+            {"name": "twice", "arguments": {"x-max-length": 1}},
+            {"name": "twice", "arguments": {"x-max-length": 2}},
+            {"name": "same"}, {"name": "same", "durable": "true"},
+            {"name": "transient", "durable": "false"},
+            {"name": "unclear", "auto_delete": "yes"},
+            {"name": "untyped", "arguments": {"x-queue-type": "undefined"}}]}"#;
+        let file: Raw = serde_json::from_str(file).expect("JSON");
+        let import = convert(&file, None).expect("an import");
+        let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+        assert_eq!(skipped, ["twice", "transient", "unclear"]);
+        let declared = import.topology.declared.iter();
+        let limits = declared.map(|(name, it)| (name.as_str(), it.arguments.max_length));
+        let wanted = [("same", None), ("twice", Some(1)), ("untyped", None)];
+        assert_eq!(Vec::from_iter(limits), wanted);
+    }
+
+    #[test]
+    fn an_exchange_of_the_host_resolves_only_the_report_that_it_is_missing() {
+        let file = r#"{"exchanges": [{"name": "late", "type": "x-delayed-message"}], "queues": [
+            {"name": "a", "arguments": {"x-dead-letter-exchange": "known"}},
+            {"name": "b", "arguments": {"x-dead-letter-exchange": "unknown"}}]}"#;
+        let file: Raw = serde_json::from_str(file).expect("JSON");
+        let mut skipped = convert(&file, None).expect("an import").skipped;
+        let on_host = BTreeSet::from(["known", "late"].map(str::to_owned));
+        skipped.retain(|it| !it.is_resolved_by(&on_host));
+        let names = Vec::from_iter(skipped.iter().map(|it| it.name.as_str()));
+        assert_eq!(names, ["late", "unknown"]);
     }
 }

@@ -98,8 +98,17 @@ pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Top
 /// Gives each exchange the subscribers that it has on the host, and its alternate exchange if the
 /// file names none. Importing an export of RabbitMQ a second time would otherwise remove the
 /// bindings of plugins, and drop the unroutable messages that an operator chose to keep.
-pub(super) fn keep_additions(context: &Context, topology: &mut Topology) -> Result<(), Failure> {
+///
+/// Returns the names of the host's durable exchanges.
+pub(super) fn keep_additions(
+    context: &Context,
+    topology: &mut Topology,
+) -> Result<BTreeSet<String>, Failure> {
+    let mut durable = BTreeSet::new();
     for view in list(context, "exchanges")? {
+        if view["durable"] == true {
+            durable.extend(view["name"].as_str().map(str::to_owned));
+        }
         if let Some(exchange) = topology
             .exchanges
             .get_mut(view["name"].as_str().unwrap_or_default())
@@ -112,7 +121,7 @@ pub(super) fn keep_additions(context: &Context, topology: &mut Topology) -> Resu
             }
         }
     }
-    Ok(())
+    Ok(durable)
 }
 
 /// Returns the tables of a topology as JSON.
