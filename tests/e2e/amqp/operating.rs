@@ -29,6 +29,7 @@ fn an_operator_imports_definitions_and_disconnects_a_client() {
     let dirs = Dirs::new();
     let (host, address) = start(&dirs, &[]);
     import_lists_what_it_leaves_out(&host);
+    empty_and_invalid_input_is_reported(&host);
     let mut client = Client::connect(&address);
     let arguments = [
         (
@@ -45,6 +46,19 @@ fn an_operator_imports_definitions_and_disconnects_a_client() {
     an_export_recreates_the_lasting_definitions(&host);
     a_consumer_is_listed_and_ended(&host, client);
     cancelling_a_consumer_keeps_its_auto_delete_queue(&host, Client::connect(&address));
+}
+
+fn empty_and_invalid_input_is_reported(host: &Host) {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let apply = ["apply", "-f", file.path().to_str().expect("a path")];
+    let (code, _, talk) = oncue(host, &apply);
+    assert!(code == 0 && talk.contains("has no definitions"), "{talk}");
+    let binding = json!({"source": "amq.headers", "destination": "amq.fanout",
+        "destination_type": "exchange", "arguments": {"x-match": "some"}});
+    let export = json!({ "bindings": [binding] });
+    std::fs::write(file.path(), export.to_string()).expect("a write");
+    let (_, _, talk) = oncue(host, &apply);
+    assert_eq!(talk.matches("[invalid-definition]").count(), 1, "{talk}");
 }
 
 fn import_lists_what_it_leaves_out(host: &Host) {

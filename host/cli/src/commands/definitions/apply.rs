@@ -24,6 +24,11 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         skipped.retain(|it| !it.is_resolved_by(&on_host));
     }
     let wanted = &file.objects;
+    if wanted.is_empty() && file.topology.count() == 0 {
+        let text = "the input has no definitions to apply; check the file, or the command that \
+                    produced it";
+        context.screen.warn_incomplete(text);
+    }
     let tables = ObjectKind::ALL.map(|what| {
         let of_kind = wanted.iter().filter(|one| one.what == what);
         let named = of_kind.map(|one| (one.name.clone(), nested(one.entries.iter())));
@@ -114,6 +119,7 @@ fn summary(wanted: usize, changed: usize, dry_run: bool) -> String {
         "changed"
     };
     match changed {
+        0 if wanted == 0 => "nothing to change".to_owned(),
         0 if wanted == 1 => "nothing to change: the definition already matches the file".to_owned(),
         0 => format!("nothing to change: all {wanted} definitions already match the file"),
         changed => format!(
