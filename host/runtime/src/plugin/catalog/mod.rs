@@ -352,6 +352,11 @@ impl Catalog {
         for (plugin, record) in &mut self.records {
             if self.unsettled.is_empty() && !record.removed {
                 record.removed = true;
+                actions.push(Action::Warn(format!(
+                    "plugin \"{plugin}\" is no longer in the plugins directory, so it counts as \
+                     removed and its earlier versions will not serve as a fallback; if you did \
+                     not remove it, check the setting \"plugins-dir\" and restore its files"
+                )));
                 actions.push(Action::Remember(plugin.clone(), record.clone()));
             }
         }

@@ -241,3 +241,14 @@ fn a_file_that_has_not_settled_at_start_up_is_not_a_removal() {
     host.catalog.set_unsettled(["p.toml".to_owned()].into());
     assert!(host.catalog.mark_absent_as_removed().is_empty());
 }
+
+#[test]
+fn a_plugin_that_is_absent_at_start_up_is_reported_once() {
+    let mut host = Host::after_restart(Host::rolling_out().records);
+    for _ in 0..2 {
+        let actions = host.catalog.mark_absent_as_removed();
+        host.perform(actions);
+    }
+    assert_eq!(host.warnings.len(), 1);
+    assert!(host.warnings[0].contains("counts as removed"));
+}
