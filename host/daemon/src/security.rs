@@ -3,7 +3,9 @@
 use std::num::NonZeroU32;
 use std::path::Path;
 
-use oncue_access::audit::Audit;
+use oncue_access::audit::{self, Audit, AuditQuery};
+use oncue_access::identity::HOST;
+use oncue_access::tokens::Tokens;
 use oncue_access::{Access, Mode};
 use oncue_core::code::Code;
 use oncue_net::{Tls, TlsError};
@@ -11,6 +13,9 @@ use oncue_server::Security;
 use oncue_terminal::exit::{Exit, Failure};
 
 use crate::config::Config;
+
+/// The object of the audit entry for the start of a host that requires no tokens.
+const NO_TOKENS: &str = "no tokens";
 
 /// Loads the access tokens and the TLS certificate.
 ///
@@ -57,20 +62,44 @@ pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failu
         let message = format!(
             "audit log \"{path}\" cannot be opened: {error}; check that its directory exists, is \
              writable and has free space",
-            path = data.join(oncue_access::audit::DIRECTORY).display()
+            path = data.join(audit::DIRECTORY).display()
         );
         Failure::coded(Code::StoreStopped, message)
     })?;
     let names = if security.access.is_enforced() {
         security.access.names().join(", ")
     } else {
-        "no tokens".to_owned()
+        let file = Tokens::path(data);
+        if !file.exists() && required_tokens(&audit) {
+            tracing::warn!(
+                "this host required tokens when it last ran, but \"{file}\" no longer exists, so \
+                 anyone who can reach the host has full access; put the file back, or create a \
+                 token with \"oncue token create\"",
+                file = file.display()
+            );
+        }
+        NO_TOKENS.to_owned()
     };
     audit.note_host("host-started", &names);
     Ok(Security {
         audit: Some(audit),
         ..security
     })
+}
+
+/// Returns whether the audit log shows that the host required tokens when it last ran.
+fn required_tokens(log: &Audit) -> bool {
+    let mut query = AuditQuery {
+        max: audit::MAX_ENTRIES,
+        ..AuditQuery::default()
+    };
+    HOST.clone_into(&mut query.wanted.identity);
+    let Ok(page) = audit::read(log.directory(), &query) else {
+        return false;
+    };
+    let mut entries = page.entries.iter();
+    let last = entries.rfind(|it| it["action"] == "host-started" || it["action"] == "tokens-read");
+    last.is_some_and(|it| it["object"] != NO_TOKENS)
 }
 
 /// Loads the TLS certificate and key, or returns `None` if neither is configured.
@@ -112,5 +141,26 @@ fn warn_of_copies(files: [&str; 2]) {
              certificate is not picked up; restart the service after a renewal, or set tls-cert \
              and tls-key to the original files"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_audit_log_shows_whether_the_last_run_required_tokens() {
+        let data = tempfile::tempdir().expect("a directory");
+        let log = Audit::open(data.path()).expect("an audit log");
+        assert!(!required_tokens(&log));
+        for (action, object, wanted) in [
+            ("host-started", "admin", true),
+            ("entries-missed", "1", true),
+            ("host-started", NO_TOKENS, false),
+            ("tokens-read", "admin", true),
+        ] {
+            log.note_host(action, object);
+            assert_eq!(required_tokens(&log), wanted, "{action} {object}");
+        }
     }
 }
