@@ -23,6 +23,8 @@ const FACTS: &str = "
         current_setting('autovacuum')::bool AS autovacuum,
         current_setting('synchronous_standby_names') AS synchronous,
         (SELECT count(*) FROM pg_stat_replication) AS standbys,
+        ARRAY(SELECT coalesce(application_name, '') FROM pg_stat_replication
+            WHERE sync_state IS DISTINCT FROM 'async') AS candidates,
         coalesce(inet_server_addr() <<= '127/8' OR inet_server_addr() = '::1', true) AS is_local,
         coalesce((SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()), false) AS ssl,
         greatest(0, (SELECT max(age(xmin)) FROM pg_replication_slots),
@@ -122,12 +124,27 @@ fn sync(row: &Row) -> Found {
     }
 }
 
+/// Returns whether a value of `synchronous_standby_names` lists the standby with this application
+/// name. The name must be compared here, because only a privileged user can read `sync_state`.
+fn is_listed(setting: &str, standby: &str) -> bool {
+    let list = match setting.split_once('(') {
+        Some((method, list)) if !method.contains('"') => list,
+        _ => setting,
+    };
+    let matches = |name: &str| name == "*" || name.eq_ignore_ascii_case(standby);
+    let is_separator = |it: char| it == ',' || it == ')' || it.is_whitespace();
+    let has_match = |part: &str| part.split(is_separator).any(|it| !it.is_empty() && matches(it));
+    // Every second part is a quoted name.
+    let parts = list.split('"');
+    parts.clone().step_by(2).any(has_match) || parts.skip(1).step_by(2).any(matches)
+}
+
 fn standby(row: &Row) -> Found {
-    match (
-        row.get::<_, &str>("synchronous"),
-        row.get::<_, i64>("standbys"),
-    ) {
-        ("", 0) => (
+    let setting: &str = row.get("synchronous");
+    let candidates: Vec<String> = row.get("candidates");
+    let listed = candidates.iter().filter(|it| is_listed(setting, it));
+    match (setting, listed.count()) {
+        ("", _) if row.get::<_, i64>("standbys") == 0 => (
             "no standby: if this server's disk fails, the store is lost".to_owned(),
             None,
         ),
@@ -137,9 +154,12 @@ fn standby(row: &Row) -> Found {
         ),
         (names, 0) => (
             format!(
-                "commits wait for synchronous standbys \"{names}\", but no standby is connected"
+                "commits wait for synchronous standbys \"{names}\", but none of them is connected"
             ),
-            Some("start the standby, or clear synchronous_standby_names"),
+            Some(
+                "start the standby and check its application_name, or clear \
+                 synchronous_standby_names",
+            ),
         ),
         (names, count) => (
             format!("commits wait for synchronous standbys \"{names}\"; {count} connected"),
@@ -197,5 +217,26 @@ fn tls(row: &Row, mode: Mode) -> Found {
             cure,
         ),
         false => ("messages travel unencrypted".to_owned(), cure),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_listed_standby_counts_as_synchronous() {
+        for (setting, standby, wanted) in [
+            ("*", "walreceiver", true),
+            ("east, west", "WEST", true),
+            ("east, west", "pg_basebackup", false),
+            ("east, west", "", false),
+            ("ANY 1 (east,\"far west\")", "far west", true),
+            ("ANY 1 (east,\"far west\")", "west", false),
+            ("FIRST 1 (east)", "east", true),
+            ("FIRST 1 (east)", "first", false),
+        ] {
+            assert_eq!(is_listed(setting, standby), wanted, "{setting}: {standby}");
+        }
     }
 }
