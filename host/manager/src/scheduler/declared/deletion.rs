@@ -148,6 +148,18 @@ impl Deletion {
             return Step::Check(now.after(RECHECK));
         }
         tracing::debug!(queue = %self.queue.name, %error, "a queue cannot be deleted yet");
+        let error = match error.code {
+            Code::StoreCorrupt => {
+                let text = format!(
+                    "the deletion of queue \"{queue}\" has begun and cannot be undone, but it \
+                     cannot finish because the store is damaged; stop the host, run \"oncue \
+                     verify\", and delete the queue again after a repair",
+                    queue = self.queue.name
+                );
+                ApiError::new(error.code, text)
+            }
+            _ => error,
+        };
         self.reply(&Err(error));
         Step::Check(now.after(RETRY_DELAY))
     }
