@@ -282,7 +282,6 @@ impl<'a> Arrivals<'a> {
             );
             return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));
         }
-        self.check_remote_reply(put)?;
         self.limit_reply(put, &route.attributes);
         self.take_room(&route, put)?;
         put.header.hop_count += u8::from(is_relayed);
@@ -323,31 +322,6 @@ impl<'a> Arrivals<'a> {
         *self.added.entry(queue).or_default() += 1;
         put.max_depth = Some(max);
         Ok(())
-    }
-
-    /// Rejects a request whose reply would go to `oncue.replies` of a third manager, unless the
-    /// sender may transfer to that queue. The sender could otherwise have a handler here forge the
-    /// reply to that manager's request.
-    ///
-    /// The request may also be a forwarded one, whose reply would be ignored if it were only marked
-    /// as in [`Self::limit_reply`]. As a dead letter it can be redriven.
-    fn check_remote_reply(&self, put: &Put) -> Result<(), Obstacle> {
-        let Some(replies) = &put.header.reply_to else {
-            return Ok(());
-        };
-        let is_allowed = replies.manager().is_none_or(|it| it == *self.from)
-            || !reply::is_reply_queue(replies)
-            || reply::request_of(&put.header) == Some(NO_REQUEST)
-            || self.rights.queues.has(replies);
-        if is_allowed {
-            return Ok(());
-        }
-        let why = format!(
-            "the token of \"{sender}\" may not pass on a request whose reply goes to \
-             \"{replies}\"; give the token the transfer right on that queue [not-permitted]",
-            sender = self.from
-        );
-        Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why))
     }
 
     /// Applies two restrictions on replies to a message received from another queue manager. A

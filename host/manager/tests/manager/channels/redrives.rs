@@ -97,26 +97,3 @@ fn a_dead_letter_that_expires_on_the_way_is_kept_and_reaches_no_handler() {
         }
     }
 }
-
-#[test]
-fn a_request_of_a_third_manager_needs_a_right_on_its_reply_queue() {
-    for (reply_to, request, granted, dead) in [
-        ("oncue.replies@rome", "1", "orders", 1),
-        ("oncue.replies@rome", "1", "oncue.replies@rome", 0),
-        ("oncue.replies@rome", "none", "orders", 0),
-        ("oncue.replies", "1", "orders", 0),
-    ] {
-        let (mut paris, mut berlin) = pair();
-        berlin.rights.queues =
-            VisibleQueues::by(move |it| ["orders", granted].contains(&it.as_str()));
-        paris.order("first", &mut berlin);
-        paris.rig.put("orders@berlin", "m");
-        let mut transfer: Transfer = decode(&paris.cut()).expect("a transfer");
-        let carried = &mut transfer.batch.as_mut().expect("a batch").messages[0];
-        carried.reply_to = Some(name(reply_to));
-        carried.properties = vec![("oncue-request".to_owned(), request.to_owned())];
-        berlin.receive(encode(&transfer).expect("a request"));
-        assert_eq!(berlin.redrive(), dead, "{reply_to} {request} {granted}");
-        assert_eq!(berlin.rig.browse("orders").len(), 2);
-    }
-}
