@@ -133,7 +133,10 @@ fn is_listed(setting: &str, standby: &str) -> bool {
     };
     let matches = |name: &str| name == "*" || name.eq_ignore_ascii_case(standby);
     let is_separator = |it: char| it == ',' || it == ')' || it.is_whitespace();
-    let has_match = |part: &str| part.split(is_separator).any(|it| !it.is_empty() && matches(it));
+    let has_match = |part: &str| {
+        part.split(is_separator)
+            .any(|it| !it.is_empty() && matches(it))
+    };
     // Every second part is a quoted name.
     let parts = list.split('"');
     parts.clone().step_by(2).any(has_match) || parts.skip(1).step_by(2).any(matches)

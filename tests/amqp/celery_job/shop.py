@@ -5,7 +5,7 @@ from typing import Any
 from celery import Celery
 
 
-class PrefixedCelery(Celery):
+class PrefixedCelery(Celery):  # type: ignore[misc]  # Celery has no type annotations.
     @property
     def thread_oid(self) -> str:
         return f"celery.result.{super().thread_oid}"
