@@ -91,9 +91,9 @@ impl ChainState {
 
 /// Returns whether a task may submit a unit of work before the previous one is durable.
 ///
-/// A task that can call external services may not, because those calls cannot be undone if the
-/// earlier commit fails. A task of trigger type `every` has no need to, because it handles only one
-/// message.
+/// A task that can call external services, or whose queue has a target, may not, because such calls
+/// cannot be undone if the earlier commit fails. A task of trigger type `every` has no need to,
+/// because it handles only one message.
 fn may_pipeline(Task { shared, spec, .. }: &Task) -> bool {
     !spec.component.style.works_the_queue()
         && spec.queue_attributes.trigger != TriggerType::Every
