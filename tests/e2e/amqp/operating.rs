@@ -46,6 +46,28 @@ fn an_operator_imports_definitions_and_disconnects_a_client() {
     an_export_recreates_the_lasting_definitions(&host);
     a_consumer_is_listed_and_ended(&host, client);
     cancelling_a_consumer_keeps_its_auto_delete_queue(&host, Client::connect(&address));
+    let connect = || Client::connect(&address);
+    a_refused_deletion_leaves_a_transaction_whole(&host, connect(), connect());
+}
+
+fn a_refused_deletion_leaves_a_transaction_whole(
+    host: &Host,
+    mut worker: Client,
+    mut other: Client,
+) {
+    assert_eq!(oncue(host, &["queue", "define", "mixed"]).0, 0);
+    worker.put("mixed", "held");
+    worker.put("mixed", "leased");
+    worker.tx_select().expect("a transaction");
+    let held = worker.get("mixed", false).expect("a get");
+    assert_eq!(held.expect("a message").body, "held");
+    assert_eq!(oncue(host, &["get", "mixed", "--keep"]).0, 0);
+    let refusal = other.delete("mixed", [false, false]);
+    assert_eq!(refusal.expect_err("a refusal").code, 406);
+    worker.put("mixed", "result");
+    worker.ack(1, false);
+    worker.commit().expect("a commit");
+    assert_eq!(worker.drain("mixed"), ["result"]);
 }
 
 fn empty_and_invalid_input_is_reported(host: &Host) {

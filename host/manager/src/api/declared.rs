@@ -238,7 +238,11 @@ impl Declared<'_> {
             false => queues.delete(name.clone(), false).await.map(drop),
         };
         if !must_be_empty && matches!(&deleted, Err(error) if error.code == Code::QueueNotEmpty) {
-            self.shared.evict_for_deletion(&queue);
+            // A lease makes the deletion fail, so the consumers must keep their messages.
+            let view = queues.get(name.clone()).await;
+            if view.is_ok_and(|it| it.counts.leased == 0) {
+                self.shared.evict_for_deletion(&queue);
+            }
             deleted = queues.delete(name.clone(), true).await.map(drop);
         }
         match deleted {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::lineage::{Event, EventKind};
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::Commit;
@@ -59,6 +60,8 @@ pub(crate) struct Settlement {
     is_stalled: bool,
     /// Whether the client waits for these verdicts, so that it can be told of a stall.
     is_awaited: bool,
+    /// A queue that still has one of the messages, after an unfinished deletion took it back.
+    evicted_from: Option<QueueName>,
     began: u64,
 }
 
@@ -80,6 +83,7 @@ impl Settlement {
             has_puts: false,
             is_stalled: false,
             is_awaited: true,
+            evicted_from: None,
             began: shared.trace_time(),
         };
         let (mut verdicts, mut touched) = (VecDeque::from(verdicts), Touched::default());
@@ -116,6 +120,9 @@ impl Settlement {
                 held.restore_own_credit();
             }
             if !is_current {
+                if verdict.is_final() && !queue.is_gone() && !queue.is_deleting() {
+                    self.evicted_from = Some(queue.name.clone());
+                }
                 ended.push(held);
                 continue;
             }
@@ -248,6 +255,13 @@ impl Settlement {
     /// Returns one unit of work with all remaining verdicts. The caller must commit it and then
     /// call [`Self::complete`], also after an error.
     pub(crate) fn whole_unit(&mut self) -> Result<Unit, ApiError> {
+        if let Some(queue) = &self.evicted_from {
+            let text = format!(
+                "the transaction was rolled back, because an attempt to delete queue \"{queue}\" \
+                 took back a message that it settles; receive the message again"
+            );
+            return Err(ApiError::new(Code::QueueInUse, text));
+        }
         let unit = self.next_unit(usize::MAX)?;
         if !self.waiting.is_empty() {
             let text = format!(
