@@ -11,9 +11,10 @@ use oncue_net::listener::Activity;
 use oncue_net::tunnel::Tunnel;
 use tokio::time::{interval, sleep};
 
+use crate::codec::methods::ConnectionClose;
 use crate::codec::{Frame, Method};
 use crate::connection::HANDSHAKE_TIME;
-use crate::protocol::{FRAME_MAX, HANDSHAKE_FRAME_MAX, close_frame};
+use crate::protocol::{CLIENT_LOST, FRAME_MAX, HANDSHAKE_FRAME_MAX, close_frame, connection_frame};
 use crate::server::Server;
 use crate::socket::{Socket, connection_method};
 use crate::{Exception, ReplyCode};
@@ -79,7 +80,12 @@ pub(crate) async fn run(server: &Server, mut client: Socket, tunnel: Tunnel, act
     };
     let close = |detail| close_frame(&Exception::new(ReplyCode::ConnectionForced, detail));
     match ending {
-        Ending::ClientLost => owner.hang_up().await,
+        Ending::ClientLost => {
+            if !from_client.close && !from_client.malformed {
+                owner.send(client_lost_frame());
+            }
+            owner.hang_up().await;
+        }
         Ending::OwnerLost | Ending::Stopping if from_owner.close => client.hang_up().await,
         Ending::OwnerLost => {
             drop(owner);
@@ -96,6 +102,17 @@ pub(crate) async fn run(server: &Server, mut client: Socket, tunnel: Tunnel, act
             tokio::join!(owner.close(), client.close());
         }
     }
+}
+
+/// Returns the frame that reports a disconnected client. If a tunnel ends without this frame, the
+/// owner assumes that the follower failed, and counts nothing against the client's messages.
+fn client_lost_frame() -> BytesMut {
+    connection_frame(&Method::ConnectionClose(ConnectionClose {
+        reply_code: CLIENT_LOST,
+        reply_text: "the client disconnected".into(),
+        class_id: 0,
+        method_id: 0,
+    }))
 }
 
 impl Seen {

@@ -1,13 +1,14 @@
 //! AMQP on the hosts of a shared store: a follower relays, and a change of owner closes with 320.
 
 use oncue_amqp::codec::Method;
-use oncue_amqp::codec::methods::{BasicGet, ConfirmSelect};
+use oncue_amqp::codec::methods::{BasicConsume, BasicGet, ConfirmSelect, QueueDeclare};
 
 use super::raw::{Hello, Raw};
 use super::{LISTEN, address_of};
 use crate::host::{Dirs, Host};
 use crate::shared::database::Database;
 use crate::shared::hosts::{self, join};
+use crate::wait::until;
 
 fn connect(host: &Host) -> Raw {
     Hello::guest().send_to(&address_of(host)).unwrap()
@@ -52,6 +53,39 @@ fn a_follower_relays_connections_and_they_close_with_320_when_the_owner_changes(
     assert!(matches!(survivor.call(1, get), Ok(Method::BasicGetOk(_))));
     assert!(survivor.body() == large);
     b.kill();
+
+    let home = Dirs::new();
+    check_lost_follower(&a, join(&home, &database.url(), "c", &LISTEN));
+}
+
+/// Checks that an auto-delete queue is deleted when its client is lost, but not with a follower.
+fn check_lost_follower(owner: &Host, follower: Host) {
+    let declaration = |queue: &str, passive| QueueDeclare {
+        queue: queue.into(),
+        passive,
+        durable: true,
+        auto_delete: true,
+        ..QueueDeclare::default()
+    };
+    let [_staying, leaving] = ["kept", "deleted"].map(|queue| {
+        let mut client = connect(&follower);
+        assert!(client.call(1, declaration(queue, false)).is_ok());
+        let consume = BasicConsume {
+            queue: queue.into(),
+            ..BasicConsume::default()
+        };
+        assert!(client.call(1, consume).is_ok());
+        client
+    });
+    let consumers = |queue: &str| match connect(owner).call(1, declaration(queue, true)) {
+        Ok(Method::QueueDeclareOk(declared)) => Some(declared.consumer_count),
+        _ => None,
+    };
+    drop(leaving);
+    until("the deletion", || consumers("deleted").is_none());
+    follower.kill();
+    until("the consumer's end", || consumers("kept") != Some(1));
+    assert_eq!(consumers("kept"), Some(0));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::open::Connection;
 use crate::codec::{self, Method};
 use crate::link::{End, Output};
-use crate::protocol::close_frame;
+use crate::protocol::{CLIENT_LOST, close_frame};
 use crate::socket::Socket;
 use crate::{Exception, ReplyCode};
 
@@ -30,6 +30,21 @@ pub(super) enum Ending {
     /// The client missed two heartbeats.
     Silent,
     Lost(io::Error),
+    /// The tunnel from a follower ended, and the follower did not report that its client had left.
+    FollowerLost(io::Error),
+}
+
+impl Ending {
+    /// Returns the ending for a `connection.close` from the client, or from its follower.
+    pub(super) fn requested(reply_code: u16) -> Self {
+        Self::Requested(if reply_code == CLIENT_LOST {
+            End::Lost
+        } else if reply_code == ReplyCode::ConnectionForced as u16 {
+            End::HostStopping
+        } else {
+            End::Closed
+        })
+    }
 }
 
 impl From<Exception> for Ending {
@@ -87,7 +102,7 @@ impl Connection<'_> {
                 }
                 () = keep_writing(&mut socket, &output, false) => None,
             },
-            Ending::Silent | Ending::Lost(_) => None,
+            Ending::Silent | Ending::Lost(_) | Ending::FollowerLost(_) => None,
         };
         output.close(last_frame.as_deref().unwrap_or_default());
         output.take(&mut socket.unwritten);
@@ -127,6 +142,10 @@ impl Connection<'_> {
             Ending::Lost(error) => {
                 tracing::debug!(%address, %error, "AMQP connection lost");
                 End::Lost
+            }
+            Ending::FollowerLost(error) => {
+                tracing::debug!(%address, %error, "AMQP connection lost with its follower");
+                End::HostStopping
             }
         }
     }

@@ -106,8 +106,11 @@ impl<'a> Connection<'a> {
     }
 
     /// Serves the connection until it ends.
-    pub(super) async fn run(mut self) {
-        let Err(ending) = self.serve().await;
+    pub(super) async fn run(mut self, is_relayed: bool) {
+        let ending = match self.serve().await {
+            Err(Ending::Lost(error)) if is_relayed => Ending::FollowerLost(error),
+            Err(ending) => ending,
+        };
         self.starved = None;
         self.close(ending).await;
     }
@@ -205,8 +208,7 @@ impl<'a> Connection<'a> {
             }
             Step::End => self.channels.send(number, Event::End(End::Closed), None),
             Step::UpdateSecret(token) => self.update_secret(&token)?,
-            Step::Close { is_forced: false } => return Err(Ending::Requested(End::Closed)),
-            Step::Close { is_forced: true } => return Err(Ending::Requested(End::HostStopping)),
+            Step::Close { reply_code } => return Err(Ending::requested(reply_code)),
         }
         Ok(())
     }

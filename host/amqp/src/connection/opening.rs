@@ -65,7 +65,7 @@ pub(crate) async fn serve(
             let _working = activity.map(Activity::work);
             socket.send(connection_frame(&Method::ConnectionOpenOk));
             let connection = Connection::new(server, socket, login, negotiated, address);
-            connection.run().await;
+            connection.run(activity.is_none()).await;
         }
         Err(failure) => fail(server, socket, address, failure).await,
     }

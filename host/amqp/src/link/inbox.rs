@@ -36,7 +36,8 @@ pub enum End {
     Closed,
     /// The client disconnected or went silent without closing the connection.
     Lost,
-    /// This host is stopping or no longer owns the store, which is not the client's fault.
+    /// This host is stopping or no longer owns the store, or the follower that relays the
+    /// connection has stopped or failed. None of these is the client's fault.
     HostStopping,
 }
 

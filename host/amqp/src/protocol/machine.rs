@@ -58,8 +58,8 @@ pub enum Step {
     UpdateSecret(LongStr),
     /// End every channel, and send `connection.close-ok`.
     Close {
-        /// Whether the reply code is 320, which a follower sends for its clients when it stops.
-        is_forced: bool,
+        /// A follower uses this code to report why a connection that it relays has ended.
+        reply_code: u16,
     },
 }
 
@@ -291,7 +291,7 @@ impl Machine {
 fn connection_method(method: Method) -> Result<Step, Exception> {
     match method {
         Method::ConnectionClose(close) => Ok(Step::Close {
-            is_forced: close.reply_code == ReplyCode::ConnectionForced as u16,
+            reply_code: close.reply_code,
         }),
         Method::ConnectionUpdateSecret(update) => Ok(Step::UpdateSecret(update.new_secret)),
         other => {

@@ -18,6 +18,10 @@ use crate::Exception;
 use crate::codec::methods::ConnectionClose;
 use crate::codec::{self, Method};
 
+/// The reply code of the `connection.close` with which a follower reports that its client has
+/// disconnected. AMQP does not define this code.
+pub(crate) const CLIENT_LOST: u16 = u16::MAX;
+
 /// Returns the frame of a method of the class `connection`.
 pub(crate) fn connection_frame(method: &Method) -> BytesMut {
     let mut frame = BytesMut::new();
