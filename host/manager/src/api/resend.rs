@@ -117,11 +117,24 @@ impl Messages<'_> {
             .to
             .unwrap_or_else(|| resend_target(queue, original).clone());
         check_not_in_doubt(original, &to)?;
+        let priority = edit.options.priority;
+        let mut options = edited(original.header.clone(), edit.options, &edit.unset);
+        options.priority = priority
+            .or_else(|| self.declared_priority(&to, &original.header))
+            .or(options.priority);
         Ok(PutRequest {
             queue: to,
             body: edit.body.map_or_else(|| self.body(&original.body), Ok)?,
-            options: edited(original.header.clone(), edit.options, &edit.unset),
+            options,
         })
+    }
+
+    /// Returns a message's AMQP priority on the scale of `queue`, if that is a declared queue. The
+    /// stored priority is on the scale of the queue that has the message now.
+    fn declared_priority(self, queue: &QueueName, header: &Header) -> Option<u8> {
+        let published = header.amqp.as_ref()?.properties().priority?;
+        let queue = self.shared.queue_state(queue)?;
+        queue.declaration().map(|it| it.priority(published))
     }
 
     /// Puts a copy built by [`Messages::copy_of`], and records it as a child of `original` in the

@@ -225,6 +225,26 @@ fn a_forwarded_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
 }
 
 #[test]
+fn a_resent_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
+    let mut rig = Rig::new();
+    rig.define("q", &[]);
+    let scale = ("x-max-priority", ArgumentValue::Integer(255));
+    crate::declared::declare(&mut rig, "next", &[scale]);
+    let low = Properties {
+        priority: Some(10),
+        ..Properties::default()
+    };
+    rig.put_with("q", "m", options(&low).expect("valid properties"));
+    let edit = Edit {
+        to: Some(name("next")),
+        ..Edit::default()
+    };
+    let original = rig.browse("q").remove(0).message;
+    let copy = rig.handle.messages().copy_of(&name("q"), &original, edit);
+    assert_eq!(copy.expect("a copy").options.priority, Some(1));
+}
+
+#[test]
 fn amqp_consumers_see_the_edits_of_a_resend() {
     let mut rig = Rig::new();
     rig.define("q", &[]);
