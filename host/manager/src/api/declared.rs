@@ -196,7 +196,8 @@ impl Declared<'_> {
     /// messages, or 0 if the queue is missing.
     ///
     /// # Errors
-    /// `queue-locked`, `queue-in-use`, `queue-not-empty`, `reserved-name`, or a failed write.
+    /// `queue-locked`, `queue-in-use`, `queue-not-empty`, `reserved-name`, `home-elsewhere`,
+    /// `queue-moving`, or a failed write.
     pub async fn delete(
         self,
         name: &QueueName,
@@ -211,6 +212,10 @@ impl Declared<'_> {
         let Some(queue) = self.open(name, by)? else {
             return self.await_deletion(name).await.map(|()| 0);
         };
+        // Only the home knows the queue's messages and consumers. Without the local definition, the
+        // next declaration would also create a second queue of this name.
+        self.shared.check_home(name, &queue.attributes.load())?;
+        self.shared.check_no_move(name)?;
         let found = self.summary(&queue);
         if only_if.unused && found.consumers > 0 {
             let text = format!("queue \"{name}\" is in use by consumers; cancel them first");
