@@ -337,8 +337,9 @@ fn result_notice(done: DeadLettersDone, what: &str) -> String {
         0 => String::new(),
         stayed => format!(
             " {count} could not be processed, for one of these reasons: the source queue is \
-             missing or being cleared; a task or consumer is using the message; or the message may \
-             repeat a database transaction, in which case it must be redriven by itself.",
+             missing, being cleared or at its declared length limit; a task or consumer is using \
+             the message; or the message may repeat a database transaction, in which case it must \
+             be redriven by itself.",
             count = format::number(stayed)
         ),
     };

@@ -15,6 +15,7 @@ use super::import::IMPORTED_FROM;
 use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
 use crate::contract::status::{DeadLetterGroup, DeadLettersView};
+use crate::queues::declared::RedriveRoom;
 
 /// The maximum number of dead letters in one redrive or discard.
 pub const MAX_REDRIVE: usize = 100_000;
@@ -168,6 +169,7 @@ impl DeadLetters<'_> {
     ///
     /// A dead letter is not moved in these cases:
     /// - Its source queue is deleted or being cleared.
+    /// - Its source queue is at a declared length limit, and would discard a message to make room.
     /// - Its reason is `not-permitted`, and the filter does not select it by reason or id.
     /// - A redrive could repeat its database transaction, and the filter does not select it by id.
     /// - It is marked as expired or resent, and the filter does not include such messages.
@@ -186,6 +188,7 @@ impl DeadLetters<'_> {
             .await?;
         let elsewhere = self.oldest_elsewhere(queue, filter).await?;
         let (mut origins, mut held_back) = (BTreeSet::new(), 0);
+        let mut room = RedriveRoom::default();
         let settled = self.settle_dead_letters(queue, filter, |message, record| {
             if filter.ids.is_empty() && self.evades_inbox(message, record) {
                 return None;
@@ -193,12 +196,15 @@ impl DeadLetters<'_> {
             let local = self.shared.look_up(&record.queue, std::sync::Arc::clone);
             let routed = || Some(self.shared.route(&record.queue).ok()?.queue);
             let origin = local.or_else(|| record.queue.is_remote().then(routed)?)?;
-            if is_being_cleared(&origin) || !filter.frees(record) {
+            if is_being_cleared(&origin) || origin.is_deleting() || !filter.frees(record) {
                 return None;
             }
             let oldest = group_of(message, record).and_then(|group| elsewhere.get(&group));
             if oldest.is_some_and(|oldest| *oldest < message.header.id.sequence) {
                 held_back += 1;
+                return None;
+            }
+            if !room.admit(self.shared, &origin, message.header.size) {
                 return None;
             }
             if !origins.contains(&record.queue) {

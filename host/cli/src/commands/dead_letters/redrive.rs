@@ -78,7 +78,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
         "each was skipped for one of these reasons. (1) It is in flight to a client or task. (2) \
          Its original queue was deleted or is being cleared. (3) Its reason is not-permitted; \
          redrive it with --reason not-permitted. (4) It could repeat a database transaction; \
-         select it by id",
+         select it by id. (5) Its original queue is at its x-max-length or x-max-length-bytes; \
+         drain that queue and repeat the redrive",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));

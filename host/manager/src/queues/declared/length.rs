@@ -228,6 +228,18 @@ impl ManagerState {
         gauge.fits(arguments, (demand, now), pending, size)
     }
 
+    /// Returns the length of the ready messages of a `drop-head` queue, or `None` for any other.
+    pub(super) fn droppable(&self, queue: &QueueState) -> Option<Length> {
+        let declared = queue.declared.as_ref()?;
+        let limit = declared.limit.as_ref()?;
+        if declared.declaration.arguments.rejects_publishes() {
+            return None;
+        }
+        let unacked = self.demand(queue).unacked;
+        let gauge = limit.gauge.lock();
+        Some(gauge.ready(unacked))
+    }
+
     /// Claims the messages beyond the limit of a `drop-head` queue, and leaves them to the
     /// scheduler to discard. Returns true if the queue is still too long and must be checked again.
     pub(crate) fn drop_head(&self, queue: &Arc<QueueState>) -> bool {

@@ -9,6 +9,7 @@ mod dead_letter_limits;
 mod dead_lettering;
 mod length;
 mod losses;
+mod redrive;
 mod restored;
 mod share;
 mod subscribed;
@@ -32,6 +33,7 @@ pub(crate) use admission::Admission;
 use length::Limit;
 pub(crate) use length::Reservations;
 use losses::Losses;
+pub(crate) use redrive::RedriveRoom;
 use share::{Account, Shares};
 use subscribed::SubscriberRights;
 

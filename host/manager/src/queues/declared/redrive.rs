@@ -1,0 +1,68 @@
+//! Keeps a redrive from losing messages on a declared queue, or leaving them there for ever.
+
+use std::collections::BTreeMap;
+
+use oncue_core::declared::Length;
+use oncue_core::message::{DeadLetterReason, Message};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::Put;
+
+use crate::contract::error::ApiError;
+use crate::queues::{ManagerState, QueueState};
+
+/// Tracks the room that one redrive has left on `drop-head` queues. A redriven message is older
+/// than the waiting ones, so a full queue would discard it at once.
+#[derive(Default)]
+pub(crate) struct RedriveRoom {
+    /// The length of each queue, including the messages that were admitted so far.
+    lengths: BTreeMap<QueueName, Length>,
+}
+
+impl RedriveRoom {
+    /// Returns whether a message of `size` bytes may be moved to `queue`. A refused message still
+    /// counts, so that no later message overtakes it.
+    pub(crate) fn admit(&mut self, shared: &ManagerState, queue: &QueueState, size: u64) -> bool {
+        let (Some(declaration), Some(ready)) = (queue.declaration(), shared.droppable(queue))
+        else {
+            return true;
+        };
+        let length = self.lengths.entry(queue.name.clone()).or_insert(ready);
+        *length = length.with(size);
+        declaration.arguments.excess(*length, 0) == 0
+    }
+}
+
+impl ManagerState {
+    /// Returns a put that replaces a redriven dead letter, if `queue` is a retry queue that the
+    /// message never reached. Messages leave such a queue by expiring, and a move sets no expiry.
+    ///
+    /// # Errors
+    /// The body cannot be read.
+    pub(crate) fn delayed_replacement(
+        &self,
+        queue: &QueueState,
+        message: &Message,
+    ) -> Result<Option<Put>, ApiError> {
+        let is_retry_queue = queue.declaration().is_some_and(|it| {
+            it.arguments.message_ttl.is_some() && it.arguments.dead_letter_exchange.is_some()
+        });
+        let never_arrived = message.dead_letter.as_deref().is_some_and(|it| {
+            it.reason == DeadLetterReason::Undeliverable && it.task.is_none() && !it.expired
+        });
+        if !is_retry_queue || !never_arrived {
+            return Ok(None);
+        }
+        let mut put = self.replacement(message, queue.name.clone())?;
+        // A new id would hide a restored message from the guard against a second database commit.
+        if put.header.id.origin != message.header.id.origin
+            && !self.database_definitions.all().is_empty()
+        {
+            tracing::warn!(queue = %queue.name, id = %message.header.id,
+                "a restored dead letter is redriven without the queue's x-message-ttl; if it was \
+                 not handled after the backup, resend it with --remove");
+            return Ok(None);
+        }
+        self.apply_lifetime(queue, self.now(), &mut put);
+        Ok(Some(put))
+    }
+}
