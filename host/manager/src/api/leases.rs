@@ -116,6 +116,9 @@ impl<'a> Leases<'a> {
         let selective = request.id.is_some() || request.correlation_id.is_some();
         let _open =
             (!selective && request.wait > 0).then(|| OpenInput::new(self.shared, &queue_state));
+        // An open input already keeps the queue in use while the get waits.
+        let unseen_wait = if selective { request.wait } else { 0 };
+        self.shared.renew_for_get(&queue_state, unseen_wait);
         let wait = Duration::from_millis(request.wait);
         let taken = if request.wait == 0 {
             self.try_take(&queue_state, &request, max_bytes)?

@@ -8,11 +8,12 @@ use oncue_core::outcome::{CallEnd, Failure};
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::declared::{Connection, DeleteIf, NewQueue, Quota};
-use oncue_manager::contract::port::{PortError, PutOptions};
+use oncue_manager::contract::port::{GetOptions, PortError, PutOptions};
 use oncue_manager::contract::routing::{Publish, RoutingChange};
 use oncue_manager::{ApiError, ManagerConfig};
 
 use crate::rig::Rig;
+use crate::trigger_types::outside_get;
 use crate::values::{name, request};
 
 type Arguments<'a> = &'a [(&'a str, ArgumentValue<'a>)];
@@ -165,6 +166,46 @@ fn a_queue_expires_when_it_has_not_been_used() {
     rig.put("q", "a put is no use");
     rig.advance(1);
     assert!(!is_stored(&rig, "q"));
+}
+
+fn get_from(queue: &str) -> GetOptions {
+    GetOptions {
+        queue: Some(name(queue)),
+        ..GetOptions::default()
+    }
+}
+
+#[test]
+fn a_get_by_a_handler_or_over_http_renews_a_queue() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("p", &[("grants.get", "q")], &[("in", &[])]);
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    declare(&mut rig, "q", &[("x-expires", Integer(1_000))]);
+    rig.advance(900);
+    rig.drive(task.get(get_from("q"))).unwrap();
+    rig.advance(900);
+    assert!(is_stored(&rig, "q"));
+    let (handle, mut get) = (rig.handle.clone(), outside_get("q"));
+    get.wait = 0;
+    assert!(rig.ask(handle.leases().get(get)).unwrap().is_empty());
+    rig.advance(999);
+    assert!(is_stored(&rig, "q"));
+    rig.advance(1);
+    assert!(!is_stored(&rig, "q"));
+}
+
+#[test]
+fn a_handler_cannot_get_from_an_exclusive_queue() {
+    let (mut rig, owner) = (Rig::new(), Connection::default());
+    create(&mut rig, new_queue("own", exclusive(), &owner)).unwrap();
+    rig.put("own", "a");
+    rig.trigger_plugin("p", &[("grants.get", "own")], &[("in", &[])]);
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    let error = rig.drive(task.get(get_from("own"))).unwrap_err();
+    assert!(error.to_string().contains("[queue-locked]"), "{error}");
+    assert_eq!(rig.bodies("own"), ["a"]);
 }
 
 #[test]

@@ -294,6 +294,15 @@ impl ManagerState {
         }
     }
 
+    /// Renews a queue's `x-expires` for a get by a handler or an HTTP client. The queue counts as
+    /// in use for the `wait` milliseconds that the get may take.
+    #[inline]
+    pub(crate) fn renew_for_get(&self, queue: &QueueState, wait: Millis) {
+        if let Some(declared) = &queue.declared {
+            declared.note_use(self.now().after(wait));
+        }
+    }
+
     /// Starts the time after which an unused queue expires, and deletes an auto-delete queue
     /// unless a plugin takes it over.
     pub(crate) fn last_consumer_left(&self, queue: &Arc<QueueState>) {

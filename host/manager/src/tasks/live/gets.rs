@@ -24,6 +24,9 @@ impl LiveSession {
         let queue = options.queue.as_ref().unwrap_or(&self.spec.queue);
         self.probe(SessionCall::Get(queue))?;
         let queue_state = self.may_get(queue)?;
+        if queue_state.declared.is_some() {
+            self.begin_declared_get(&queue_state, &options)?;
+        }
         self.pipeline.flush_for_guest(self).await?;
         if self.spec.component.style.works_the_queue() && self.unit.lock().taken.is_empty() {
             let conflicts = self.queue_state.conflicts.load(Ordering::Relaxed);
@@ -40,6 +43,25 @@ impl LiveSession {
         };
         self.report_first_get();
         answer
+    }
+
+    /// Applies a queue's declaration to a get. It refuses an exclusive queue, and renews
+    /// `x-expires`. The task's own queue needs neither, because it was assigned to the process.
+    #[cold]
+    fn begin_declared_get(&self, queue: &QueueState, get: &GetOptions) -> Result<(), PortError> {
+        if queue.name == self.spec.queue {
+            return Ok(());
+        }
+        if queue.declaration().is_some_and(|it| it.exclusive) {
+            return Err(PortError::Other(format!(
+                "queue \"{name}\" is exclusive to the AMQP connection that declared it; declare it \
+                 without the exclusive flag to share it [queue-locked]",
+                name = queue.name
+            )));
+        }
+        let wait = get.wait.unwrap_or(0).min(MAX_WAIT);
+        self.shared.renew_for_get(queue, wait);
+        Ok(())
     }
 
     async fn get_waiting(
