@@ -83,7 +83,9 @@ fn check(name: &str, runs: u64) {
     let home = Dirs::new();
     home.drop_sample(sample(name));
     home.drop_sample(sample("echo"));
-    let host = home.start();
+    // Whether the allocator still retains this sample's freed body would depend on timing.
+    let no_retention = (name == "huge-put").then_some(("MIMALLOC_PURGE_DELAY", "0"));
+    let host = home.start_with(&[], no_retention.as_slice());
     host.define_plain("echo.out");
     host.define_plain(&format!("{name}.out"));
     host.wait_for_plugin(name, "ready");
