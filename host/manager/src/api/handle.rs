@@ -119,8 +119,10 @@ impl Handle {
     }
 
     /// Records that a shutdown was requested. If the host is killed during the shutdown, the
-    /// messages in flight return to their queues without counting a failed attempt.
+    /// messages in flight return to their queues without counting a failed attempt. No queue
+    /// expires from now on, because its clients are about to be disconnected.
     pub fn stop_was_asked(&self) {
+        self.shared.declared.suspend_expiry();
         self.shared.in_flight.clear_suspects();
     }
 

@@ -242,6 +242,45 @@ fn a_queue_expires_a_whole_period_after_its_gets_are_enabled_again() {
 }
 
 #[test]
+fn a_queue_expires_a_whole_period_after_a_pause_ends() {
+    for is_host in [false, true] {
+        let mut rig = Rig::new();
+        declare(&mut rig, "q", &[("x-expires", Integer(1_000))]);
+        for is_paused in [true, false] {
+            let handle = rig.handle.clone();
+            match is_host {
+                true => rig.ask(handle.pause_host(is_paused)),
+                false => rig.ask(handle.queues().pause(name("q"), is_paused)),
+            }
+            .expect("accepted");
+            if is_paused {
+                rig.advance(1_000);
+            }
+            rig.advance(999);
+            assert!(is_stored(&rig, "q"));
+        }
+        rig.advance(1);
+        assert!(!is_stored(&rig, "q"));
+    }
+}
+
+#[test]
+fn a_queue_does_not_expire_while_the_host_is_suspended_or_stopping() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-expires", Integer(1_000))]);
+    declare(&mut rig, "longer", &[("x-expires", Integer(2_000))]);
+    // The scheduler does not run during this minute, as after SIGSTOP.
+    rig.advance(60_000);
+    rig.advance(999);
+    assert!(is_stored(&rig, "q"));
+    rig.advance(1);
+    assert!(!is_stored(&rig, "q"));
+    rig.handle.stop_was_asked();
+    rig.advance(2_000);
+    assert!(is_stored(&rig, "longer"));
+}
+
+#[test]
 fn a_token_declares_no_more_than_its_share() {
     let mut rig = Rig::new();
     let attempt = |rig: &mut Rig, queue: &str, token: &str| {

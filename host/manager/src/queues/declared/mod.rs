@@ -223,6 +223,8 @@ pub(crate) struct DeclaredQueues {
     /// Whether dead letters are written to disk even if they are not persistent. This is set while
     /// memory is full, because a copy could otherwise never replace its original.
     pub(crate) spills: AtomicBool,
+    /// Whether `x-expires` no longer applies, because a shutdown was requested.
+    pub(crate) is_expiry_suspended: AtomicBool,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
     pub(crate) subscriber_rights: SubscriberRights,
@@ -231,6 +233,11 @@ pub(crate) struct DeclaredQueues {
 }
 
 impl DeclaredQueues {
+    /// Keeps `x-expires` from deleting any queue for the rest of this run.
+    pub(crate) fn suspend_expiry(&self) {
+        self.is_expiry_suspended.store(true, Ordering::SeqCst);
+    }
+
     pub(crate) fn add_to_backlog(&self, discards: impl IntoIterator<Item = Discard>) {
         let mut backlog = self.backlog.lock();
         for discard in discards {

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use self::deletion::Deletions;
 use self::discarding::Discarding;
 use super::context::Context;
-use super::main_loop::Manager;
+use super::main_loop::{MAX_SLEEP, Manager};
 use super::rows::{delete_row, host_rows, read};
 use super::staged::Staged;
 use crate::contract::declared::DeclaredCommand;
@@ -39,6 +39,9 @@ pub(super) const RECHECK: Millis = 10;
 
 /// The shortest time between two checks of an expiring queue that is in use, in milliseconds.
 const IN_USE_RECHECK: Millis = 1_000;
+
+/// A longer time between two turns means that the host was suspended, in milliseconds.
+const MAX_TURN_GAP: Millis = 5 * MAX_SLEEP;
 
 /// The stored form of a declaration.
 #[derive(Serialize, Deserialize)]
@@ -100,6 +103,8 @@ pub(crate) struct DeclaredTable {
     /// When each queue with `x-expires` is next checked, by queue and by time.
     checks: BTreeMap<QueueName, Timestamp>,
     timers: BTreeSet<(Timestamp, QueueName)>,
+    /// When the timers were last checked.
+    last_turn: Option<Timestamp>,
     /// The queues that may be beyond their length limit.
     too_long: BTreeMap<QueueName, Arc<QueueState>>,
     pub(super) deletions: Deletions,
@@ -159,6 +164,7 @@ impl DeclaredTable {
             return;
         };
         self.is_used = true;
+        self.last_turn.get_or_insert(now);
         *self.by_token.entry(declared.token.clone()).or_default() += 1;
         declared.note_use(now);
         declared.is_created.store(true, Ordering::SeqCst);
@@ -215,8 +221,23 @@ impl DeclaredTable {
         }
     }
 
+    /// Renews every queue's `x-expires`, after a time in which clients could not use the host.
+    pub(super) fn renew_all(&self, shared: &ManagerState, now: Timestamp) {
+        for name in self.checks.keys() {
+            if let Some(queue) = shared.queue_state(name)
+                && let Some(declared) = &queue.declared
+            {
+                declared.note_use(now);
+            }
+        }
+    }
+
     /// Begins to delete the queues that have been unused for as long as their `x-expires`.
     fn expire_unused(&mut self, cx: &Context, now: Timestamp) {
+        let previous = self.last_turn.replace(now);
+        if previous.is_some_and(|time| now.since(time) > MAX_TURN_GAP) {
+            self.renew_all(&cx.shared, now);
+        }
         while let Some((_, name)) = self.timers.first().filter(|it| it.0 <= now).cloned() {
             let queue = cx.shared.queue_state(&name);
             let next = queue.and_then(|queue| {
@@ -274,7 +295,7 @@ fn may_owe_dead_letters(cx: &Context, queue: &QueueState, end: Timestamp) -> boo
 }
 
 /// Returns when a declared queue was last used. A consumer or a plugin keeps it in use. So do an
-/// outage and `get = "disabled"`, during which no client could have used it.
+/// outage, a shutdown, a pause and `get = "disabled"`, during which no client could have used it.
 fn last_use(cx: &Context, queue: &QueueState, now: Timestamp) -> Option<Timestamp> {
     let (declared, entry) = (
         queue.declared.as_ref()?,
@@ -284,7 +305,10 @@ fn last_use(cx: &Context, queue: &QueueState, now: Timestamp) -> Option<Timestam
     if cx.shared.consumers.count(&queue.name) > 0
         || entry.waiting_inputs > 0
         || entry.counts.leased > 0
+        || entry.paused
+        || cx.catalog.host.paused
         || cx.catalog.host.store_stopped
+        || (cx.shared.declared.is_expiry_suspended).load(Ordering::SeqCst)
         || cx.shared.phase() != Phase::Running
     {
         declared.note_use(now);

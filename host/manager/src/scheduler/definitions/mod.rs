@@ -90,6 +90,7 @@ impl Manager {
             PauseTarget::Host => {
                 self.cx.catalog.host.paused = paused;
                 self.shared.consumers.pause_host(paused);
+                self.declared.renew_all(&self.shared, self.shared.now());
                 self.cx.tasks.stop_where(|_| paused);
                 self.evaluate_all();
             }
@@ -100,6 +101,9 @@ impl Manager {
                 }
                 if let Some(queue_state) = self.shared.queue_state(name) {
                     self.shared.consumers.pause_queue(&queue_state, paused);
+                    if let Some(declared) = &queue_state.declared {
+                        declared.note_use(self.shared.now());
+                    }
                 }
                 self.cx.tasks.stop_where(|it| paused && it.queue == *name);
                 if !canary("resume-asks-no-rule") {
