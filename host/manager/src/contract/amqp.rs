@@ -72,6 +72,11 @@ fn expiration(digits: &[u8]) -> Result<Millis, ApiError> {
     })
 }
 
+/// Returns the time to live that a message's publisher gave it, in milliseconds.
+pub(crate) fn own_expiry(publication: &Publication) -> Option<Millis> {
+    expiration(publication.properties().expiration?).ok()
+}
+
 /// Applies a header that sets an option of the put, or that carries a trace context.
 fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Result<(), ApiError> {
     let invalid = |wanted: &str| {

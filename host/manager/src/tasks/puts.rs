@@ -369,8 +369,7 @@ impl Task {
             content_type: header.content_type.clone(),
             properties: header.properties.clone(),
             delay: None,
-            expiry: header
-                .expires
+            expiry: (self.shared.inherited_expiry(&message.queue, header))
                 .filter(|at| !is_reply_lifetime(message, *at))
                 .map(|at| at.since(now)),
             idempotency_key: None,

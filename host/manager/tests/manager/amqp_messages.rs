@@ -207,6 +207,34 @@ fn a_forwarded_copy_keeps_everything_but_the_user_id() {
 }
 
 #[test]
+fn a_forwarded_copy_inherits_its_own_expiry_but_not_the_ttl_of_its_queue() {
+    let cases = [
+        (None, None),
+        (Some("1000"), Some(1_000)),
+        (Some("90000"), Some(90_000)),
+    ];
+    for (expiration, wanted) in cases {
+        let mut rig = Rig::new();
+        let ttl = ("x-message-ttl", ArgumentValue::Integer(60_000));
+        crate::declared::declare(&mut rig, "rpc", &[ttl]);
+        rig.trigger_plugin("p", &[("grants.put", "next")], &[("in", &[])]);
+        rig.define("rpc", &[("process", "p"), ("trigger", "first")]);
+        rig.define("next", &[]);
+        let properties = Properties {
+            expiration: expiration.map(str::as_bytes),
+            ..Properties::default()
+        };
+        rig.put_with("rpc", "m", options(&properties).expect("valid properties"));
+        let forwarded = handle(&mut rig, |task, message| {
+            task.forward(message, &name("next"))
+        });
+        forwarded.expect("the put is granted");
+        let copy = only_header(&rig, "next");
+        assert_eq!(copy.expires.map(|at| at.since(copy.put_time)), wanted);
+    }
+}
+
+#[test]
 fn a_forwarded_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
     let mut rig = Rig::new();
     rig.trigger_plugin("rpc", &[("grants.put", "next")], &[("rpc", &[])]);

@@ -5,11 +5,14 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, Length, Overflow, QueueKind};
+use oncue_core::message::Header;
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::Put;
 
 use super::share::SHARE_BYTES;
 use super::{DeclaredQueue, Reservations, SHORT_TTL};
+use crate::contract::amqp::own_expiry;
 use crate::contract::error::ApiError;
 use crate::queues::{ManagerState, QueueState};
 
@@ -204,6 +207,21 @@ impl ManagerState {
             declared.has_short_ttl.store(true, Ordering::Relaxed);
         }
         header.expires = Some(arrival.after(ttl));
+    }
+
+    /// Returns the expiry time that a forwarded copy inherits from a message of `queue`. The
+    /// queue's `x-message-ttl` does not apply to the copy.
+    #[inline]
+    pub(crate) fn inherited_expiry(&self, queue: &QueueName, header: &Header) -> Option<Timestamp> {
+        let expires = header.expires?;
+        let state = self.queue_state(queue);
+        let limit = state.and_then(|it| it.declaration()?.arguments.message_ttl);
+        // A delay extends `x-message-ttl`.
+        if limit.is_none_or(|ttl| expires.since(header.put_time) < ttl) {
+            return Some(expires);
+        }
+        let own = own_expiry(header.amqp.as_ref()?)?;
+        Some(expires.max(header.put_time.after(own)))
     }
 }
 

@@ -280,9 +280,12 @@ impl RemoteTask<'_> {
                 self.send(Order::Piece { offset, bytes });
             }
         }
+        let mut header = message.header.clone();
+        // The worker builds forwarded copies, and it does not know the queue's declaration.
+        header.expires = session.shared.inherited_expiry(&delivered.queue, &header);
         Ok(Parcel {
             queue: delivered.queue.clone(),
-            header: message.header.clone(),
+            header,
             attempts: message.attempts,
             dead_letter: message.dead_letter.clone(),
             body,
