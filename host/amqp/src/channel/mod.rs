@@ -78,8 +78,13 @@ pub async fn run(link: Link, shared: Arc<Shared>) -> Result {
         context,
     };
     let served = channel.serve(&mut inbox).await;
-    // An exception closes the channel with a handshake, so its deliveries do not count as lost.
-    let end = *served.as_ref().unwrap_or(&End::Closed);
+    let end = match (&served, channel.context.client.end.get()) {
+        (Ok(end), _) => *end,
+        // A wait for the store fails when the connection ends, which the client did not choose.
+        (Err(_), Some(End::HostStopping)) => End::HostStopping,
+        // An exception closes the channel with a handshake, so its deliveries do not count as lost.
+        (Err(_), _) => End::Closed,
+    };
     let closed = channel.close(end).await;
     served.and(closed)
 }

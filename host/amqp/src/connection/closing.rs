@@ -75,6 +75,7 @@ impl From<Disconnect> for Ending {
 impl Connection<'_> {
     pub(super) async fn close(self, ending: Ending) {
         let end = self.log_ending(&ending);
+        self.client.end.get_or_init(|| end);
         let (server, address, output) = (self.server, self.address, self.output);
         let (channels, client, mut socket) = (self.channels, self.client, self.socket);
         let (registration, memory) = (self.registration, self.memory);

@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -85,6 +85,7 @@ impl<'a> Connection<'a> {
             virtual_host: server.virtual_host().to_owned(),
             accepts_cancel: properties.accepts_cancel,
             is_gone: watch::Sender::new(false),
+            end: OnceLock::new(),
         });
         tracing::debug!(%address, id = client.id, user = client.user, "AMQP connection opened");
         Self {

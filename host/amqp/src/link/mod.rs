@@ -8,7 +8,7 @@
 mod inbox;
 mod outbox;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use oncue_service::Session;
 use tokio::sync::watch;
@@ -40,6 +40,8 @@ pub struct Client {
     pub accepts_cancel: bool,
     /// Becomes true when the connection can no longer send to the client.
     pub is_gone: watch::Sender<bool>,
+    /// Why the connection ends, for a channel that fails before it reads this from its inbox.
+    pub end: OnceLock<End>,
 }
 
 impl Client {
