@@ -142,10 +142,19 @@ fn is_listed(setting: &str, standby: &str) -> bool {
     parts.clone().step_by(2).any(has_match) || parts.skip(1).step_by(2).any(matches)
 }
 
+/// Returns how many standbys must confirm a commit, for a value of `synchronous_standby_names`.
+fn required_standbys(setting: &str) -> usize {
+    let method = setting.split_once('(').map(|(method, _)| method);
+    let method = method.filter(|it| !it.contains('"'));
+    let count = method.and_then(|it| it.split_whitespace().next_back()?.parse().ok());
+    count.unwrap_or(1)
+}
+
 fn standby(row: &Row) -> Found {
     let setting: &str = row.get("synchronous");
     let candidates: Vec<String> = row.get("candidates");
     let listed = candidates.iter().filter(|it| is_listed(setting, it));
+    let required = required_standbys(setting);
     match (setting, listed.count()) {
         ("", _) if row.get::<_, i64>("standbys") == 0 => (
             "no standby: if this server's disk fails, the store is lost".to_owned(),
@@ -162,6 +171,16 @@ fn standby(row: &Row) -> Found {
             Some(
                 "start the standby and check its application_name, or clear \
                  synchronous_standby_names",
+            ),
+        ),
+        (names, count) if count < required => (
+            format!(
+                "commits wait for {required} synchronous standbys \"{names}\", but only {count} \
+                 connected, so no commit can finish"
+            ),
+            Some(
+                "start the missing standbys and check their application_name, or lower the \
+                 number in synchronous_standby_names",
             ),
         ),
         (names, count) => (
@@ -226,6 +245,19 @@ fn tls(row: &Row, mode: Mode) -> Found {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_setting_gives_the_number_of_required_standbys() {
+        for (setting, wanted) in [
+            ("east, west", 1),
+            ("FIRST 2 (a,b)", 2),
+            ("any 2(*)", 2),
+            ("3 (a, b, c)", 3),
+            ("\"rack 2 (east)\"", 1),
+        ] {
+            assert_eq!(required_standbys(setting), wanted, "{setting}");
+        }
+    }
 
     #[test]
     fn only_a_listed_standby_counts_as_synchronous() {
