@@ -30,6 +30,7 @@ class HttpSocket:
         self._body = bytearray()
         # The length of the body, or None if it is chunked.
         self._length: int | None = 0
+        self._is_chunked = False
         self._response: bytes | None = None
 
     def settimeout(self, timeout: Any) -> None:
@@ -85,8 +86,8 @@ class HttpSocket:
         fields = (line.partition(b":") for line in lines)
         headers = [(name.decode(), value.strip()) for name, _, value in fields]
         framing = {name.lower(): value.lower() for name, value in headers}
-        is_chunked = b"chunked" in framing.get("transfer-encoding", b"")
-        self._length = None if is_chunked else int(framing.get("content-length", 0))
+        self._is_chunked = b"chunked" in framing.get("transfer-encoding", b"")
+        self._length = None if self._is_chunked else int(framing.get("content-length", 0))
         self._request = exchange.Request(
             method=method,
             scheme=self._scheme,
@@ -111,8 +112,15 @@ class HttpSocket:
             del self._written[: start + size + 2]
             if size == 0:
                 self._length = len(self._body)
-        self._body += self._written[: self._length - len(self._body)]
+        if not self._is_chunked:
+            self._body += self._written
         self._written.clear()
+        if len(self._body) > self._length:
+            # This is not an OSError, which libraries would answer by sending the request again.
+            raise ValueError(
+                f"the body is longer than the {self._length} bytes that the request declares; "
+                "set Content-Length to the size of the encoded body"
+            )
         return len(self._body) == self._length
 
 

@@ -86,6 +86,13 @@ impl Request {
         if let Some(content_type) = B::CONTENT_TYPE {
             self.default_header("content-type", content_type);
         }
+        // The host would cut the body at a smaller length, and the server would accept that part.
+        let is_short = |value: &[u8]| {
+            let declared = String::from_utf8_lossy(value).trim().parse::<usize>();
+            declared.is_ok_and(|length| length < bytes.len())
+        };
+        self.headers
+            .retain(|(name, value)| name != "content-length" || !is_short(value));
         if !bytes.is_empty() || ["POST", "PUT", "PATCH"].contains(&self.method.as_str()) {
             self.default_header("content-length", &bytes.len().to_string());
         }
