@@ -8,7 +8,7 @@ use oncue_manager::contract::database::{InboxKey, Lookup};
 
 use crate::connection::{Connection, HOST_TIMEOUT, field, text};
 use crate::fault::Fault;
-use crate::inbox::{self, Pruned};
+use crate::inbox;
 use crate::pool::{Lease, Pool, Purpose};
 
 /// Queues the start of a transaction in which each statement sees the latest commits. The
@@ -32,19 +32,16 @@ fn noted<T>(pool: &Pool, result: Result<T, Fault>) -> Result<T, Fault> {
 
 pub(crate) async fn look_up(pool: Arc<Pool>, keys: Vec<InboxKey>) -> Result<Lookup, Fault> {
     let mut lease = pool.lease(Purpose::Maintenance).await?;
-    let found = read(lease.connection()?, &pool.pruned, &keys).await;
+    let found = read(&mut lease, &keys).await;
     if found.is_err() {
         lease.close();
     }
     noted(&pool, found)
 }
 
-async fn read(
-    connection: &mut Connection,
-    pruned: &Pruned,
-    keys: &[InboxKey],
-) -> Result<Lookup, Fault> {
-    let table = inbox::prepare(connection, pruned).await?.table;
+async fn read(lease: &mut Lease, keys: &[InboxKey]) -> Result<Lookup, Fault> {
+    let table = lease.prepare_inbox().await?.table;
+    let connection = lease.connection()?;
     begin(connection)?;
     connection.query("SELECT current_setting('synchronous_commit')", &[], 0)?;
     let settings = connection.run(HOST_TIMEOUT).await?;
@@ -85,13 +82,11 @@ pub(crate) async fn ping(pool: Arc<Pool>, needs_inbox: bool) -> Result<String, F
 
 /// Checks the inbox table and returns the server's version. A failure closes the connection.
 async fn examine(lease: &mut Lease, needs_inbox: bool) -> Result<String, Fault> {
-    let pruned = Arc::clone(&lease.pool.pruned);
-    let connection = lease.connection()?;
     let checked = match needs_inbox {
-        true => inbox::prepare(connection, &pruned).await.map(drop),
-        false => inbox::find(connection).await.map(drop),
+        true => lease.prepare_inbox().await.map(drop),
+        false => inbox::find(lease.connection()?).await.map(drop),
     };
-    let version = checked.map(|()| connection.facts.version.clone());
+    let version = checked.and_then(|()| Ok(lease.connection()?.facts.version.clone()));
     if version.is_err() {
         lease.close();
     }

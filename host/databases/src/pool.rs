@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::connection::{Connection, HOST_TIMEOUT};
 use crate::connector::{Backend, Connector};
 use crate::fault::Fault;
-use crate::inbox::Pruned;
+use crate::inbox::{self, Inbox, Pruned};
 use crate::recent_commits::RecentCommits;
 use crate::replication::Replication;
 use crate::{Passwords, reactor};
@@ -130,7 +130,11 @@ impl Pool {
     }
 
     fn take_idle(&self) -> Option<Connection> {
+        let outdated = self.commits.outdated_until();
         let mut idle = self.idle.lock();
+        if let Some(outdated) = outdated {
+            idle.retain(|(it, _)| it.opened > outdated);
+        }
         let now = Instant::now();
         idle.retain(|(it, used)| now - *used < IDLE_MAX && now - it.opened < AGE_MAX);
         while let Some((mut connection, _)) = idle.pop() {
@@ -207,6 +211,18 @@ impl Lease {
             Some((_, connection)) if !connection.is_interrupted() => Ok(connection),
             _ => Err(std::io::Error::other("an earlier statement was abandoned").into()),
         }
+    }
+
+    /// Looks up the inbox table, and creates it if it is missing. A reused connection also checks
+    /// for lost commits, because the table may have been restored since the connection was opened.
+    pub(crate) async fn prepare_inbox(&mut self) -> Result<Inbox, Fault> {
+        let (pool, is_reused) = (Arc::clone(&self.pool), self.is_reused);
+        let connection = self.connection()?;
+        let inbox = inbox::prepare(connection, &pool.pruned).await?;
+        if is_reused {
+            pool.commits.verify(&pool.name, connection).await?;
+        }
+        Ok(inbox)
     }
 
     /// Closes the connection instead of resetting it for reuse.

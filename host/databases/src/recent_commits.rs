@@ -40,6 +40,10 @@ struct State {
     commits: VecDeque<Commit>,
     /// The description of the last loss, and when it was found.
     loss: Option<(String, Instant)>,
+    /// The start time of the primary that was checked last, which identifies that server.
+    primary: Option<String>,
+    /// The last time at which a transaction committed on another server than `primary`.
+    stray_commit: Option<Instant>,
 }
 
 impl State {
@@ -89,6 +93,20 @@ impl RecentCommits {
         });
     }
 
+    /// Notes the start time of the server on which a recorded transaction committed. A former
+    /// primary can still commit after its successor was checked, which makes that check outdated.
+    pub(crate) fn committed_on(&self, server: Option<&str>) {
+        let mut state = self.0.lock();
+        if state.primary.as_deref() != server {
+            state.stray_commit = Some(Instant::now());
+        }
+    }
+
+    /// Returns the time up to which connections were opened too early to notice every loss.
+    pub(crate) fn outdated_until(&self) -> Option<Instant> {
+        self.0.lock().stray_commit
+    }
+
     /// Returns whether the commit of a row in the table `inbox` is remembered.
     pub(crate) fn contains(&self, inbox: &str, key: &InboxKey) -> bool {
         let state = self.0.lock();
@@ -102,13 +120,13 @@ impl RecentCommits {
         (found.elapsed() < ALARM_TIME).then(|| description.clone())
     }
 
-    /// Checks that the server of a new connection has the remembered commits.
+    /// Checks that the server of a connection has the remembered commits.
     pub(crate) async fn verify(
         &self,
         database: &DatabaseName,
         connection: &mut Connection,
     ) -> Result<(), Fault> {
-        let Some((inbox, keys)) = self.expected() else {
+        let Some((inbox, keys)) = self.expected(connection.facts.started.as_deref()) else {
             return Ok(());
         };
         let (_, Some((table, _))) = inbox::find(connection).await? else {
@@ -129,9 +147,13 @@ impl RecentCommits {
         Ok(())
     }
 
-    /// Returns the rows that must exist, or `None` if there are none.
-    fn expected(&self) -> Option<(String, Vec<InboxKey>)> {
+    /// Starts a check of a server, whose start time is `primary` unless it is a standby. Returns
+    /// the rows that must exist, or `None` if there are none.
+    fn expected(&self, primary: Option<&str>) -> Option<(String, Vec<InboxKey>)> {
         let mut state = self.0.lock();
+        if let Some(primary) = primary {
+            state.primary = Some(primary.to_owned());
+        }
         state.commits.retain(|it| it.time.elapsed() < it.lifetime);
         let keys = Vec::from_iter(state.commits.iter().map(|it| it.key.clone()));
         (!keys.is_empty()).then(|| (state.inbox.clone(), keys))
@@ -160,5 +182,22 @@ impl RecentCommits {
         let messages = lost.join(" ");
         tracing::error!(%database, %messages, "{description}");
         state.loss = Some((description, Instant::now()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RecentCommits;
+
+    #[test]
+    fn only_a_commit_on_a_former_primary_outdates_the_checks() {
+        let commits = RecentCommits::default();
+        for server in [Some("old"), Some("new"), None] {
+            assert!(commits.expected(server).is_none());
+        }
+        commits.committed_on(Some("new"));
+        assert!(commits.outdated_until().is_none());
+        commits.committed_on(Some("old"));
+        assert!(commits.outdated_until().is_some());
     }
 }

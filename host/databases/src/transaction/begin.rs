@@ -82,12 +82,13 @@ impl OpenTransaction {
     async fn start(&mut self, begin: &Begin) -> Result<Claimed, Fault> {
         let pool = Arc::clone(&self.lease.pool);
         let attributes = &pool.attributes;
-        let connection = self.lease.connection()?;
-        let inbox = match (&begin.claims, connection.facts.inbox.clone()) {
+        let known = self.lease.connection()?.facts.inbox.clone();
+        let inbox = match (&begin.claims, known) {
             (None, _) => None,
             (Some(_), Some(inbox)) => Some(inbox),
-            (Some(_), None) => Some(inbox::prepare(connection, &pool.pruned).await?),
+            (Some(_), None) => Some(self.lease.prepare_inbox().await?),
         };
+        let connection = self.lease.connection()?;
         connection.command("BEGIN")?;
         queue_settings(connection, attributes.statement_timeout, begin.idle_limit)?;
         let keys = begin.claims.as_deref().unwrap_or_default();

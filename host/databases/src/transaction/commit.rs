@@ -53,6 +53,7 @@ impl OpenTransaction {
                 && let Some((key, _)) = completion.rows.first()
             {
                 (pool.commits).record(&pool.name, &inbox.identity, key, completion.keep_for, 0);
+                (pool.commits).committed_on(connection.facts.started.as_deref());
             }
             if sent.is_ok() && reply.error.is_none() {
                 self.lease.backend = None;
