@@ -9,7 +9,7 @@ use oncue_api_types::BuildView;
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::message::Message;
-use oncue_core::names::QueueName;
+use oncue_core::names::{ExchangeName, QueueName};
 use oncue_core::redact::{self, HIDDEN};
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::channel::ChannelView;
@@ -135,11 +135,7 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
     }
     record.puts.retain(|put| identity.sees(&put.queue));
     for refusal in &mut record.cost.refused {
-        if let Some((verb @ ("put" | "get" | "browse"), queue)) = refusal.what.split_once(' ')
-            && QueueName::new(queue).is_ok_and(|queue| !identity.sees(&queue))
-        {
-            refusal.what = format!("{verb} {HIDDEN}");
-        }
+        refused_call(identity, &record.queue, &mut refusal.what);
     }
     let of_messages = record
         .messages
@@ -152,6 +148,40 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
         handler_text(identity, text);
     }
     Some(record)
+}
+
+/// The refused calls whose target is free text. A handler often takes that text from its message,
+/// such as the URL of a webhook.
+const FREE_TARGETS: [&str; 8] = [
+    "request",
+    "resolve",
+    "connect",
+    "start TLS with",
+    "bind",
+    "listen",
+    "send",
+    "use database",
+];
+
+/// Masks the target of a call that the host refused to the handler of `queue`, unless the identity
+/// may know that target.
+fn refused_call(identity: &Identity, queue: &QueueName, what: &mut String) {
+    let masked = match what.split_once(' ') {
+        Some((verb @ ("put" | "get" | "browse"), name)) => QueueName::new(name)
+            .is_ok_and(|name| !identity.sees(&name))
+            .then_some(verb),
+        Some((verb @ "publish", name)) => ExchangeName::new(name)
+            .is_ok_and(|name| !identity.sees_exchange(&name))
+            .then_some(verb),
+        _ if identity.may_on(Right::Browse, queue) => None,
+        _ => FREE_TARGETS.into_iter().find(|verb| {
+            what.strip_prefix(*verb)
+                .is_some_and(|rest| rest.starts_with(' '))
+        }),
+    };
+    if let Some(verb) = masked {
+        *what = format!("{verb} {HIDDEN}");
+    }
 }
 
 /// Adds the handler's error message to a failure summary, if the identity may browse the queue.
@@ -313,6 +343,25 @@ mod tests {
         assert!(!shown(&reader(), Suggestion::Queue(name("c"))));
         assert!(!shown(&reader(), manager()));
         assert!(shown(&Identity::local(), manager()));
+    }
+
+    #[test]
+    fn the_target_of_a_refused_call_is_shown_only_to_a_reader_who_may_know_it() {
+        for (queue, given, wanted) in [
+            ("a", "request https://x.test", "request https://x.test"),
+            ("b", "request https://x.test", "request (hidden)"),
+            ("b", "connect x.test:25", "connect (hidden)"),
+            ("b", "start TLS with x.test", "start TLS with (hidden)"),
+            ("b", "use database tenant", "use database (hidden)"),
+            ("b", "make a UDP socket", "make a UDP socket"),
+            ("a", "publish payroll", "publish (hidden)"),
+            ("a", "put c", "put (hidden)"),
+            ("b", "put a", "put a"),
+        ] {
+            let mut what = given.to_owned();
+            refused_call(&reader(), &name(queue), &mut what);
+            assert_eq!(what, wanted);
+        }
     }
 
     #[test]
