@@ -88,8 +88,9 @@ pub(crate) struct Inbox {
     /// The table's schema-qualified name.
     pub(crate) table: String,
     pub(crate) identity: String,
-    /// The table's file node number in PostgreSQL. It changes when the table is truncated or
-    /// recreated, and is much cheaper to read than `identity`.
+    /// The path of the table's file in PostgreSQL, which is much cheaper to read than `identity`.
+    /// It changes when the table is truncated or recreated. Unlike the file node number, it also
+    /// changes when a pooler switches to a copy of the database on the same server.
     pub(crate) file: Scalar,
 }
 
@@ -137,7 +138,7 @@ pub(crate) async fn prepare(connection: &mut Connection, pruned: &Pruned) -> Res
         identity(&table)
     ))?;
     let (id, through) = (identity(&table), pruned_through(&table));
-    let statement = format!("SELECT {id}, pg_relation_filenode($1), {through}");
+    let statement = format!("SELECT {id}, pg_relation_filepath($1), {through}");
     connection.query(&statement, &[parameter(&table)], 0)?;
     let results = connection.run(HOST_TIMEOUT).await?;
     pruned.raise(field(results.last(), 2)?);

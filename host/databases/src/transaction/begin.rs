@@ -24,10 +24,10 @@ const FORMATS: [&str; 4] = [
     "SET LOCAL extra_float_digits = 1",
 ];
 
-/// The query that reads the server session's identity and settings, and the inbox table's file node
-/// number. It runs after the claim, whose lock keeps the table from being replaced. It also
+/// The query that reads the server session's identity and settings, and the inbox table's file
+/// path. It runs after the claim, whose lock keeps the table from being replaced. It also
 /// reseeds `random()`, because `DISCARD ALL` does not undo an earlier handler's `setseed`.
-const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filenode($1),
+const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filepath($1),
     current_setting('transaction_read_only'), current_setting('transaction_isolation'),
     current_setting('synchronous_commit'), extract(epoch FROM pg_postmaster_start_time())::text,
     setseed(uuid_hash_extended(gen_random_uuid(), 0) / 2 ^ 63::float8)";
