@@ -58,6 +58,12 @@ pub(crate) enum Fault {
     #[error("the connection now leads to another server, so the transaction was not started")]
     ServerReplaced,
     #[error(
+        "the session's {0} was changed by a pooler's connect_query, another of its clients or a \
+        login trigger, but the host resets the session after each transaction; use ALTER ROLE ... \
+        SET instead, and make the pooler reconnect"
+    )]
+    SessionSetting(String),
+    #[error(
         "the database server sent a response that the host did not expect; check that the URL \
         names a PostgreSQL server"
     )]
@@ -110,6 +116,7 @@ impl Fault {
             | Self::PoolEmpty(_)
             | Self::InboxReplaced
             | Self::ServerReplaced
+            | Self::SessionSetting(_)
             | Self::Unexpected
             | Self::Thread(_) => return DatabaseError::unavailable(text),
         };
