@@ -69,3 +69,27 @@ fn a_component_that_is_older_than_its_sources_is_warned_of() {
     file.set_modified(std::time::UNIX_EPOCH).expect("dated");
     test().is(0, &["is newer than the component", "run: make"]);
 }
+
+/// A task's record lists only 32 messages, and its outcome is that of its latest failure.
+#[test]
+fn each_message_of_a_large_case_has_its_own_outcome() {
+    let order = r#"{"order":"o-1","kind":"invoice","amount":1}"#;
+    let mut messages = vec![json!({"text": order}); 32];
+    messages.extend([
+        json!({"text": "not JSON"}),
+        json!({"text": "{}"}),
+        json!({"text": order, "delay": 5000}),
+    ]);
+    let cases = Cases::with("one", &json!({"messages": messages}));
+    let said = cases.test("route-orders", &["--bless", "--faults", "none"]);
+    said.is(0, &[]);
+    let expected = cases.json("one/expected.json");
+    let saved = &expected["messages"];
+    assert_eq!(saved[31]["outcome"], "committed", "{saved}");
+    for (index, words) in [(32, "no JSON object"), (33, "is missing")] {
+        assert_eq!(saved[index]["outcome"], "rejected", "{saved}");
+        let reason = saved[index]["reason"].as_str().expect("a reason");
+        assert!(reason.contains(words), "{reason}");
+    }
+    assert_eq!(saved[34]["outcome"], "not-handled", "{saved}");
+}

@@ -30,7 +30,7 @@ use tokio::runtime::Runtime;
 use super::ids::ORIGIN;
 use super::job::{Job, QUICK_RETRY};
 use super::ledger::LedgerStore;
-use super::observed::{BUCKET, Observed, is_by_handler};
+use super::observed::{BUCKET, Found, Observed, is_by_handler};
 use super::probe::{CallProbe, InjectedFault};
 use super::responses::{LiveDatabases, Masks, Mode, Outside, Sources, TestDatabases};
 
@@ -312,8 +312,11 @@ impl<'a> ActiveRun<'a> {
             let tasks = self.handle.tasks().list(filter).await.map_err(refused)?;
             Ok::<_, Failure>((queue, tasks))
         })?;
-        let find =
-            |queue: &QueueName, id: MessageId| (id, self.handle.messages().peek(queue, id).ok());
+        let find = |queue: &QueueName, id: MessageId| Found {
+            id,
+            left: self.handle.messages().peek(queue, id).ok(),
+            failure: self.probe.last_failure(id),
+        };
         let given = self.given.iter().map(|(queue, id)| find(queue, *id));
         let committed = self.store.committed();
         let puts = committed.iter().flat_map(|unit| &unit.puts);

@@ -36,6 +36,15 @@ pub(super) struct InputMessage {
     pub(super) is_queued: bool,
 }
 
+/// A message of a test run, as the queue manager and the probe know it.
+pub(super) struct Found {
+    pub(super) id: MessageId,
+    /// The message, if it is still on its queue.
+    pub(super) left: Option<Browsed>,
+    /// The outcome and the reason of the message's latest failed or deferred attempt.
+    pub(super) failure: Option<(Outcome, String)>,
+}
+
 /// The results of a test run: outcomes, puts, state and task records.
 #[derive(Clone, Debug)]
 pub(super) struct Observed {
@@ -65,12 +74,11 @@ pub(super) struct Observed {
 impl Observed {
     /// Assembles the results of a test run.
     ///
-    /// `given` lists the ids of the input messages. `follow_ups` lists the ids of the messages that
-    /// the handler put to its own queue. Each id is paired with the message itself if that message
-    /// is still queued.
+    /// `given` lists the input messages. `follow_ups` lists the messages that the handler put to
+    /// its own queue.
     pub(super) fn new(
-        given: Vec<(MessageId, Option<Browsed>)>,
-        follow_ups: Vec<(MessageId, Option<Browsed>)>,
+        given: Vec<Found>,
+        follow_ups: Vec<Found>,
         committed: &[Committed],
         mut tasks: Vec<TaskRecord>,
         before: BTreeMap<String, Bytes>,
@@ -81,7 +89,7 @@ impl Observed {
         let [messages, follow_ups] = [given, follow_ups].map(|found| -> Vec<InputMessage> {
             let found = found.into_iter();
             found
-                .map(|(id, left)| given_message(id, left.as_ref(), committed, &tasks))
+                .map(|it| given_message(it, committed, &tasks))
                 .collect()
         });
         let (mut puts, mut requests, mut replies) = (Vec::new(), Vec::new(), Vec::new());
@@ -315,12 +323,8 @@ fn is_request(put: &Put) -> bool {
             .is_some_and(|key| key.key.contains("request/"))
 }
 
-fn given_message(
-    id: MessageId,
-    left: Option<&Browsed>,
-    committed: &[Committed],
-    tasks: &[TaskRecord],
-) -> InputMessage {
+fn given_message(found: Found, committed: &[Committed], tasks: &[TaskRecord]) -> InputMessage {
+    let (id, left) = (found.id, found.left.as_ref());
     let mut notes = tasks.iter().flat_map(|task| &task.messages);
     let noted = notes.rfind(|note| note.id == id);
     let mut settles = committed
@@ -336,8 +340,8 @@ fn given_message(
         Disposition::Move { to, record, .. } => Some((to.clone(), record.clone())),
         _ => None,
     });
-    // A task record has no entry for the message if the task failed as a whole or handled too many
-    // messages. The task's own outcome is used then.
+    // No attempt at the message is known if its task failed as a whole. The task's own outcome is
+    // used then.
     let of_task = || {
         let failed = tasks.iter().rev().find(|task| {
             task.outcome
@@ -349,13 +353,22 @@ fn given_message(
             (Some(_), Some(task)) => task
                 .outcome
                 .filter(|outcome| *outcome != Outcome::Committed)
+                .filter(|_| !was_held_back(id, committed, task))
                 .map(|outcome| (outcome, task.detail.clone())),
             (Some(_), None) => None,
         }
     };
-    let ended = noted
-        .map(|note| (note.outcome, note.detail.clone()))
-        .or_else(of_task);
+    let noted = noted.map(|note| (note.outcome, note.detail.clone()));
+    let is_removed = last.is_some_and(|(it, _)| it.disposition == Disposition::Remove);
+    // A task record lists only the first messages of its task, so its entry may be missing or may
+    // describe an earlier attempt. The commits and the probe cover every message.
+    let ended = if is_removed && !has_expired {
+        let noted = noted.filter(|(outcome, _)| *outcome == Outcome::Committed);
+        noted.or(Some((Outcome::Committed, None)))
+    } else {
+        let failure = found.failure.map(|(outcome, why)| (outcome, Some(why)));
+        failure.or(noted).or_else(of_task)
+    };
     let (outcome, detail) = match ended {
         Some((outcome, detail)) => (Some(outcome), detail),
         None if has_expired => (
@@ -372,6 +385,14 @@ fn given_message(
         moved,
         is_queued: left.is_some(),
     }
+}
+
+/// Returns whether a message without a known attempt had no part in the failure of `task`, because
+/// it was delayed or because it waited in its group behind a message that failed.
+fn was_held_back(id: MessageId, committed: &[Committed], task: &TaskRecord) -> bool {
+    let mut puts = committed.iter().flat_map(|unit| &unit.puts);
+    let put = puts.find(|put| put.header.id == id);
+    put.is_some_and(|put| put.due.is_some() || (put.header.group.is_some() && task.failed > 0))
 }
 
 /// The prefix of every stored state key: the bucket name `default` and a separator.

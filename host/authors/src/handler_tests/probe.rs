@@ -4,10 +4,12 @@
 //! The probe also records the queues that the handler uses, so that those covered by a grant
 //! pattern can be defined. Calls are numbered from 1 across the whole run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::probe::{Probe, SessionCall};
 use oncue_manager::contract::task::Delivered;
@@ -45,6 +47,7 @@ struct Observations {
     puts: usize,
     was_injected: bool,
     queues: BTreeSet<QueueName>,
+    failures: BTreeMap<MessageId, (Outcome, String)>,
 }
 
 /// Records a handler's host calls in a test run, and injects a fault into one of them.
@@ -84,11 +87,21 @@ impl CallProbe {
     pub(super) fn queues(&self) -> BTreeSet<QueueName> {
         self.seen.lock().queues.clone()
     }
+
+    /// Returns the outcome and the reason of a message's latest failed or deferred attempt.
+    pub(super) fn last_failure(&self, message: MessageId) -> Option<(Outcome, String)> {
+        self.seen.lock().failures.get(&message).cloned()
+    }
 }
 
 impl Probe for CallProbe {
     fn entered(&self, message: &Delivered) {
         self.outside.begin_attempt(message.message.header.id);
+    }
+
+    fn failed(&self, message: MessageId, outcome: Outcome, detail: &str) {
+        let failure = (outcome, detail.to_owned());
+        self.seen.lock().failures.insert(message, failure);
     }
 
     fn before(&self, call: SessionCall<'_>) -> Result<(), PortError> {

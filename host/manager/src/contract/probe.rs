@@ -7,7 +7,9 @@
 
 use std::fmt;
 
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
 
 use super::port::PortError;
 use super::task::Delivered;
@@ -64,5 +66,11 @@ pub trait Probe: Send + Sync + 'static {
     /// called for trigger-style handlers, which get their own messages.
     fn entered(&self, message: &Delivered) {
         let _ = message;
+    }
+
+    /// Called when an attempt at a message has failed or was deferred. Unlike a task's record,
+    /// which lists only its first messages, this reports every such attempt.
+    fn failed(&self, message: MessageId, outcome: Outcome, detail: &str) {
+        let _ = (message, outcome, detail);
     }
 }

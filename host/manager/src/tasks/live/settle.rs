@@ -133,10 +133,13 @@ impl LiveSession {
 
     /// Adds a message's failed attempt to the task's record.
     pub(crate) fn note_failure(&self, delivered: &Delivered, end: &CallEnd) {
-        let id = Some(delivered.message.header.id);
+        let id = delivered.message.header.id;
+        if let Some(probe) = &self.shared.probe {
+            probe.failed(id, outcome(end), &detail(end));
+        }
         self.progress
             .lock()
-            .fail(id, outcome(end), detail(end), backtrace(end));
+            .fail(Some(id), outcome(end), detail(end), backtrace(end));
     }
 
     /// Rolls back the open unit of work after a failure.
