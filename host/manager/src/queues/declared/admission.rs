@@ -216,7 +216,7 @@ impl ManagerState {
         let expires = header.expires?;
         let state = self.queue_state(queue);
         let limit = state.and_then(|it| it.declaration()?.arguments.message_ttl);
-        // A delay extends `x-message-ttl`.
+        // A lifetime that the queue set is never shorter than its limit, but a delay can extend it.
         if limit.is_none_or(|ttl| expires.since(header.put_time) < ttl) {
             return Some(expires);
         }
