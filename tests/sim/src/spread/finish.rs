@@ -82,6 +82,7 @@ impl Spread {
 
     fn serve_everything(&mut self) -> Checked {
         let (mut waiting, mut since) = (Vec::new(), self.fleet.now());
+        let mut has_waited_for_sweep = false;
         loop {
             let choice = self
                 .fleet
@@ -110,6 +111,11 @@ impl Spread {
             if waiting.is_empty() || is_overdue {
                 match self.unfinished()? {
                     None => return Ok(()),
+                    // A restored home asks the other managers for confirmation at its sweeps.
+                    Some(_) if is_overdue && !has_waited_for_sweep && self.is_home_held() => {
+                        self.pass(self.setup.sweep_period)?;
+                        (has_waited_for_sweep, since) = (true, self.fleet.now());
+                    }
                     Some(what) if is_overdue => return self.fail(Promise::Service, what),
                     Some(_) => {}
                 }

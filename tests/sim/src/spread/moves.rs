@@ -26,6 +26,15 @@ impl Spread {
             .collect()
     }
 
+    /// Returns whether a restored manager holds the queue until the others confirm its home.
+    pub(super) fn is_home_held(&mut self) -> bool {
+        self.layout.managers().any(|at| {
+            let manager = self.fleet.manager(at);
+            let view = manager.ask(async |it| it.queues().get(name(HOMED)).await);
+            view.is_ok_and(|view| view.reason == Some("home-disputed"))
+        })
+    }
+
     /// Why the queue has not come to rest at one home.
     pub(super) fn unfinished_move(&mut self) -> Option<String> {
         let homes = self.homes();
