@@ -1,0 +1,141 @@
+//! The commands that list, export, redrive and discard dead letters.
+
+use serde_json::{Value, json};
+
+use super::{dead_letter, done, json_of, with_queues};
+use crate::host::oncue;
+
+#[test]
+fn neither_redrive_command_takes_all_dead_letters_unasked() {
+    let (_home, host) = with_queues();
+    dead_letter(&host, "q", "no", b"x");
+    for line in [
+        "redrive",
+        "redrive oncue.dead-letter",
+        "redrive --max 5",
+        "dlq redrive",
+    ] {
+        let (code, _, talk) = oncue(&host, &line.split(' ').collect::<Vec<_>>());
+        assert!(code == 2 && talk.contains("--all"), "{line}: {talk}");
+    }
+    assert_eq!(host.depth("q"), 0);
+    done(&host, &["redrive", "--all"]);
+    assert_eq!(host.depth("q"), 1);
+}
+
+#[test]
+fn dead_letter_commands_follow_the_backout_queue() {
+    let (home, host) = with_queues();
+    host.define("failed", json!({ "trigger": "none" }));
+    done(&host, &["queue", "alter", "q", "backout-queue=failed"]);
+    let one = dead_letter(&host, "q", "broken", b"one");
+    dead_letter(&host, "q", "broken", b"two");
+    dead_letter(&host, "r", "late", b"three");
+
+    let groups = json_of(&host, &["dlq", "list"])["groups"].take();
+    assert_eq!(groups[0]["holder"], "oncue.dead-letter");
+    assert_eq!([&groups[1]["queue"], &groups[1]["holder"]], ["q", "failed"]);
+    assert_eq!(json_of(&host, &["dlq", "show", &one])["queue"], "failed");
+    assert_eq!(done(&host, &["dlq", "export"]).lines().count(), 3);
+    assert_eq!(oncue(&host, &["check", "queue", "q"]).0, 1);
+
+    let discarded = json_of(&host, &["dlq", "discard", "--all", "--yes"]);
+    assert_eq!(discarded["discarded"], 1);
+    done(&host, &["message", "resend", "failed", &one]);
+    let answer = json_of(&host, &["redrive", "--from", "q"]);
+    assert_eq!([&answer["redriven"], &answer["skipped-resent"]], [1, 1]);
+    assert_eq!((host.depth("q"), host.depth("failed")), (2, 1));
+    done(&host, &["redrive", "--id", &one, "--include-resent"]);
+    assert_eq!((host.depth("q"), host.depth("failed")), (3, 0));
+    let last = dead_letter(&host, "r", "late", b"four");
+    done(
+        &host,
+        &["message", "resend", "oncue.dead-letter", &last, "--remove"],
+    );
+    assert_eq!((host.depth("r"), host.depth("oncue.dead-letter")), (1, 0));
+
+    let grants = ["--browse", "*", "--browse", "oncue.dead-letter"];
+    let token = crate::auth::token(
+        &home,
+        &[&["app", "--role", "application"], &grants[..]].concat(),
+    );
+    crate::wait::until("the token to be required", || {
+        host.get("/v1/status").status == 401
+    });
+    for (source, is_incomplete) in [(&[][..], true), (&["--from", "q"], false)] {
+        let export = [&["dlq", "export", "-q", "--url", &host.url], source].concat();
+        let (code, _, errors) = crate::auth::run(&home, &export, &[("ONCUE_TOKEN", &token)]);
+        assert_eq!(code, 0, "{errors}");
+        assert_eq!(errors.contains("--queue"), is_incomplete, "{errors}");
+    }
+}
+
+#[test]
+fn dead_letters_are_listed_kept_redriven_and_discarded() {
+    let (home, host) = with_queues();
+    let one = dead_letter(&host, "q", "broken", b"one");
+    let two = dead_letter(&host, "q", "broken", &[0xff, 0]);
+    let three = dead_letter(&host, "r", "late", b"three");
+
+    let out = done(&host, &["dlq", "list"]);
+    let rows: Vec<&str> = out.lines().collect();
+    assert_eq!(rows.len(), 3, "{out}");
+    assert!(
+        rows[0].contains("REASON") && rows[1].contains("consumer"),
+        "{out}"
+    );
+    assert!(
+        rows[1].contains(&two) && rows[1].ends_with("broken"),
+        "{out}"
+    );
+    let out = done(&host, &["dlq", "list", "--messages", "--from", "r"]);
+    assert!(out.contains(&three) && !out.contains(&one), "{out}");
+    let out = done(&host, &["dlq", "show", &one]);
+    assert!(
+        out.contains("dead-letter.detail") && out.ends_with("one\n"),
+        "{out}"
+    );
+
+    // Exported with their bodies, and still there.
+    let out = done(&host, &["dlq", "export", "--from", "q"]);
+    let lines: Vec<Value> = out
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .collect();
+    assert_eq!(lines.len(), 2, "{out}");
+    assert_eq!(
+        (&lines[0]["id"], &lines[0]["body"]),
+        (&json!(one), &json!("one"))
+    );
+    assert_eq!(lines[1]["body-base64"], "/wA=");
+    assert_eq!(lines[1]["dead-letter"]["queue"], "q");
+    let file = home.path().join("letters.ndjson");
+    let path = file.to_str().expect("a path");
+    done(&host, &["dlq", "export", "-O", path]);
+    let kept = std::fs::read_to_string(&file).expect("the file");
+    assert_eq!(
+        (kept.lines().count(), host.depth("oncue.dead-letter")),
+        (3, 3)
+    );
+
+    // It is not overwritten: it may be the only copy.
+    let (code, _, talk) = oncue(&host, &["dlq", "export", "-O", path]);
+    assert!(code == 2 && talk.contains("exists"), "{code} {talk}");
+    assert_eq!(std::fs::read_to_string(&file).expect("the file"), kept);
+
+    // Nothing is meant by saying nothing.
+    for verb in ["redrive", "discard"] {
+        let (code, _, talk) = oncue(&host, &["dlq", verb]);
+        assert!(code == 2 && talk.contains("--all"), "{code} {talk}");
+    }
+    done(&host, &["dlq", "redrive", &one]);
+    assert_eq!(host.bodies("q"), ["one"]);
+    let (code, _, talk) = oncue(&host, &["dlq", "discard", "--from", "q"]);
+    assert!(code == 2 && talk.contains("--yes"), "{code} {talk}");
+    done(&host, &["dlq", "discard", "--from", "q", "--yes"]);
+    done(&host, &["dlq", "redrive", "--reason", "consumer"]);
+    assert_eq!(host.bodies("r"), ["three"]);
+    assert_eq!(host.depth("oncue.dead-letter"), 0);
+    let (code, _, talk) = oncue(&host, &["dlq", "redrive", "--reason", "consumed"]);
+    assert!(code == 2 && talk.contains("did you mean"), "{code} {talk}");
+}
