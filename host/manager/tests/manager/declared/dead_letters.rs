@@ -1,0 +1,190 @@
+//! Where the messages that a declared queue discards go, and when their loss raises an alarm.
+
+use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
+use oncue_core::unit_of_work::Unit;
+use oncue_manager::contract::declared::DeleteIf;
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::routing::{Publish, RoutingChange};
+
+use super::{TO_DEFAULT, bind_to_fanout, dead_letters_to, declare, delete, discarded, loss};
+use crate::rig::Rig;
+use crate::values::{name, request};
+
+#[test]
+fn the_oldest_messages_beyond_the_limit_become_dead_letters_in_order() {
+    let mut rig = Rig::new();
+    rig.define("dead", &[]);
+    let limit = ("x-max-length-bytes", Integer(5));
+    declare(&mut rig, "q", &[limit, TO_DEFAULT, dead_letters_to("dead")]);
+    let puts = ["a", "b", "cccc", "dd", "eee"].map(|it| request("q", it, PutOptions::default()));
+    rig.put_all(puts.to_vec()).unwrap();
+    assert_eq!(rig.bodies("q"), ["dd", "eee"]);
+    assert_eq!(rig.bodies("dead"), ["a", "b", "cccc"]);
+    assert_eq!(discarded(&mut rig, "q"), (3, 0));
+    let letter = rig.browse("dead").remove(0).message.header.amqp.unwrap();
+    assert_eq!(letter.header("x-first-death-reason"), Some("maxlen".into()));
+}
+
+#[test]
+fn a_copied_property_does_not_hide_why_a_message_became_a_dead_letter() {
+    let mut rig = Rig::new();
+    rig.define("dead", &[]);
+    let limit = ("x-max-length", Integer(1));
+    declare(&mut rig, "q", &[limit, TO_DEFAULT, dead_letters_to("dead")]);
+    let reason = |text: &str| ("x-last-death-reason".to_owned(), text.to_owned());
+    let copied = PutOptions {
+        properties: vec![reason("expired")],
+        ..PutOptions::default()
+    };
+    let puts = ["a", "b"].map(|it| request("q", it, copied.clone()));
+    rig.put_all(puts.to_vec()).unwrap();
+    assert_eq!(rig.bodies("q"), ["b"]);
+    let letter = rig.browse("dead").remove(0).message.header;
+    let shown = oncue_core::amqp::text_properties(&letter);
+    assert!(shown.contains(&reason("maxlen")), "{shown:?}");
+    assert!(!shown.contains(&reason("expired")), "{shown:?}");
+}
+
+#[test]
+fn full_queues_that_dead_letter_to_each_other_share_one_fan_out_limit() {
+    let (mut rig, exchange) = (Rig::new(), ExchangeName::new("amq.fanout").unwrap());
+    let arguments = [
+        ("x-max-length-bytes", Integer(1)),
+        ("x-overflow", Text("reject-publish-dlx")),
+        ("x-dead-letter-exchange", Text("amq.fanout")),
+    ];
+    let queues = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    for queue in queues {
+        declare(&mut rig, queue, &arguments);
+        let binding = Binding::new(exchange.clone(), Destination::Queue(name(queue)), "");
+        let (handle, bind) = (rig.handle.clone(), RoutingChange::Bind(binding));
+        let bound = rig.ask(async move { handle.exchanges().change(bind, Creator::Host).await });
+        assert!(bound.unwrap());
+    }
+    let publish = Publish {
+        exchange,
+        key: String::new(),
+        body: vec![0_u8; 512 << 10].into(),
+        options: PutOptions::default(),
+    };
+    let handle = rig.handle.clone();
+    let published = rig.ask(handle.exchanges().commit_publishing(
+        Unit::default(),
+        vec![publish],
+        None,
+    ));
+    assert_eq!(published.unwrap_err().code, Code::QueueFull);
+    // The limit allows 512 copies of this size. Without it, the queues would make 2,072.
+    let dropped: u64 = queues.iter().map(|it| discarded(&mut rig, it).1).sum();
+    assert!((9..=8 + 512).contains(&dropped), "{dropped}");
+}
+
+#[test]
+fn dead_lettering_splits_a_message_only_so_far() {
+    let mut rig = Rig::new();
+    let arguments = [
+        ("x-message-ttl", Integer(100)),
+        ("x-dead-letter-exchange", Text("amq.fanout")),
+    ];
+    let queues = ["a", "b", "c", "d", "e", "f", "g"];
+    for queue in queues {
+        declare(&mut rig, queue, &arguments);
+        bind_to_fanout(&mut rig, queue);
+    }
+    rig.put("a", "x");
+    for _ in queues {
+        rig.advance(100);
+    }
+    // The message splits into 6 and then 30 branches. Without the limit there are 1,957 discards.
+    let counts = queues.map(|it| discarded(&mut rig, it));
+    assert_eq!(counts.iter().map(|it| it.0).sum::<u64>(), 1 + 6);
+    assert_eq!(counts.iter().map(|it| it.1).sum::<u64>(), 30);
+    assert!(loss(&mut rig).is_some_and(|it| it.contains("too many copies")));
+}
+
+#[test]
+fn only_a_drop_that_no_client_asked_for_raises_an_alarm() {
+    let (mut rig, limit) = (Rig::new(), ("x-max-length", Integer(0)));
+    declare(&mut rig, "asked", &[limit]);
+    rig.put("asked", "x");
+    assert_eq!(loss(&mut rig), None);
+    for (exchange, cause) in [("missing", "does not exist"), ("amq.direct", "no queue")] {
+        let arguments = [limit, ("x-dead-letter-exchange", Text(exchange))];
+        declare(&mut rig, "q", &arguments);
+        rig.put("q", "x");
+        assert_eq!(delete(&mut rig, "q", DeleteIf::default()), Ok(0));
+        assert!(loss(&mut rig).is_some_and(|it| it.contains(cause)));
+    }
+    rig.advance(3_600_000);
+    assert_eq!(loss(&mut rig), None);
+}
+
+#[test]
+fn a_dead_letter_that_one_of_several_queues_refuses_raises_an_alarm() {
+    let (mut rig, overflow) = (Rig::new(), ("x-overflow", Text("reject-publish")));
+    let exchange = ("x-dead-letter-exchange", Text("amq.fanout"));
+    declare(&mut rig, "q", &[("x-max-length", Integer(0)), exchange]);
+    declare(&mut rig, "retry", &[("x-max-length", Integer(1)), overflow]);
+    declare(&mut rig, "audit", &[]);
+    bind_to_fanout(&mut rig, "retry");
+    bind_to_fanout(&mut rig, "audit");
+    rig.put("q", "a");
+    assert_eq!(loss(&mut rig), None);
+    rig.put("q", "b");
+    assert!(loss(&mut rig).is_some_and(|it| it.contains("\"retry\" dropped")));
+    assert_eq!(rig.bodies("audit"), ["a", "b"]);
+    assert_eq!(discarded(&mut rig, "retry"), (0, 1));
+}
+
+#[test]
+fn a_dead_letter_that_its_queue_refuses_is_kept_as_undeliverable() {
+    let cases = [
+        (("put", "disabled"), 0),
+        (("max-message-length", "1"), 0),
+        (("max-depth", "1"), 1),
+    ];
+    for (attribute, taken) in cases {
+        let mut rig = Rig::new();
+        rig.define("dead", &[attribute]);
+        let limit = ("x-max-length", Integer(0));
+        declare(&mut rig, "q", &[limit, TO_DEFAULT, dead_letters_to("dead")]);
+        let puts = ["aa", "bb", "cc"].map(|it| request("q", it, PutOptions::default()));
+        rig.put_all(puts.to_vec()).unwrap();
+        assert_eq!(rig.bodies("dead").len(), taken);
+        assert_eq!(rig.bodies("oncue.dead-letter").len(), 3 - taken);
+    }
+}
+
+#[test]
+fn a_dead_letter_for_an_unreachable_queue_is_kept() {
+    let mut rig = Rig::new();
+    rig.define("far", &[("home", "berlin")]);
+    let ttl = ("x-message-ttl", Integer(100));
+    declare(&mut rig, "a", &[ttl, TO_DEFAULT, dead_letters_to("far")]);
+    rig.put("a", "x");
+    rig.advance(100);
+    assert_eq!(discarded(&mut rig, "a"), (1, 0));
+    let kept = rig.browse("oncue.dead-letter").remove(0).message;
+    assert_eq!(kept.dead_letter.unwrap().queue, name("far"));
+}
+
+#[test]
+fn an_expired_message_moves_on_until_it_would_cycle() {
+    let mut rig = Rig::new();
+    let ttl = ("x-message-ttl", Integer(100));
+    declare(&mut rig, "a", &[ttl, TO_DEFAULT, dead_letters_to("b")]);
+    declare(&mut rig, "b", &[ttl, TO_DEFAULT, dead_letters_to("a")]);
+    let longer = PutOptions {
+        expiry: Some(60_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("a", "x", longer);
+    rig.advance(100);
+    assert_eq!((rig.depth("a"), rig.depth("b")), (0, 1));
+    rig.advance(100);
+    assert_eq!((rig.depth("a"), rig.depth("b")), (0, 0));
+    assert_eq!(discarded(&mut rig, "a"), (1, 0));
+    assert_eq!(discarded(&mut rig, "b"), (0, 1));
+}

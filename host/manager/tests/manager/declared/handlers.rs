@@ -1,0 +1,104 @@
+//! Handlers that use a declared queue, and declared queues that no handler serves.
+
+use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::outcome::{CallEnd, Failure};
+use oncue_manager::contract::declared::Connection;
+use oncue_manager::contract::port::{PortError, PutOptions};
+
+use super::{
+    TO_DEFAULT, create, dead_letters_to, declare, discarded, exclusive, get_from, new_queue,
+};
+use crate::rig::Rig;
+use crate::values::request;
+
+#[test]
+fn a_handler_cannot_get_from_an_exclusive_queue() {
+    let (mut rig, owner) = (Rig::new(), Connection::default());
+    create(&mut rig, new_queue("own", exclusive(), &owner)).unwrap();
+    rig.put("own", "a");
+    rig.trigger_plugin("p", &[("grants.get", "own")], &[("in", &[])]);
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    let error = rig.drive(task.get(get_from("own"))).unwrap_err();
+    assert!(error.to_string().contains("[queue-locked]"), "{error}");
+    assert_eq!(rig.bodies("own"), ["a"]);
+}
+
+#[test]
+fn a_handlers_put_follows_the_declaration() {
+    let mut rig = Rig::new();
+    let arguments = [
+        ("x-queue-type", Text("quorum")),
+        ("x-message-ttl", Integer(5_000)),
+        ("x-max-length-bytes", Integer(4)),
+        ("x-overflow", Text("reject-publish")),
+    ];
+    declare(&mut rig, "q", &arguments);
+    rig.trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    rig.got(&task);
+    let put = |body: &str| {
+        let options = PutOptions {
+            expiry: Some(60_000),
+            persistent: Some(false),
+            ..PutOptions::default()
+        };
+        task.put(request("q", body, options))
+    };
+    assert!(matches!(put("aaaaa"), Err(PortError::TooLarge(_))));
+    put("aaa").unwrap();
+    assert!(matches!(put("bb"), Err(PortError::Full(_))));
+    rig.end(&task, CallEnd::Ok);
+    assert!(rig.browse("q")[0].message.header.persistent);
+    rig.advance(5_000);
+    assert_eq!(discarded(&mut rig, "q"), (0, 1));
+}
+
+#[test]
+fn explain_says_that_no_consumer_is_attached() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[]);
+    rig.put("q", "a");
+    let explained = rig.explain("q");
+    assert!(explained.sentence.contains("no consumer is attached"));
+    let mut values = explained.conditions.iter().map(|it| &it.value);
+    assert!(values.all(|it| !it.contains("set its process")));
+}
+
+#[test]
+fn a_plugin_serves_a_declared_queue_and_its_absence_raises_no_alarm() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[]);
+    rig.put("q", "a");
+    rig.advance(120_000);
+    rig.advance(120_000);
+    assert!(rig.queue("q").alarms.is_empty());
+    let handle = rig.handle.clone();
+    let totals = rig.ask(async move { handle.metrics().totals().await });
+    assert_eq!(totals.unwrap().state.held.get("no-process"), None);
+    rig.plugin("p", &[], &[("q", &[])]);
+    assert_eq!(rig.run_all(), ["a"]);
+    assert!(rig.queue("q").declaration.is_some());
+}
+
+#[test]
+fn a_message_that_a_plugin_fails_goes_to_the_dead_letter_exchange_if_that_takes_it() {
+    let own = "oncue.dead-letter";
+    for (key, holder) in [("dead", "dead"), ("missing", own), ("q", own)] {
+        let mut rig = Rig::new();
+        rig.define("dead", &[]);
+        declare(&mut rig, "q", &[TO_DEFAULT, dead_letters_to(key)]);
+        rig.plugin("p", &[], &[("q", &[("backout-threshold", "1")])]);
+        rig.put("q", "a");
+        rig.run(|_| {
+            CallEnd::Failed(Failure::Retry {
+                reason: "broken".to_owned(),
+                after: None,
+            })
+        });
+        assert_eq!(rig.bodies(holder), ["a"]);
+        assert_eq!(rig.depth("q") + rig.depth("dead") + rig.depth(own), 1);
+        assert_eq!(discarded(&mut rig, "q"), (u64::from(holder != own), 0));
+    }
+}

@@ -1,0 +1,91 @@
+//! How a restart, a closed connection or a deletion ends a declared queue.
+
+use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::Integer;
+use oncue_core::declared::Declaration;
+use oncue_manager::ManagerConfig;
+use oncue_manager::contract::declared::{Connection, DeleteIf};
+use oncue_manager::contract::port::PutOptions;
+
+use super::{create, declare, delete, durable, exclusive, is_stored, new_queue};
+use crate::rig::Rig;
+use crate::values::{name, request};
+
+fn restarted(rig: Rig) -> Rig {
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    rig
+}
+
+#[test]
+fn only_a_durable_queue_outlives_the_host_and_it_keeps_its_declaration() {
+    let (mut rig, connection) = (Rig::new(), Connection::default());
+    let arguments = [("x-max-length", Integer(2))];
+    declare(&mut rig, "kept", &arguments);
+    for (queue, declaration) in [("own", exclusive()), ("transient", Declaration::default())] {
+        create(&mut rig, new_queue(queue, declaration, &connection)).unwrap();
+        rig.put(queue, "persistent");
+    }
+    rig.put("kept", "a");
+    let mut rig = restarted(rig);
+    assert!(!is_stored(&rig, "own") && !is_stored(&rig, "transient"));
+    let redeclare = |arguments| {
+        let declared = rig.handle.declared();
+        let found = declared.redeclare(&name("kept"), &durable(arguments), &connection);
+        found.map(|it| it.unwrap().messages).map_err(|it| it.code)
+    };
+    assert_eq!(redeclare(&arguments), Ok(1));
+    assert_eq!(redeclare(&[]), Err(Code::InequivalentDeclaration));
+    rig.put("kept", "b");
+    rig.put("kept", "c");
+    assert_eq!(rig.bodies("kept"), ["b", "c"]);
+}
+
+#[test]
+fn an_exclusive_queue_is_locked_and_ends_with_its_connection() {
+    let (mut rig, owner, other) = (Rig::new(), Connection::default(), Connection::default());
+    create(&mut rig, new_queue("own", exclusive(), &owner)).unwrap();
+    rig.put("own", "a");
+    let access = |by| rig.handle.declared().check_access(&name("own"), by);
+    assert!(access(&owner).is_ok());
+    assert_eq!(access(&other).unwrap_err().code, Code::QueueLocked);
+    rig.handle.declared().close(&owner);
+    // The name is free at once, although the old queue has not been emptied yet.
+    assert!(create(&mut rig, new_queue("own", exclusive(), &other)).unwrap());
+    assert_eq!(rig.depth("own"), 0);
+    // A declaration that completes after its connection has closed leaves nothing behind.
+    create(&mut rig, new_queue("late", exclusive(), &owner)).unwrap();
+    assert!(!is_stored(&rig, "late"));
+}
+
+#[test]
+fn a_deletion_removes_messages_in_any_state_and_the_declaration() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-expires", Integer(5_000))]);
+    let delayed = PutOptions {
+        delay: Some(60_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", "later", delayed);
+    let if_empty = DeleteIf {
+        empty: true,
+        ..DeleteIf::default()
+    };
+    assert_eq!(delete(&mut rig, "q", if_empty), Err(Code::QueueNotEmpty));
+    let puts = (0..1_200).map(|_| request("q", "x", PutOptions::default()));
+    rig.put_all(puts.collect()).unwrap();
+    assert_eq!(delete(&mut rig, "q", DeleteIf::default()), Ok(1_200));
+    assert_eq!(delete(&mut rig, "q", DeleteIf::default()), Ok(0));
+    rig.define("q", &[]);
+    let mut rig = restarted(rig);
+    rig.advance(10_000);
+    assert!(rig.queue("q").declaration.is_none());
+}
+
+#[test]
+fn a_client_cannot_delete_a_queue_away_from_its_home() {
+    let mut rig = Rig::new();
+    rig.define("far", &[("home", "berlin")]);
+    let deleted = delete(&mut rig, "far", DeleteIf::default());
+    assert_eq!(deleted, Err(Code::HomeElsewhere));
+}

@@ -1,0 +1,55 @@
+//! Redrives of dead letters to a declared queue.
+
+use oncue_core::declared::ArgumentValue::Integer;
+use oncue_manager::api::DeadLetterFilter;
+
+use super::{TO_DEFAULT, dead_letters_to, declare, discarded};
+use crate::rig::Rig;
+use crate::values::name;
+
+/// Makes dead letters that are meant for the existing queue `to`.
+fn make_undeliverable(rig: &mut Rig, to: &str, bodies: &[&str]) {
+    let ttl = ("x-message-ttl", Integer(100));
+    declare(rig, "source", &[ttl, TO_DEFAULT, dead_letters_to(to)]);
+    rig.define(to, &[("put", "disabled")]);
+    for body in bodies {
+        rig.put("source", body);
+        rig.advance(100);
+    }
+    rig.define(to, &[("put", "enabled")]);
+}
+
+/// Redrives all dead letters, and returns how many moved and how many stayed.
+fn redrive(rig: &mut Rig) -> (u64, u64) {
+    let (handle, filter) = (rig.handle.clone(), DeadLetterFilter::default());
+    let dead = name("oncue.dead-letter");
+    let result = rig.ask(handle.dead_letters().redrive(&dead, &filter));
+    result.map(|it| (it.done, it.stayed)).expect("a redrive")
+}
+
+#[test]
+fn a_redrive_pushes_no_message_out_of_a_full_queue() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-max-length", Integer(2))]);
+    make_undeliverable(&mut rig, "q", &["a", "b"]);
+    rig.put("q", "c");
+    assert_eq!(redrive(&mut rig), (1, 1));
+    assert_eq!(rig.bodies("oncue.dead-letter"), ["b"]);
+    assert_eq!((rig.depth("q"), discarded(&mut rig, "q")), (2, (0, 0)));
+}
+
+#[test]
+fn a_dead_letter_that_is_redriven_to_a_retry_queue_moves_on() {
+    let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(500)));
+    declare(&mut rig, "work", &[]);
+    declare(
+        &mut rig,
+        "wait",
+        &[ttl, TO_DEFAULT, dead_letters_to("work")],
+    );
+    make_undeliverable(&mut rig, "wait", &["a"]);
+    assert_eq!(redrive(&mut rig), (1, 0));
+    assert_eq!(rig.depth("wait"), 1);
+    rig.advance(500);
+    assert_eq!(rig.bodies("work"), ["a"]);
+}
