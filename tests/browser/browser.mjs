@@ -82,7 +82,13 @@ export async function withBrowser({ url, shots, executable }, use) {
   async function shoot(page, name) {
     const wide = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
     assert.ok(wide <= 0, `${name} is ${wide} pixels wider than the screen`);
-    await page.screenshot({ path: join(shots, `${name}.png`), fullPage: true });
+    const capture = () => page.screenshot({ path: join(shots, `${name}.png`), fullPage: true });
+    // On a busy machine, Chromium occasionally never answers a capture that follows a resize.
+    await capture().catch(async (error) => {
+      if (error.name !== "TimeoutError") throw error;
+      await page.bringToFront();
+      await capture();
+    });
   }
 
   try {
