@@ -56,6 +56,8 @@ impl Manager {
         }
         warn_of_shared_state(&self.cx.catalog, &update);
         let name = update.name.clone();
+        let manifest = update.definitions.as_ref();
+        self.schedules.stopped.set_manifest(&name, manifest);
         self.cx.catalog.plugins.insert(name.clone(), update);
         check_plugin_alarm(&mut self.cx, &name, now);
         check_subscriptions(&mut self.cx, &name, now);
@@ -91,6 +93,7 @@ impl Manager {
         // Remove the plugin even if the write failed, because its files are gone.
         staged.finally(move |manager, written, now| {
             manager.cx.catalog.plugins.remove(&update.name);
+            manager.schedules.stopped.set_manifest(&update.name, None);
             emit_plugin_event(&manager.shared, &update, now);
             check_plugin_alarm(&mut manager.cx, &update.name, now);
             check_subscriptions(&mut manager.cx, &update.name, now);

@@ -79,8 +79,7 @@ pub(crate) struct Schedules {
     /// The message of each schedule's latest run.
     last_runs: BTreeMap<QueueName, MessageId>,
     restored: RestoredSchedules,
-    /// The queues for which `schedule-stopped` is raised. Some of them no longer exist.
-    stopped: BTreeSet<QueueName>,
+    pub(super) stopped: stopped::StoppedSchedules,
 }
 
 impl Schedules {
@@ -368,7 +367,7 @@ impl Schedules {
     /// Raises or clears `schedule-stopped` and `schedule-unserved`. This is a separate check
     /// because the scheduler's periodic check skips empty queues.
     pub(super) fn check_alarms(&mut self, cx: &mut Context, now: Timestamp) {
-        self.check_stopped(cx, now);
+        self.stopped.check(cx, &self.entries, now);
         let judged: Vec<_> = self
             .entries
             .keys()

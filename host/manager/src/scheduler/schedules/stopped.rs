@@ -1,32 +1,63 @@
 //! The alarm `schedule-stopped`. A stopped schedule leaves no waiting message, so no other alarm
 //! would report it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::alarm::{Alarm, Change};
-use oncue_core::names::QueueName;
+use oncue_core::names::{PluginName, QueueName};
 use oncue_core::time::Timestamp;
 
-use super::{ScheduleEntry, Schedules};
+use super::ScheduleEntry;
+use crate::contract::plugin::PluginDefinitions;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 
-impl Schedules {
+/// The state of the alarm `schedule-stopped`.
+#[derive(Debug, Default)]
+pub(crate) struct StoppedSchedules {
+    /// The queues for which the alarm is raised. Some of them no longer exist.
+    raised: BTreeSet<QueueName>,
+    /// The queues whose schedule a manifest sets, so that the periodic check need not read every
+    /// queue of every manifest.
+    in_manifests: BTreeSet<(PluginName, QueueName)>,
+}
+
+impl StoppedSchedules {
+    /// Records a plugin's current manifest, or that it has none.
+    pub(crate) fn set_manifest(&mut self, plugin: &PluginName, new: Option<&PluginDefinitions>) {
+        self.in_manifests.retain(|(owner, _)| owner != plugin);
+        for (queue, patch) in new.into_iter().flat_map(|manifest| &manifest.queues) {
+            if patch.schedule.is_some() {
+                self.in_manifests.insert((plugin.clone(), queue.clone()));
+            }
+        }
+    }
+
     /// Raises or clears `schedule-stopped` for every queue.
-    pub(super) fn check_stopped(&mut self, cx: &mut Context, now: Timestamp) {
+    pub(super) fn check(
+        &mut self,
+        cx: &mut Context,
+        schedules: &BTreeMap<QueueName, ScheduleEntry>,
+        now: Timestamp,
+    ) {
         let wall = cx.shared.to_wall(now);
-        let mut stopped = deleted(&cx.catalog);
-        for (queue, schedule) in &self.entries {
+        let mut stopped = BTreeMap::new();
+        for (_, queue) in &self.in_manifests {
+            if let Some(detail) = deleted(&cx.catalog, queue) {
+                stopped.insert(queue.clone(), detail);
+            }
+        }
+        for (queue, schedule) in schedules {
             if let Some(detail) = paused(&cx.catalog, queue, schedule, wall) {
                 stopped.insert(queue.clone(), detail);
             }
         }
-        let mut before = std::mem::take(&mut self.stopped);
+        let mut before = std::mem::take(&mut self.raised);
         for (queue, detail) in stopped {
             let was = before.remove(&queue);
             let change = Change::between(Alarm::ScheduleStopped, was, Some(detail));
             cx.report_alarms(&queue, change, now);
-            self.stopped.insert(queue);
+            self.raised.insert(queue);
         }
         for queue in before {
             let change = Change::between(Alarm::ScheduleStopped, true, None);
@@ -59,26 +90,13 @@ fn paused(
     })
 }
 
-/// Returns the alarm's description for each deleted queue that a manifest gives a schedule.
-fn deleted(catalog: &Catalog) -> BTreeMap<QueueName, String> {
-    let manifests = catalog.plugins.values();
-    let manifests = manifests.filter_map(|plugin| plugin.definitions.as_ref());
-    let mut found = BTreeMap::new();
-    for (queue, patch) in manifests.flat_map(|manifest| &manifest.queues) {
-        if patch.schedule.is_some()
-            && catalog.queues.get(queue).is_none()
-            && catalog
-                .queue_of_manifest(queue)
-                .resolve()
-                .schedule
-                .is_some()
-        {
-            let detail = format!(
-                "queue \"{queue}\" was deleted, so the schedule in its plugin's manifest does not \
-                 run"
-            );
-            found.insert(queue.clone(), detail);
-        }
+/// Returns the alarm's description if the queue was deleted although a manifest schedules it.
+fn deleted(catalog: &Catalog, queue: &QueueName) -> Option<String> {
+    if catalog.queues.get(queue).is_some() {
+        return None;
     }
-    found
+    catalog.queue_of_manifest(queue).resolve().schedule?;
+    Some(format!(
+        "queue \"{queue}\" was deleted, so the schedule in its plugin's manifest does not run"
+    ))
 }
