@@ -90,8 +90,9 @@ alarms! {
          it";
     /// An exchange or a binding that a plugin's manifest lists is not in effect.
     BindingMissing = "binding-missing",
-        "define the exchange and add plugin {name} to the exchange's subscribers attribute, or \
-         add the missing binding yourself";
+        "if the binding was removed, restore it (oncue exchange bind) or remove it from the \
+         plugin's manifest; otherwise define the exchange as the manifest expects, and add plugin \
+         {name} to the exchange's subscribers attribute";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
         "free disk space or inodes (for a shared store, also on the database server); after a disk \
@@ -209,10 +210,13 @@ alarms! {
         "check the database, the network and the database definition (oncue doctor); waiting \
          messages do not use up their attempts, and processing resumes automatically";
     /// Messages are held because it is unknown whether a handler's database committed their
-    /// transaction, or because the store refuses the effects of a committed transaction.
+    /// transaction, or because the store refuses the effects of a committed transaction. This alarm
+    /// also reports a database that has lost commits, and restored messages that cannot be checked
+    /// against their inbox table.
     MessagesInDoubt = "messages-in-doubt",
-        "restore the connection to the handler's database; the host then finds out whether the \
-         transaction committed, and completes or retries the messages";
+        "if the database has lost commits, reconcile its data with the messages that the host's \
+         log names; if restored messages are held, follow the alarm's description; otherwise fix \
+         the reported error, and the host completes or retries the messages automatically";
     /// A queue has refused a put within the last minute, because it has used up its share of the
     /// disk or of the memory for non-persistent messages.
     ShareFull = "share-full",
@@ -225,10 +229,10 @@ alarms! {
     /// A declared queue has dropped a message within the last hour, although no client asked for
     /// that.
     MessagesDropped = "messages-dropped",
-        "if the dead-letter exchange of queue {name} is missing or has no binding, declare and \
-         bind it; if the queue is private (exclusive and server-named), drain the private queues \
-         of its token, which share one size limit; this alarm clears an hour after the last \
-         dropped message";
+        "if queue {name} is at its length limit or has used up its share of the store, drain it; \
+         if it is private (exclusive and server-named), drain or unbind its token's private \
+         queues; otherwise fix its dead-letter exchange and that exchange's bindings; this alarm \
+         clears an hour after the last dropped message";
     /// A schedule puts no messages, because of a pause or because its queue was deleted while a
     /// manifest still declares it.
     ScheduleStopped = "schedule-stopped",

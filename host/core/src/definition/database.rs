@@ -115,6 +115,12 @@ fn has_password(rest: &str) -> bool {
     in_user || keys.any(|key| CREDENTIALS.contains(&key) || key == "pwd")
 }
 
+/// Returns whether the part of a URL after its scheme has a parameter that names a password file.
+fn has_password_file(rest: &str) -> bool {
+    let mut keys = rest.rsplit('=').skip(1).map(last_word);
+    keys.any(|key| matches!(key, "passfile" | "password_file"))
+}
+
 /// Returns the letters, digits and underscores that end `text`, ignoring trailing white space.
 fn last_word(text: &str) -> &str {
     let is_separator = |it: char| !it.is_ascii_alphanumeric() && it != '_';
@@ -138,6 +144,11 @@ impl ValueKind<String> for Url {
         let rest = rest.or_else(|| text.strip_prefix("postgresql://"));
         let is_plain = !text.contains(|it: char| it.is_whitespace() || it.is_control());
         match rest {
+            Some(rest) if has_password_file(rest) => reader.fault(
+                "names a password file, which is not supported; remove password_file or passfile \
+                 from the URL, move the file to the host's secrets-dir, and give its name in the \
+                 attribute password-secret",
+            ),
             Some(rest) if has_password(rest) => reader.fault(
                 "contains a password; put the password in a secret and name the secret in the \
                  attribute password-secret. If the URL contains no password but has an @ somewhere \
@@ -301,6 +312,15 @@ mod tests {
             "postgres://db/password?require_auth=password&application_name=reset-password",
         ] {
             assert!(parse("url", url).is_ok(), "{url}");
+        }
+    }
+
+    #[test]
+    fn a_password_file_is_refused_with_its_own_fix() {
+        for key in ["passfile", "password_file"] {
+            let url = format!("postgres://db/ledger?{key}=/etc/pw");
+            let faults = list_faults(&parse("url", &url).expect_err("a password file"));
+            assert!(faults.contains("move the file to the host's"), "{faults}");
         }
     }
 

@@ -397,7 +397,7 @@ attributes! {
         "How many messages of a message-style handler share one commit.";
     prefetch = prefetch: u32, "prefetch", Integer { min: 1, max: 256 }, "256",
         "The maximum number of messages sent at once to a task on a worker. A slow handler gets \
-         fewer. A handler with grants.http gets one message at a time.";
+         fewer. A handler with an HTTP, socket or database grant gets one message at a time.";
     output = output: Option<QueueName>, "output", OptionalName, "",
         "In the command and wasi-http styles, the queue that receives stdout or the response as a \
          message. If empty, the output goes to the message's reply queue, or else to the log.";
