@@ -7,6 +7,7 @@ use bytes::Bytes;
 use oncue_core::definition::TriggerType;
 use oncue_core::outcome::{Failure, Outcome};
 use oncue_core::quantity::format_bytes;
+use oncue_core::time::Timestamp;
 use oncue_core::trigger::message::TriggerMessage;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::task::Delivered;
@@ -139,13 +140,22 @@ pub(crate) fn metadata(message: &oncue_core::message::Message, attempts_left: u3
         content_type: header.content_type.clone(),
         properties: header.text_properties().into_owned(),
         put_time: header.put_time.0,
-        expires: header.expires.map(|at| at.0),
+        expires: expiry_time(header.expires),
         backout_count: message.attempts.backout_count,
         attempts_left,
         hop_count: header.hop_count,
         put_by: header.put_by.clone(),
         size: header.size,
     }
+}
+
+/// Returns a message's expiry time as the guest sees it, or `None` if the message never expires.
+///
+/// A put with the expiry `never` stores the maximum timestamp, and a channel can lower that value
+/// slightly. A guest with signed times, such as Go, would read either value as a time in the past.
+pub(crate) fn expiry_time(expires: Option<Timestamp>) -> Option<u64> {
+    let millis = expires?.0;
+    i64::try_from(millis).is_ok().then_some(millis)
 }
 
 /// Converts an error from the manager to an error for the guest, or to a [`Stop`] if it is fatal.
@@ -226,5 +236,18 @@ pub(crate) fn trigger_message(message: &TriggerMessage) -> types::TriggerMessage
         depth: message.depth,
         sequence: message.sequence,
         fired_at: message.fired_at.0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_never_expires_has_no_expiry_time() {
+        assert_eq!(expiry_time(None), None);
+        assert_eq!(expiry_time(Some(Timestamp(u64::MAX))), None);
+        assert_eq!(expiry_time(Some(Timestamp(u64::MAX - 500))), None);
+        assert_eq!(expiry_time(Some(Timestamp(61_000))), Some(61_000));
     }
 }

@@ -11,6 +11,7 @@ use oncue_core::definition::TriggerType;
 use oncue_core::message::Header;
 use oncue_manager::contract::task::{Delivered, TaskSpec};
 
+use crate::interfaces::types::expiry_time;
 use crate::secrets;
 
 /// The prefix of the environment variables that hold message properties.
@@ -97,7 +98,7 @@ fn of_message(message: &Delivered) -> Vec<Variable> {
         ("PERSISTENCE", Some(persistence.to_owned())),
         ("CONTENT_TYPE", content_type.clone()),
         ("PUT_TIME", Some(put_time.0.to_string())),
-        ("EXPIRES", expires.map(|at| at.0.to_string())),
+        ("EXPIRES", expiry_time(*expires).map(|at| at.to_string())),
         ("BACKOUT_COUNT", Some(attempts.backout_count.to_string())),
         ("ATTEMPTS_LEFT", Some(message.attempts_left.to_string())),
         ("HOP_COUNT", Some(hop_count.to_string())),
