@@ -31,6 +31,9 @@ const MAX_BODY: u64 = 64 << 20;
 /// The file name that means standard input.
 const STDIN: &str = "-";
 
+/// The value that stands for the expiry `never` while the message fields are parsed.
+const NEVER: u64 = u64::MAX;
+
 /// Runs a plugin on the messages given in `args`, and prints the results.
 ///
 /// # Errors
@@ -139,7 +142,8 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
 
 /// Builds a test case's input from the arguments of `oncue run`.
 fn input(args: &RunArgs) -> Result<Input, Failure> {
-    let fields = fields(&args.fields)?;
+    let mut fields = fields(&args.fields)?;
+    let never_expires = fields.expiry.take_if(|millis| *millis == NEVER).is_some();
     let mut bodies = Vec::new();
     for path in &args.message {
         bodies.push(InputBody::of(&read(path)?));
@@ -157,14 +161,23 @@ fn input(args: &RunArgs) -> Result<Input, Failure> {
         queue: None,
         fields: fields.clone(),
     };
-    let trigger = args.trigger.as_ref().map_or(Raw::Null, |trigger| {
-        let mut table = vec![("trigger".to_owned(), Raw::text(trigger.word.clone()))];
+    let mut table = Vec::new();
+    if let Some(trigger) = &args.trigger {
+        table.push(("trigger".to_owned(), Raw::text(trigger.word.clone())));
         if let Some(depth) = trigger.depth {
             let depth = i64::try_from(depth).unwrap_or(i64::MAX);
             table.push(("trigger-depth".to_owned(), Raw::Integer(depth)));
         }
+    }
+    // A case's message has no value for `never`, so turn off the queue's default expiry instead.
+    if never_expires {
+        table.push(("default-expiry".to_owned(), Raw::text("never")));
+    }
+    let trigger = if table.is_empty() {
+        Raw::Null
+    } else {
         Raw::Table(table)
-    });
+    };
     Ok(Input {
         queue: args.queue.clone(),
         trigger,
@@ -278,7 +291,7 @@ fn set(fields: &mut Fields, name: &str, value: String) -> Result<(), String> {
             fields.priority = Some(small.ok_or("must be from 0 to 9")?);
         }
         "content-type" => fields.content_type = Some(value),
-        "expiry" if value == "never" => fields.expiry = None,
+        "expiry" if value == "never" => fields.expiry = Some(NEVER),
         "expiry" => fields.expiry = Some(time(&value)?),
         "delay" => fields.delay = Some(time(&value)?),
         "persistence" | "idempotency-key" => {
@@ -299,6 +312,7 @@ fn set(fields: &mut Fields, name: &str, value: String) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
     use serde_json::Value;
 
     use super::*;
@@ -324,6 +338,17 @@ mod tests {
             Value::Object(fields.properties),
             serde_json::json!({ "region": ["eu", "us"] })
         );
+    }
+
+    #[test]
+    fn the_expiry_never_overrides_the_default_of_the_queue() {
+        let command = RunArgs::augment_args(Command::new("run"));
+        let matches = command.get_matches_from(["run", "a.wasm", "--expiry", "never"]);
+        let args = RunArgs::from_arg_matches(&matches).expect("valid arguments");
+        let input = input(&args).expect("valid input");
+        let never = ("default-expiry".to_owned(), Raw::text("never"));
+        assert_eq!(input.trigger, Raw::Table(vec![never]));
+        assert_eq!(input.messages[0].fields.expiry, None);
     }
 
     #[test]
