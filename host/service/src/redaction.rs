@@ -30,6 +30,27 @@ pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     }
 }
 
+/// The text that precedes the cause of a quarantine in the reason why a queue starts no task.
+/// Older versions, whose explanations may be forwarded here, use the same words.
+const QUARANTINED: &str = "the component is quarantined";
+
+/// Removes the cause of a plugin's quarantine, and the rest of the text, unless the identity may
+/// read plugins. The cause can quote the manifest, including configuration values and other queues.
+fn quarantine_cause(identity: &Identity, text: &mut String) {
+    if !identity.may(Right::Observe)
+        && let Some(start) = text.find(QUARANTINED)
+    {
+        text.truncate(start + QUARANTINED.len());
+        text.push_str("; viewing the cause requires the right \"observe\"");
+    }
+}
+
+/// Redacts text that may contain the reason why a queue does not start a task.
+pub(crate) fn hold_text(identity: &Identity, text: &mut String) {
+    quarantine_cause(identity, text);
+    handler_text(identity, text);
+}
+
 /// Redacts the error of a database ping, which can quote the server's address, the user and the
 /// secret's file.
 pub(crate) fn database_error(identity: &Identity, error: ApiError) -> ApiError {
@@ -43,7 +64,10 @@ pub(crate) fn database_error(identity: &Identity, error: ApiError) -> ApiError {
 /// Redacts the reason why a queue does not start a task.
 pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
     if let Some(text) = &mut view.reason_text {
-        handler_text(identity, text);
+        hold_text(identity, text);
+    }
+    for warning in &mut view.warnings {
+        quarantine_cause(identity, warning);
     }
 }
 
@@ -51,7 +75,7 @@ pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
 /// letters.
 pub(crate) fn event(identity: &Identity, event: &mut HostEvent) {
     if let HostEvent::Alarm { detail, .. } = event {
-        handler_text(identity, detail);
+        hold_text(identity, detail);
     }
 }
 
@@ -106,6 +130,7 @@ pub(crate) fn process(identity: &Identity, mut view: ProcessView) -> ProcessView
         view.attributes.config.clear();
         view.attributes.environment_data.clear();
         view.attributes.user_data.clear();
+        view.component_reason = None;
     }
     view
 }
@@ -221,9 +246,9 @@ pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explana
     }
     view.cause = None;
     // The reason for a failed start or a stopped channel can quote another error.
-    handler_text(identity, &mut view.sentence);
+    hold_text(identity, &mut view.sentence);
     for condition in &mut view.conditions {
-        handler_text(identity, &mut condition.value);
+        hold_text(identity, &mut condition.value);
     }
     view
 }
@@ -244,7 +269,7 @@ pub(crate) fn remote_explanation(
     {
         *sentence = format!("queue \"{queue}\" is held: {reason}");
     }
-    handler_text(identity, sentence);
+    hold_text(identity, sentence);
 }
 
 /// Redacts task records, dropping those whose queue the identity may not see.
@@ -387,6 +412,19 @@ mod tests {
         event(&reader(), &mut alarm);
         let expected = "queue \"a\" has 1 dead letter in queue (hidden)";
         assert!(matches!(alarm, HostEvent::Alarm { detail, .. } if detail == expected));
+    }
+
+    #[test]
+    fn the_cause_of_a_quarantine_needs_observe() {
+        let shown = |identity: &Identity| {
+            let cause = "\"process.config.pin\" is 4711".to_owned();
+            let reason = HoldReason::ComponentQuarantined(cause);
+            let mut text = format!("queue \"b\" is held: {reason}");
+            hold_text(identity, &mut text);
+            assert!(text.contains("is quarantined"), "{text}");
+            text.contains("4711")
+        };
+        assert!(!shown(&reader()) && shown(&Identity::local()));
     }
 
     #[test]

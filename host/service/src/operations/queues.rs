@@ -128,7 +128,7 @@ impl Queues<'_> {
     /// Removes what the caller may not see from the value of a condition in another queue manager's
     /// explanation.
     pub fn redact_condition(self, value: &mut String) {
-        redaction::handler_text(self.identity(), value);
+        redaction::hold_text(self.identity(), value);
     }
 
     /// Removes a queue's messages, and returns how many there were.
