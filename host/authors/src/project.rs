@@ -98,6 +98,8 @@ impl Project {
 /// Reads values from the `[project]` table and collects the problems that it finds.
 struct Reader<'a> {
     table: &'a [(String, Raw)],
+    /// The known keys that the table probably misspells.
+    misspelled: Vec<&'static str>,
     faults: Vec<String>,
 }
 
@@ -145,7 +147,9 @@ impl Reader<'_> {
     fn unknown(&mut self) {
         for (name, _) in self.table {
             if !KNOWN.contains(&name.as_str()) {
-                let hint = nearest(name, KNOWN.iter().copied()).map_or_else(
+                let meant = nearest(name, KNOWN.iter().copied());
+                self.misspelled.extend(meant);
+                let hint = meant.map_or_else(
                     || format!("use {}", KNOWN.join(", ")),
                     |meant| format!("did you mean \"{meant}\"?"),
                 );
@@ -164,6 +168,7 @@ fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
     };
     let mut reader = Reader {
         table,
+        misspelled: Vec::new(),
         faults: Vec::new(),
     };
     reader.unknown();
@@ -175,8 +180,9 @@ fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
     let watch = reader.paths(folder, "watch");
     let ignore = reader.paths(folder, "ignore");
     let mut faults = reader.faults;
-    for (what, is_missing) in [("name", name.is_none()), ("component", component.is_none())] {
-        if is_missing && !faults.iter().any(|fault| fault.contains(what)) {
+    for what in ["name", "component"] {
+        // A key that is invalid or misspelled has already been reported.
+        if !table.iter().any(|(key, _)| key == what) && !reader.misspelled.contains(&what) {
             faults.push(format!("\"{TABLE}.{what}\" is missing; add it"));
         }
     }
@@ -242,6 +248,14 @@ mod tests {
                 "\"project.build\" is",
                 "\"project.watch\" has an item",
                 "file name is used as the plugin name, but it is not valid",
+            ],
+        );
+        check(
+            "[project]\nzzzzzzzz = 1\nname = 1\n",
+            &[
+                "\"project.zzzzzzzz\" is not a known key",
+                "use a non-empty string",
+                "\"project.component\" is missing",
             ],
         );
         check(
