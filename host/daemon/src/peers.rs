@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use oncue_core::code::Code;
 use oncue_net::Trust;
 use oncue_net::client::Peers;
 use oncue_runtime::Secrets;
@@ -39,7 +38,7 @@ pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
 pub(crate) fn roots(config: &Config, file: &str) -> Result<RootCertStore, String> {
     let file = Some(file).filter(|file| !file.is_empty());
     let found = read_roots(file.or(config.optional("ca-file")));
-    found.map_err(|failure| Code::split(&failure.message).0.to_owned())
+    found.map_err(|error| error.0)
 }
 
 /// Returns the CA certificates of the `ca-file` setting, which are reloaded when the file changes.
@@ -52,12 +51,12 @@ pub(super) fn trust(config: &Config) -> Result<Trust, Failure> {
 /// If the `ca-file` setting names a file, makes `trust` reload its CA certificates from that file.
 pub(super) fn follow_ca_file(config: &Config, trust: &Trust) {
     if let Some(file) = config.optional("ca-file").map(str::to_owned) {
-        trust.reread_with(move || read_roots(Some(&file)).map_err(|it| it.message));
+        trust.reread_with(move || read_roots(Some(&file)).map_err(|it| Failure::from(it).message));
     }
 }
 
 /// Returns the CA certificates in `file`, or the system's if no file is given.
-pub(super) fn read_roots(file: Option<&str>) -> Result<RootCertStore, Failure> {
+pub(super) fn read_roots(file: Option<&str>) -> Result<RootCertStore, tls::CaFileError> {
     let found = tls::roots(file)?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.iter().map(|it| it.der().into()));

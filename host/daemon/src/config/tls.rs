@@ -16,6 +16,17 @@ use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_p
 /// The maximum size of a CA certificate file, in bytes.
 const MAX_FILE: u64 = 4 << 20;
 
+/// The error for an unusable CA certificate file. Its message has no error code, so that another
+/// error can quote it.
+#[derive(Debug)]
+pub struct CaFileError(pub String);
+
+impl From<CaFileError> for Failure {
+    fn from(error: CaFileError) -> Self {
+        Self::coded(Code::InvalidConfiguration, error.0)
+    }
+}
+
 /// Returns the TLS client configuration. If `ca_file` is given, only its certificates are trusted.
 ///
 /// # Errors
@@ -32,8 +43,8 @@ pub fn config(ca_file: Option<&str>) -> Result<TlsConfig, Failure> {
 /// Returns the trusted CA certificates from `ca_file`, or the system's if no file is given.
 ///
 /// # Errors
-/// Returns a usage error if the file cannot be read or contains no certificate.
-pub fn roots(ca_file: Option<&str>) -> Result<Vec<Certificate<'static>>, Failure> {
+/// Fails if the file cannot be read or contains no certificate.
+pub fn roots(ca_file: Option<&str>) -> Result<Vec<Certificate<'static>>, CaFileError> {
     ca_file.map_or_else(|| Ok(of_system()), |file| of_file(Path::new(file)))
 }
 
@@ -45,11 +56,9 @@ fn of_system() -> Vec<Certificate<'static>> {
         .collect()
 }
 
-fn of_file(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
-    let wrong = |fact: String| {
-        let message = format!("certificates file \"{}\" {fact}", path.display());
-        Failure::coded(Code::InvalidConfiguration, message)
-    };
+fn of_file(path: &Path) -> Result<Vec<Certificate<'static>>, CaFileError> {
+    let shown = path.display();
+    let wrong = |fact: String| CaFileError(format!("certificates file \"{shown}\" {fact}"));
     let read = std::fs::File::open(path).and_then(|file| read_pem(file, MAX_FILE));
     let bytes = read.map_err(|error| wrong(format!("cannot be read: {error}")))?;
     let mut found = Vec::new();

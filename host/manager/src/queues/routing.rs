@@ -12,7 +12,7 @@ use oncue_core::exchange::{
 use oncue_core::names::QueueName;
 
 use super::ManagerState;
-use crate::contract::error::ApiError;
+use crate::contract::error::{Advice, ApiError};
 use crate::contract::idempotency::scope_to_exchange;
 use crate::contract::put;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES, Publish, Routed, RoutingChange};
@@ -142,12 +142,12 @@ impl ManagerState {
             return Err(self.unknown_queue(queue));
         }
         if self.localized(queue) != *queue {
-            let text = format!(
-                "queue \"{queue}\" is on this queue manager; bind it without \"@{manager}\" in its \
-                 name",
-                manager = self.name
-            );
-            return Err(ApiError::new(Code::InvalidDefinition, text));
+            let advice = Advice {
+                problem: format!("queue \"{queue}\" is on this queue manager"),
+                suggestion: None,
+                fix: format!("bind it without \"@{}\" in its name", self.name),
+            };
+            return Err(ApiError::with_advice(Code::InvalidDefinition, advice));
         }
         let route = self.route(queue).map_err(|error| *error)?;
         Ok(route.queue.declaration().is_none_or(|it| it.durable))

@@ -7,7 +7,7 @@ use oncue_api_types::{ExchangeAttributes, ExchangeView, Topology, declaration_to
 use oncue_core::code::Code;
 use oncue_core::declared::Declaration;
 use oncue_core::definition::{Fault, Patch as _};
-use oncue_core::exchange::{Creator, Destination, Plan};
+use oncue_core::exchange::{Creator, Destination, Plan, RoutingError};
 use oncue_core::names::QueueName;
 
 use super::catalog::Catalog;
@@ -20,6 +20,23 @@ fn fault(table: &str, name: &str, reason: impl std::fmt::Display) -> Fault {
     Fault {
         path: vec![table.to_owned(), name.to_owned()],
         message: format!("cannot be applied: {reason}"),
+    }
+}
+
+/// Describes why a binding is refused. The code `invalid-definition` is omitted, because the error
+/// that lists all faults ends with it.
+fn routing_reason(error: RoutingError) -> String {
+    match error.code() {
+        Code::InvalidDefinition => error.to_string(),
+        _ => ApiError::from(error).message,
+    }
+}
+
+/// Describes why a queue cannot be bound, and omits the same code as [`routing_reason`].
+fn target_reason(error: ApiError) -> String {
+    match error.advice {
+        Some(advice) if error.code == Code::InvalidDefinition => advice.render(|_| false),
+        _ => error.message,
     }
 }
 
@@ -145,20 +162,15 @@ pub(super) fn plan_routing(
         };
         let bind = |is_durable| {
             plan.bind(binding, is_durable, creator)
-                .map_err(ApiError::from)
+                .map_err(routing_reason)
         };
-        match is_durable.and_then(bind) {
+        match is_durable.map_err(target_reason).and_then(bind) {
             Ok(false) => {}
             Ok(true) => changes.push(DefinitionChange::addition(
                 Defined::Binding,
                 binding.to_string(),
             )),
-            Err(error) => {
-                // The error that lists all faults ends with this code.
-                let code = format!(" [{}]", Code::InvalidDefinition);
-                let reason = error.message.trim_end_matches(code.as_str());
-                faults.push(fault("binding", &binding.summary(), reason));
-            }
+            Err(reason) => faults.push(fault("binding", &binding.summary(), reason)),
         }
     }
     changes

@@ -79,12 +79,8 @@ fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Fa
     let whole = Transfer::new(&mut source, offset, &partial.file, &partial.path)
         .run((&partial.file).take(offset), &context.screen)
         .map_err(|failure| {
-            // Another attempt would stop at the same damage. Errors of a local store have their
-            // code only in the message.
-            let is_corrupt = failure
-                .message
-                .contains(&format!("[{}]", Code::StoreCorrupt));
-            let hint = if is_corrupt {
+            // Another attempt would stop at the same damage.
+            let hint = if failure.code == Some(Code::StoreCorrupt) {
                 ""
             } else {
                 "; run the same command again"

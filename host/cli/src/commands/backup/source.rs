@@ -7,10 +7,10 @@ use std::time::Duration;
 use oncue_core::code::Code;
 use oncue_daemon::home::{COPY, STORE, WITNESS, check_user, store_path};
 use oncue_manager::{Clock as _, SystemClock};
-use oncue_store::Store as _;
 use oncue_store::backup::Backup;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
 use oncue_store::random::Random;
+use oncue_store::{Store as _, StoreError};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::format_timestamp;
 
@@ -181,7 +181,7 @@ impl<'a> Source<'a> {
             Self::Host { client, id } => fetch(client, id, offset),
             Self::Directory { backup, .. } | Self::Copy { backup, .. } => Ok(backup
                 .read_at(offset)
-                .map_err(failed)?
+                .map_err(unreadable)?
                 .unwrap_or_default()
                 .into()),
         }
@@ -217,6 +217,14 @@ fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {
             );
         let pause = pauses.next().filter(|_| may_pass).ok_or(failure)?;
         std::thread::sleep(Duration::from_secs(pause));
+    }
+}
+
+/// Converts a failed read of a local store. Corruption gets the error code that a host reports.
+fn unreadable(error: StoreError) -> Failure {
+    Failure {
+        code: matches!(error, StoreError::Corrupt(_)).then_some(Code::StoreCorrupt),
+        ..failed(error)
     }
 }
 
