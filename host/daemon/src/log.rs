@@ -9,6 +9,7 @@ use oncue_terminal::exit::Failure;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::reload::{Error, Handle};
@@ -73,6 +74,7 @@ pub fn start(config: &Config) -> Result<Log, Failure> {
         (builder.try_init(), replace)
     };
     started.map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))?;
+    warn_of_hidden_errors(config);
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for sentence in crate::config::unknown_variables(names) {
         tracing::warn!("{sentence}");
@@ -127,11 +129,45 @@ fn filter(written: &str) -> Result<EnvFilter, Failure> {
     })
 }
 
+/// Returns whether a filter sets a level for the modules that it does not name.
+///
+/// `EnvFilter` takes any other bare word, such as `warning`, for the name of a module.
+fn has_default_level(written: &str) -> bool {
+    written
+        .split(',')
+        .map(str::trim)
+        .any(|part| !part.is_empty() && part.parse::<LevelFilter>().is_ok())
+}
+
+/// Warns if the filter hides errors because it has no default level. The warning bypasses the
+/// logger, because the same filter would hide it.
+fn warn_of_hidden_errors(config: &Config) {
+    let written = config.text("log");
+    if has_default_level(written) {
+        return;
+    }
+    let message = format!(
+        "setting \"log\" is {written:?}, which has no default level, so even errors are hidden \
+         unless it names their module; begin it with error, warn, info, debug or trace"
+    );
+    let line = if is_json(config) {
+        json_line("WARN", &json!({ "message": message }))
+    } else {
+        format!("oncue: {message}")
+    };
+    // Like any log entry, the warning is dropped if stderr cannot be written.
+    let _ = writeln!(io::stderr(), "{line}");
+}
+
 impl Log {
     /// Applies the log filter from reloaded settings and records a change in the audit log. Keeps
     /// the current filter if the settings are invalid.
     pub(super) fn follow(&self, settings: Result<Config, Failure>, audit: Option<&Audit>) {
-        match settings.and_then(|config| self.refilter(config.text("log"))) {
+        let change = settings.and_then(|config| {
+            self.refilter(config.text("log"))
+                .inspect(|_| warn_of_hidden_errors(&config))
+        });
+        match change {
             Ok(None) => tracing::info!("settings reloaded; the log filter is unchanged"),
             Ok(Some(change)) => {
                 tracing::warn!(change, "log filter changed");
@@ -159,5 +195,20 @@ impl Log {
         (self.replace)(filter(now)?).map_err(anyhow::Error::from)?;
         let before = std::mem::replace(&mut *written, now.to_owned());
         Ok(Some(format!("{before} -> {now}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_default_level;
+
+    #[test]
+    fn a_misspelt_level_or_a_list_of_modules_has_no_default_level() {
+        for written in ["info", "WARN", "off", "oncue_manager=debug,warn"] {
+            assert!(has_default_level(written), "{written}");
+        }
+        for written in ["warning", "oncue_cli=info", "oncue_net=debug,"] {
+            assert!(!has_default_level(written), "{written}");
+        }
     }
 }
