@@ -218,10 +218,12 @@ impl Homes<'_> {
                 Ok(HomeAnswer::Disputed(queues))
             }
             HomeRequest::UnknownHomes(mut queues, known) => {
-                queues.retain(|queue| {
-                    let home = shared.home_elsewhere(queue);
-                    rights.queues.has(queue)
-                        && home.is_some_and(|home| home != *from && !known.contains(&home))
+                let is_unknown = |home: ManagerName| home != *from && !known.contains(&home);
+                queues.retain(|queue| match rights.queues.has(queue) {
+                    true => shared.home_elsewhere(queue).is_some_and(is_unknown),
+                    // Leaving the queue out would end the sender's hold. The response must not
+                    // reveal whether the queue exists here.
+                    false => shared.homes.is_used(),
                 });
                 Ok(HomeAnswer::Disputed(queues))
             }

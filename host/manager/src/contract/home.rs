@@ -104,7 +104,7 @@ pub enum HomeAnswer {
     /// The queues for which the two managers disagree about who stores the messages. In response to
     /// `Claims`, both managers claim these queues. In response to `Given`, each manager believes
     /// that the other stores them. In response to `UnknownHomes`, the receiver names a third
-    /// manager.
+    /// manager, or uses homes and may not report on the queue to the sender.
     Disputed(Vec<QueueName>),
     /// The receiver can accept the queue. The value is the sequence number that identifies this
     /// queue move.

@@ -168,8 +168,9 @@ impl HomeTable {
             let dispute = disputes.find(|(_, queues)| queues.contains(queue));
             let text = dispute.map(|(by, _)| match self.given_to(&cx.shared, queue) {
                 None if cx.shared.check_confirmed(queue).is_err() => format!(
-                    "\"{by}\" also claims to be the queue's home, or names a home to which this \
-                     queue manager has no channel, so {}",
+                    "\"{by}\" also claims to be the queue's home, names a home to which this \
+                     queue manager has no channel, or does not give the channel's token the right \
+                     \"transfer\" on the queue, so {}",
                     unconfirmed(queue).message
                 ),
                 None => {

@@ -3,6 +3,7 @@
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::home::MoveOrder;
+use oncue_manager::contract::status::VisibleQueues;
 use oncue_store::Store as _;
 use oncue_store::backup::RESTORED_ROW;
 
@@ -166,6 +167,19 @@ fn a_restored_home_serves_its_queue_once_no_other_manager_claims_it() {
     net.until(|net| net.at[A].alarm("home-disputed").is_some());
     super::refused(net.get(A), "[home-disputed]");
     net.cut = None;
+    net.until(|net| net.at[A].alarm("home-disputed").is_none());
+    assert_eq!(net.get(A).unwrap().len(), 1);
+}
+
+#[test]
+fn a_restored_home_holds_a_queue_on_which_its_token_has_no_right() {
+    let mut net = Net::new();
+    net.at[A].put("q", "m");
+    net.rights.queues = VisibleQueues::by(|_| false);
+    restore_a(&mut net);
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    super::refused(net.get(A), "[home-disputed]");
+    net.rights.queues = VisibleQueues::by(|_| true);
     net.until(|net| net.at[A].alarm("home-disputed").is_none());
     assert_eq!(net.get(A).unwrap().len(), 1);
 }
