@@ -25,7 +25,7 @@ use tokio::runtime::Runtime;
 
 use super::capacity::{TaskRuntime, workers};
 use super::home::{self, Home, IN_FLIGHT_FILE};
-use super::{for_workers, machine, peers};
+use super::{for_workers, machine, peers, store_ids};
 use crate::config::Config;
 use crate::doctor;
 
@@ -40,7 +40,16 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         ..store_options(config)
     };
     let opened = EmbeddedStore::open(&home::store_path(&home.data)?, options);
-    Ok(Arc::new(opened.map_err(open_failure)?))
+    let store = opened.map_err(open_failure)?;
+    let id = store.next_id().origin;
+    if let Err(failure) = store_ids::admit(&home.data, id, config.is_on("accept-loss")) {
+        // A store whose host had crashed must stay marked as unclean for its next start.
+        if !store.take_recovered().unclean {
+            store.close();
+        }
+        return Err(failure);
+    }
+    Ok(Arc::new(store))
 }
 
 pub(super) fn store_options(config: &Config) -> EmbeddedOptions {

@@ -44,6 +44,21 @@ fn a_deleted_store_stops_its_host_and_only_accept_loss_starts_an_empty_one() {
 }
 
 #[test]
+fn a_store_that_returns_after_its_loss_was_accepted_is_refused() {
+    let home = Dirs::new();
+    let [store, old, new] = ["data/store", "old", "new"].map(|it| home.path().join(it));
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    fs::rename(&store, &old).unwrap();
+    assert_eq!(home.start_with(&["--accept-loss"], &[]).stop(), 0);
+    fs::rename(&store, &new).unwrap();
+    fs::rename(&old, &store).unwrap();
+    let log = home.try_start(&[], &[]).err().unwrap();
+    assert!(log.contains("given up with --accept-loss"), "{log}");
+    fs::remove_file(home.data().join("store-ids")).unwrap();
+    assert_eq!(home.start().bodies("q"), ["first"]);
+}
+
+#[test]
 fn a_replaced_store_stops_its_host_and_both_stores_stay_intact() {
     let (home, other) = (Dirs::new(), Dirs::new());
     assert_eq!(start_with_a_message(&other).stop(), 0);
