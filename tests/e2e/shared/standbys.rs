@@ -139,6 +139,35 @@ fn a_host_ends_when_an_asynchronous_standby_is_promoted_and_goes_on_with_accept_
     owner([&host]);
     assert_ne!(host.put("orders", b"new"), lost);
     assert_eq!(host.bodies("orders"), ["kept", "new"]);
+    assert!(home.data().join("previous/copy/diverged").exists());
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn accept_loss_keeps_only_a_copy_with_lost_commits_even_if_the_loss_was_not_yet_detected() {
+    let primary = Database::start();
+    let standby = primary.standby();
+    let home = Dirs::new();
+    let host = join(&home, &primary.url(), "a", &[]);
+    owner([&host]);
+    host.define_plain("orders");
+    host.put("orders", b"kept");
+    assert_eq!(host.stop(), 0);
+    let host = join(&home, &primary.url(), "a", &["--accept-loss"]);
+    owner([&host]);
+    assert!(!home.data().join("previous").exists());
+    leave_behind(&primary, &standby);
+    host.put("orders", b"lost");
+    assert_eq!(host.stop(), 0);
+    fail_over(&primary, &standby);
+
+    let host = join(&home, &standby.url(), "a", &["--accept-loss"]);
+    owner([&host]);
+    assert_eq!(host.bodies("orders"), ["kept"]);
+    let backup = ["backup", "out", "--data-dir", "data/previous"];
+    let (code, out, err) = run(&home, &backup, &[]);
+    let text = format!("{out}{err}");
+    assert!(code == 0 && text.contains("2 messages"), "{text}");
 }
 
 fn hosts_page(host: &Host) -> String {

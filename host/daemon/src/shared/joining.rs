@@ -17,11 +17,11 @@ use crate::home::COPY;
 use crate::notify;
 use crate::store_settings::{self, invalid};
 
-/// The data subdirectory that keeps the replica of the previous store. It is laid out as a data
-/// directory, so that `oncue backup --data-dir` can read it.
+/// The data subdirectory that keeps the replica from before an accepted loss. It is laid out as a
+/// data directory, so that `oncue backup --data-dir` can read it.
 const PREVIOUS: &str = "previous";
 
-const RETRY: Duration = Duration::from_millis(500);
+pub(super) const RETRY: Duration = Duration::from_millis(500);
 
 /// The interval between log messages while the host waits for the database.
 const REMINDER: Duration = Duration::from_secs(30);
@@ -100,7 +100,6 @@ pub(super) async fn check_origin(
     if !is_of_other_store(database, &copy).await? {
         return Ok(false);
     }
-    let is_taken = previous.join(COPY).exists();
     let (copy, previous) = (copy.display(), previous.display());
     let salvage = format!("oncue backup rescue.backup --data-dir \"{previous}\"");
     if !accepts_loss {
@@ -112,18 +111,27 @@ pub(super) async fn check_origin(
              salvage the messages with: {salvage}"
         )));
     }
-    if is_taken {
-        return Err(invalid(format!(
-            "cannot move \"{copy}\" aside, because \"{previous}\" still holds the copy of an \
-             earlier store; delete that directory, after saving any messages that you need with: \
-             {salvage}"
-        )));
-    }
+    check_no_previous_copy(data)?;
     Ok(true)
+}
+
+/// Fails if a replica that was moved aside earlier is still there.
+fn check_no_previous_copy(data: &Path) -> Result<(), Failure> {
+    let (copy, previous) = (data.join(COPY), data.join(PREVIOUS));
+    if !previous.join(COPY).exists() {
+        return Ok(());
+    }
+    let (copy, previous) = (copy.display(), previous.display());
+    Err(invalid(format!(
+        "cannot move \"{copy}\" aside, because \"{previous}\" still holds the copy of an \
+         earlier store; delete that directory, after saving any messages that you need with: \
+         oncue backup rescue.backup --data-dir \"{previous}\""
+    )))
 }
 
 /// Moves the local replica aside, because it may be the only copy of a lost database's messages.
 pub(super) fn set_copy_aside(data: &Path) -> Result<(), Failure> {
+    check_no_previous_copy(data)?;
     let (copy, previous) = (data.join(COPY), data.join(PREVIOUS));
     let rename = || -> io::Result<()> {
         // The lock fails if another host or a backup is using the replica.
@@ -146,7 +154,7 @@ pub(super) fn set_copy_aside(data: &Path) -> Result<(), Failure> {
         ))
     })?;
     tracing::warn!(
-        "the loss was accepted, and the copy of a different store was moved aside; salvage its \
+        "the loss was accepted, and this host's copy of the store was moved aside; salvage its \
          messages with: oncue backup rescue.backup --data-dir \"{previous}\""
     );
     Ok(())

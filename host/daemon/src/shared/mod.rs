@@ -9,6 +9,7 @@ mod database_watch;
 mod files;
 mod fitness;
 mod joining;
+mod lost_commits;
 mod roles;
 mod store_name;
 
@@ -31,6 +32,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::{block_in_place, spawn_blocking};
 
 use self::files::{SharedFiles, SharedTokens};
+use self::lost_commits::is_copy_at_risk;
 use super::capacity::TaskRuntime;
 use super::home::{self, Home, IN_FLIGHT_FILE};
 use super::host::plugin_directory;
@@ -126,7 +128,7 @@ impl<'a> SharedHost<'a> {
             Arc::new(SystemClock),
             &Random::new(None),
         );
-        if is_switching {
+        if is_switching || (accepts_loss && is_copy_at_risk(config, home, database, &member)?) {
             joining::set_copy_aside(&home.data)?;
         }
         let follower = roles::open_copy(config, home, &member)?;

@@ -1,0 +1,93 @@
+//! Finds out whether a host's local copy has commits that the database has lost.
+//!
+//! A follower that accepts the loss rebuilds such a copy in place, although the copy may be the
+//! only record of those commits. The host therefore checks first, and moves the copy aside.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use oncue_manager::SystemClock;
+use oncue_manager::contract::random::Random;
+use oncue_postgres::Postgres;
+use oncue_store::cluster::{Member, origin_of_copy};
+use oncue_store::embedded::{EmbeddedOptions, Follower, OpenError, Step};
+use oncue_terminal::exit::Failure;
+use tokio::task::block_in_place;
+
+use super::joining::RETRY;
+use crate::config::Config;
+use crate::home::{COPY, Home};
+use crate::host::{open_failure, store_options};
+use crate::notify;
+
+/// The file that a follower leaves in its copy when it detects lost commits.
+const DIVERGED: &str = "diverged";
+
+/// The number of steps without progress after which the comparison is abandoned.
+const MAX_IDLE_STEPS: u32 = 20;
+
+/// Returns whether the local copy has commits that the database lacks, or could not be compared
+/// with the database.
+pub(super) fn is_copy_at_risk(
+    config: &Config,
+    home: &Home,
+    database: &Postgres,
+    member: &Member,
+) -> Result<bool, Failure> {
+    block_in_place(|| compare(config, database, member, &home.data.join(COPY)))
+}
+
+fn compare(
+    config: &Config,
+    database: &Postgres,
+    member: &Member,
+    copy: &Path,
+) -> Result<bool, Failure> {
+    if origin_of_copy(copy).is_none() {
+        return Ok(false);
+    }
+    // The log entries that revealed the loss may have been pruned since.
+    if copy.join(DIVERGED).exists() {
+        return Ok(true);
+    }
+    // A member accepts a loss only until it first catches up, so the host's own cannot be used.
+    let probe = Member::new(
+        Arc::new(database.clone()),
+        member.identity().clone(),
+        member.lease(),
+        Arc::new(SystemClock),
+        &Random::new(None),
+    );
+    probe.check_claims_with(|_| Err("it is still checking its copy of the store".to_owned()));
+    let options = EmbeddedOptions {
+        accept_loss: false,
+        ..store_options(config)
+    };
+    let mut follower = Follower::open(copy, Arc::clone(&probe), options).map_err(open_failure)?;
+    let has_caught_up = catch_up(&mut follower, &probe).map_err(open_failure)?;
+    // A follower that is already told to stop only flushes and closes its copy.
+    follower.run(&AtomicBool::new(true)).map_err(open_failure)?;
+    Ok(!has_caught_up)
+}
+
+/// Applies the database's log to the copy. Returns `false` if the copy cannot catch up.
+fn catch_up(follower: &mut Follower, probe: &Member) -> Result<bool, OpenError> {
+    let mut idle_steps = 0;
+    while idle_steps < MAX_IDLE_STEPS {
+        notify::waiting("comparing the local copy with the database");
+        let lag = probe.report().lag;
+        match follower.step() {
+            Err(OpenError::Diverged { .. }) => break,
+            Err(error) => return Err(error),
+            // The lag shrinks only when the copy has caught up.
+            Ok(_) if probe.report().lag < lag => return Ok(true),
+            Ok(Step::Busy) => {}
+            Ok(_) => {
+                idle_steps += 1;
+                std::thread::sleep(RETRY);
+            }
+        }
+    }
+    Ok(false)
+}
