@@ -40,15 +40,15 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
 }
 
 /// Describes a queue whose listing is empty. It may still hold expired messages, for example while
-/// they are in doubt.
+/// they are in doubt, or damaged messages, which a browse skips.
 fn describe_unlisted(context: &Context, name: &str) -> String {
     // The caller may lack the right to see the queue.
     let view = context.client.ask(Request::get(&["queues", name]));
     match view.ok().and_then(|view| view["depth"].as_u64()) {
         None | Some(0) => format!("queue \"{name}\" is empty"),
         Some(depth) => format!(
-            "queue \"{name}\" holds {messages}, but none can be shown, because expired messages \
-             are not listed; see \"oncue explain {name}\"",
+            "queue \"{name}\" holds {messages}, but none can be shown, because expired or \
+             damaged messages are not listed; see \"oncue explain {name}\" and \"oncue alarms\"",
             messages = number_of(depth, "message")
         ),
     }

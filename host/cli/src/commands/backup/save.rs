@@ -85,13 +85,24 @@ fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Fa
             } else {
                 "; run the same command again"
             };
-            failure.with_faults(vec![format!("\"{shown}\" is not complete{hint}")])
+            failure.with_faults(vec![format!("{}{hint}", describe_unfinished(target))])
         })?;
     source.end();
     partial
         .finish(target)
         .map_err(|error| unwritable(target, error))?;
     whole.report(context, &format!("backed up to \"{shown}\""))
+}
+
+/// Describes the target file of a failed backup. With `--force`, that file still contains the
+/// earlier backup, which may be the only way to recover a damaged store.
+fn describe_unfinished(target: &Path) -> String {
+    let shown = target.display();
+    if target.exists() {
+        format!("the new backup is not complete, so the existing file \"{shown}\" is unchanged")
+    } else {
+        format!("\"{shown}\" is not complete")
+    }
 }
 
 /// Resumes an interrupted backup or starts a new one. Returns the source and the number of bytes
@@ -163,5 +174,18 @@ impl<W: Write> Read for Transfer<'_, '_, W> {
             return Err(io::ErrorKind::Other.into());
         }
         self.piece.read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_backup_does_not_call_an_existing_file_incomplete() {
+        let existing = Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml");
+        assert!(describe_unfinished(&existing).ends_with("Cargo.toml\" is unchanged"));
+        let missing = describe_unfinished(Path::new("missing.backup"));
+        assert_eq!(missing, "\"missing.backup\" is not complete");
     }
 }
