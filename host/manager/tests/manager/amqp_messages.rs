@@ -208,23 +208,37 @@ fn a_forwarded_copy_keeps_everything_but_the_user_id() {
 
 #[test]
 fn a_forwarded_copy_inherits_its_own_expiry_but_not_the_ttl_of_its_queue() {
+    let amqp = |expiration: Option<&str>| {
+        let properties = Properties {
+            expiration: expiration.map(str::as_bytes),
+            ..Properties::default()
+        };
+        options(&properties).expect("valid properties")
+    };
+    let long = PutOptions {
+        expiry: Some(90_000),
+        ..PutOptions::default()
+    };
+    let of_another_message = format!("{} 90000", "1".repeat(24));
+    let copied = PutOptions {
+        properties: vec![("oncue-own-expiry".to_owned(), of_another_message)],
+        ..PutOptions::default()
+    };
     let cases = [
-        (None, None),
-        (Some("1000"), Some(1_000)),
-        (Some("90000"), Some(90_000)),
+        (amqp(None), None),
+        (amqp(Some("1000")), Some(1_000)),
+        (amqp(Some("90000")), Some(90_000)),
+        (long, Some(90_000)),
+        (copied, None),
     ];
-    for (expiration, wanted) in cases {
+    for (sent, wanted) in cases {
         let mut rig = Rig::new();
         let ttl = ("x-message-ttl", ArgumentValue::Integer(60_000));
         crate::declared::declare(&mut rig, "rpc", &[ttl]);
         rig.trigger_plugin("p", &[("grants.put", "next")], &[("in", &[])]);
         rig.define("rpc", &[("process", "p"), ("trigger", "first")]);
         rig.define("next", &[]);
-        let properties = Properties {
-            expiration: expiration.map(str::as_bytes),
-            ..Properties::default()
-        };
-        rig.put_with("rpc", "m", options(&properties).expect("valid properties"));
+        rig.put_with("rpc", "m", sent);
         let forwarded = handle(&mut rig, |task, message| {
             task.forward(message, &name("next"))
         });

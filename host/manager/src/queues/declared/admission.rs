@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, Length, Overflow, QueueKind};
-use oncue_core::message::Header;
+use oncue_core::message::{Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::Put;
@@ -25,6 +25,10 @@ const DELIVERY_TTL: Millis = 250;
 
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
+
+/// The property that keeps a lifetime which `x-message-ttl` has shortened. Its value is the
+/// message's id and the lifetime in milliseconds. The id invalidates the property on any copy.
+const OWN_EXPIRY: &str = "oncue-own-expiry";
 
 /// Whether a queue takes its copy of a published message.
 #[derive(Debug)]
@@ -200,6 +204,11 @@ impl ManagerState {
         let Some(mut ttl) = own.into_iter().chain(longest).min() else {
             return;
         };
+        if let (Some(expires), Some(limit)) = (header.expires, arguments.message_ttl)
+            && expires.since(header.put_time) > limit
+        {
+            record_own_expiry(queue, expires.since(header.put_time), delay, header);
+        }
         if ttl <= IMMEDIATE_TTL && self.consumers.usage(&queue.name).credit > 0 {
             ttl = DELIVERY_TTL;
         }
@@ -220,9 +229,32 @@ impl ManagerState {
         if limit.is_none_or(|ttl| expires.since(header.put_time) < ttl) {
             return Some(expires);
         }
-        let own = own_expiry(header.amqp.as_ref()?)?;
+        let published = || own_expiry(header.amqp.as_ref()?);
+        let own = recorded_own_expiry(header).or_else(published)?;
         Some(expires.max(header.put_time.after(own)))
     }
+}
+
+/// Records a message's `lifetime` for [`ManagerState::inherited_expiry`], unless it is the queue's
+/// default or the message has an AMQP `expiration`.
+#[cold]
+fn record_own_expiry(queue: &QueueState, lifetime: Millis, delay: Millis, header: &mut Header) {
+    let default = queue.attributes.load().default_expiry;
+    // An exchange's copy counts the default from the end of its delay.
+    let is_default = default.is_some_and(|it| [it, it.saturating_add(delay)].contains(&lifetime));
+    if is_default || header.amqp.as_ref().and_then(own_expiry).is_some() {
+        return;
+    }
+    let value = format!("{id} {lifetime}", id = header.id);
+    header.properties.retain(|(name, _)| name != OWN_EXPIRY);
+    header.properties.push((OWN_EXPIRY.to_owned(), value));
+}
+
+fn recorded_own_expiry(header: &Header) -> Option<Millis> {
+    let (_, value) = header.properties.iter().find(|it| it.0 == OWN_EXPIRY)?;
+    let (id, lifetime) = value.split_once(' ')?;
+    let is_own = id.parse::<MessageId>().is_ok_and(|id| id == header.id);
+    lifetime.parse::<Millis>().ok().filter(|_| is_own)
 }
 
 fn fits_share(declared: &DeclaredQueue, put: &Put) -> bool {
