@@ -204,7 +204,7 @@ impl DeadLetters<'_> {
                 held_back += 1;
                 return None;
             }
-            if !room.admit(self.shared, &origin, message.header.size) {
+            if !room.admit(self.shared, &origin, &message.header) {
                 return None;
             }
             if !origins.contains(&record.queue) {

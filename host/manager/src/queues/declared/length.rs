@@ -1,16 +1,18 @@
 //! Enforces `x-max-length` and `x-max-length-bytes`, which count only ready messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use oncue_core::declared::{Arguments, DeathReason, Length};
 use oncue_core::definition::Delivery;
+use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_store::{Select, Take};
 use parking_lot::Mutex;
 
+use super::losses::Loss;
 use super::{CLAIM_STEP, Discard};
 use crate::queues::{ManagerState, QueueState};
 
@@ -18,14 +20,18 @@ use crate::queues::{ManagerState, QueueState};
 /// that, the consumers are evidently not taking the messages.
 const DELIVERY_GRACE: Millis = 250;
 
+/// The maximum number of redriven messages that one queue remembers.
+const MAX_REDRIVEN: usize = 100_000;
+
 /// The state of one queue's length limit.
 #[derive(Debug)]
 pub(super) struct Limit {
     /// The store locks this when it reports a change, so its holder must not call the store or the
     /// queue's consumers.
     gauge: Mutex<Gauge>,
-    /// Held while messages are dropped, so that two threads do not both drop the same excess.
-    dropping: Mutex<()>,
+    /// Held while messages are dropped, so that two threads do not both drop the same excess. It
+    /// contains the messages that were redriven to the queue, whose loss raises an alarm.
+    dropping: Mutex<BTreeSet<Sequence>>,
 }
 
 #[derive(Debug, Default)]
@@ -115,7 +121,7 @@ impl Limit {
         };
         Arc::new(Self {
             gauge: Mutex::new(gauge),
-            dropping: Mutex::new(()),
+            dropping: Mutex::default(),
         })
     }
 
@@ -138,6 +144,15 @@ impl Limit {
             gauge.over_since = None;
         }
         may_be_over && ready > 0 && !arguments.rejects_publishes()
+    }
+
+    /// Remembers a message that is about to be redriven to the queue.
+    pub(super) fn note_redriven(&self, message: Sequence) {
+        let mut redriven = self.dropping.lock();
+        if redriven.len() >= MAX_REDRIVEN {
+            redriven.pop_first();
+        }
+        redriven.insert(message);
     }
 
     pub(super) fn note_size(&self, size: u64) {
@@ -251,7 +266,7 @@ impl ManagerState {
         let Some(limit) = limit.filter(|_| !arguments.rejects_publishes()) else {
             return false;
         };
-        let _dropping = limit.dropping.lock();
+        let mut redriven = limit.dropping.lock();
         // The store reports each take before it returns, so the next round sees the new length.
         let mut claimed = Length::default();
         let (owner, mut is_served) = (self.new_owner(), false);
@@ -283,6 +298,13 @@ impl ManagerState {
                 break;
             };
             claimed = (taken.iter()).fold(claimed, |length, it| length.with(it.header.size));
+            if !redriven.is_empty() {
+                for message in &taken {
+                    if redriven.remove(&message.header.id.sequence) {
+                        self.declared.losses.note(&queue.name, Loss::Redriven, now);
+                    }
+                }
+            }
             let discards = taken.into_iter().map(|message| Discard {
                 queue: Arc::clone(queue),
                 owner,

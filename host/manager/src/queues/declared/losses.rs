@@ -31,6 +31,8 @@ pub(super) enum Loss {
     TooManyCopies,
     /// The queue refused a dead letter at its `reject-publish` limit, while others took theirs.
     Full,
+    /// `drop-head` pushed out a dead letter that an operator had redriven.
+    Redriven,
 }
 
 impl Loss {
@@ -48,6 +50,10 @@ impl Loss {
             Self::Full => {
                 "a dead letter arrived while it was at its length limit; drain the queue, or \
                  declare it with a higher limit"
+            }
+            Self::Redriven => {
+                "newer messages pushed a redriven dead letter out at its length limit; stop the \
+                 publishers before a redrive"
             }
         }
     }

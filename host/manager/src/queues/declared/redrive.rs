@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use oncue_core::declared::Length;
-use oncue_core::message::{DeadLetterReason, Message};
+use oncue_core::message::{DeadLetterReason, Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Put;
 
@@ -19,16 +19,32 @@ pub(crate) struct RedriveRoom {
 }
 
 impl RedriveRoom {
-    /// Returns whether a message of `size` bytes may be moved to `queue`. A refused message still
-    /// counts, so that no later message overtakes it.
-    pub(crate) fn admit(&mut self, shared: &ManagerState, queue: &QueueState, size: u64) -> bool {
-        let (Some(declaration), Some(ready)) = (queue.declaration(), shared.droppable(queue))
-        else {
+    /// Returns whether a message may be moved to `queue`. A refused message still counts, so that
+    /// no later message overtakes it.
+    pub(crate) fn admit(
+        &mut self,
+        shared: &ManagerState,
+        queue: &QueueState,
+        header: &Header,
+    ) -> bool {
+        let (Some(declared), Some(ready)) = (&queue.declared, shared.droppable(queue)) else {
             return true;
         };
         let length = self.lengths.entry(queue.name.clone()).or_insert(ready);
-        *length = length.with(size);
-        declaration.arguments.excess(*length, 0) == 0
+        // Publishers may have added messages since the redrive began.
+        length.messages = length.messages.max(ready.messages);
+        length.bytes = length.bytes.max(ready.bytes);
+        *length = length.with(header.size);
+        let arguments = &declared.declaration.arguments;
+        let fits = arguments.excess(*length, 0) == 0;
+        // A dead-letter exchange keeps a message that is pushed out, or reports its loss.
+        if fits
+            && arguments.dead_letter_exchange.is_none()
+            && let Some(limit) = &declared.limit
+        {
+            limit.note_redriven(header.id.sequence);
+        }
+        fits
     }
 }
 

@@ -3,7 +3,7 @@
 use oncue_core::declared::ArgumentValue::Integer;
 use oncue_manager::api::DeadLetterFilter;
 
-use super::{TO_DEFAULT, dead_letters_to, declare, discarded};
+use super::{TO_DEFAULT, dead_letters_to, declare, discarded, loss};
 use crate::rig::Rig;
 use crate::values::name;
 
@@ -36,6 +36,19 @@ fn a_redrive_pushes_no_message_out_of_a_full_queue() {
     assert_eq!(redrive(&mut rig), (1, 1));
     assert_eq!(rig.bodies("oncue.dead-letter"), ["b"]);
     assert_eq!((rig.depth("q"), discarded(&mut rig, "q")), (2, (0, 0)));
+}
+
+#[test]
+fn only_a_redriven_message_raises_an_alarm_when_it_is_pushed_out() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-max-length", Integer(2))]);
+    rig.put("q", "older");
+    make_undeliverable(&mut rig, "q", &["a"]);
+    assert_eq!(redrive(&mut rig), (1, 0));
+    rig.put("q", "b");
+    assert_eq!(loss(&mut rig), None);
+    rig.put("q", "c");
+    assert!(loss(&mut rig).expect("an alarm").contains("redriven"));
 }
 
 #[test]
