@@ -302,7 +302,7 @@ impl<'a> BulkUnit<'a> {
 
     /// Reroutes the message that was last added to this batch, if its destination queue is on
     /// another queue manager. The local move is replaced by a removal and a put to the transmission
-    /// queue. A dead letter that needs a retry queue's time to live is replaced in the same way.
+    /// queue. A dead letter that must adopt a queue's declaration is replaced in the same way.
     fn route_last(&mut self) -> Result<(), ApiError> {
         let shared = &self.held.handle.shared;
         if let Some((message, disposition)) = self.settles.last_mut()
@@ -311,7 +311,7 @@ impl<'a> BulkUnit<'a> {
         {
             let replacement = match route.remote() {
                 Some(_) => Some(shared.replacement(message, to.clone())?),
-                None => shared.delayed_replacement(&route.queue, message)?,
+                None => shared.declared_replacement(&route.queue, message)?,
             };
             let Some(mut put) = replacement else {
                 return Ok(());

@@ -131,7 +131,7 @@ impl Messages<'_> {
 
     /// Returns a message's AMQP priority on the scale of `queue`, if that is a declared queue. The
     /// stored priority is on the scale of the queue that has the message now.
-    fn declared_priority(self, queue: &QueueName, header: &Header) -> Option<u8> {
+    pub(super) fn declared_priority(self, queue: &QueueName, header: &Header) -> Option<u8> {
         let published = header.amqp.as_ref()?.properties().priority?;
         let queue = self.shared.queue_state(queue)?;
         queue.declaration().map(|it| it.priority(published))

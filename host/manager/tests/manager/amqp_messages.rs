@@ -3,12 +3,14 @@
 use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue;
-use oncue_core::message::Header;
+use oncue_core::message::{DeadLetter, DeadLetterReason, Header};
 use oncue_core::outcome::CallEnd;
+use oncue_core::time::Timestamp;
 use oncue_manager::ApiError;
-use oncue_manager::api::Edit;
+use oncue_manager::api::{Edit, ExportedLetter};
 use oncue_manager::contract::amqp::{options_of, restore};
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
+use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::task::Delivered;
 use oncue_manager::tasks::TaskSession;
 use oncue_store::{CommitError, Store};
@@ -331,4 +333,30 @@ fn an_import_does_not_store_the_text_of_amqp_headers_again() {
             .as_bytes(),
         HEADERS
     );
+}
+
+#[test]
+fn an_imported_message_gets_its_priority_on_the_scale_of_its_source_queue() {
+    let mut rig = Rig::new();
+    let scale = ("x-max-priority", ArgumentValue::Integer(255));
+    crate::declared::declare(&mut rig, "q", &[scale]);
+    let low = Properties {
+        priority: Some(10),
+        ..Properties::default()
+    };
+    let reason = DeadLetterReason::Undeliverable;
+    let letter = ExportedLetter {
+        id: "1".repeat(24).parse().expect("an id"),
+        body: "m".into(),
+        options: options(&low).expect("valid properties"),
+        put_time: None,
+        expires: None,
+        hop_count: 0,
+        record: *DeadLetter::of_channel(reason, name("q"), String::new(), Timestamp(0)),
+    };
+    let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
+    let (letters, browsable) = (handle.dead_letters(), VisibleQueues::default());
+    let import = letters.import(&dead, vec![letter], "", None, &browsable);
+    rig.ask(import).expect("an import");
+    assert_eq!(only_header(&rig, "oncue.dead-letter").priority, 1);
 }

@@ -49,12 +49,13 @@ impl RedriveRoom {
 }
 
 impl ManagerState {
-    /// Returns a put that replaces a redriven dead letter, if `queue` is a retry queue that the
-    /// message never reached. Messages leave such a queue by expiring, and a move sets no expiry.
+    /// Returns a put that replaces a redriven dead letter which never reached `queue`, if the
+    /// message needs the queue's priority scale or a retry queue's time to live. A move can change
+    /// neither the priority nor the expiry.
     ///
     /// # Errors
     /// The body cannot be read.
-    pub(crate) fn delayed_replacement(
+    pub(crate) fn declared_replacement(
         &self,
         queue: &QueueState,
         message: &Message,
@@ -65,7 +66,11 @@ impl ManagerState {
         let never_arrived = message.dead_letter.as_deref().is_some_and(|it| {
             it.reason == DeadLetterReason::Undeliverable && it.task.is_none() && !it.expired
         });
-        if !is_retry_queue || !never_arrived {
+        let priority = scaled_priority(queue, &message.header);
+        // A new id would put the message behind the later messages of its group.
+        let needs_priority = priority != message.header.priority && message.header.group.is_none();
+        let needs_change = is_retry_queue || needs_priority;
+        if !never_arrived || !needs_change {
             return Ok(None);
         }
         let mut put = self.replacement(message, queue.name.clone())?;
@@ -74,11 +79,25 @@ impl ManagerState {
             && !self.database_definitions.all().is_empty()
         {
             tracing::warn!(queue = %queue.name, id = %message.header.id,
-                "a restored dead letter is redriven without the queue's x-message-ttl; if it was \
-                 not handled after the backup, resend it with --remove");
+                "a restored dead letter is redriven without the queue's x-message-ttl and \
+                 x-max-priority; if it was not handled after the backup, resend it with \
+                 --remove");
             return Ok(None);
         }
+        put.header.priority = priority;
         self.apply_lifetime(queue, self.now(), &mut put);
         Ok(Some(put))
+    }
+}
+
+/// Returns a message's AMQP priority on the scale of `queue`, or its stored priority if either has
+/// none.
+fn scaled_priority(queue: &QueueState, header: &Header) -> u8 {
+    let published = header.amqp.as_ref().and_then(|it| it.properties().priority);
+    match (queue.declaration(), published) {
+        (Some(it), Some(published)) if it.arguments.max_priority.unwrap_or(0) > 0 => {
+            it.priority(published)
+        }
+        _ => header.priority,
     }
 }

@@ -2,6 +2,7 @@
 
 use oncue_core::declared::ArgumentValue::Integer;
 use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::port::PutOptions;
 
 use super::{TO_DEFAULT, dead_letters_to, declare, discarded, loss};
 use crate::rig::Rig;
@@ -13,7 +14,11 @@ fn make_undeliverable(rig: &mut Rig, to: &str, bodies: &[&str]) {
     declare(rig, "source", &[ttl, TO_DEFAULT, dead_letters_to(to)]);
     rig.define(to, &[("put", "disabled")]);
     for body in bodies {
-        rig.put("source", body);
+        let urgent = PutOptions {
+            priority: Some(9),
+            ..PutOptions::default()
+        };
+        rig.put_with("source", body, urgent);
         rig.advance(100);
     }
     rig.define(to, &[("put", "enabled")]);
@@ -65,4 +70,13 @@ fn a_dead_letter_that_is_redriven_to_a_retry_queue_moves_on() {
     assert_eq!(rig.depth("wait"), 1);
     rig.advance(500);
     assert_eq!(rig.bodies("work"), ["a"]);
+}
+
+#[test]
+fn a_redriven_message_gets_its_priority_on_the_scale_of_a_queue_that_it_never_reached() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-max-priority", Integer(255))]);
+    make_undeliverable(&mut rig, "q", &["a"]);
+    assert_eq!(redrive(&mut rig), (1, 0));
+    assert_eq!(rig.browse("q")[0].message.header.priority, 1);
 }
