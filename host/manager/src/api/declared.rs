@@ -192,18 +192,51 @@ impl Declared<'_> {
         deleted.map_err(|error| self.refusal(error))
     }
 
+    /// Checks that a deletion could remove all messages of a queue. The store finds a damaged
+    /// message only by reading it, and cannot remove it.
+    async fn check_readable(self, queue: &QueueState) -> Result<(), ApiError> {
+        let (name, depth) = (&queue.name, queue.depth());
+        let (mut readable, mut cursor) = (0, None);
+        while readable < depth {
+            // The check below reports damage, and the deletion itself reports any other failure.
+            let Ok(page) = self.handle.bulk_page(name, cursor.take()) else {
+                break;
+            };
+            readable += page.messages.len() as u64;
+            cursor = page.next;
+            if cursor.is_none() {
+                break;
+            }
+            self.handle.give_way().await?;
+        }
+        if readable >= depth.min(queue.depth()) || self.shared.store.damage().is_none() {
+            return Ok(());
+        }
+        let text = format!(
+            "queue \"{name}\" was not deleted, because the store is damaged and some of the \
+             queue's messages cannot be read; stop the host, run \"oncue verify\", and delete the \
+             queue after a repair"
+        );
+        Err(ApiError::new(Code::StoreCorrupt, text))
+    }
+
     /// Deletes a queue with its messages, and cancels its consumers. Returns the number of ready
     /// messages, or 0 if the queue is missing.
     ///
     /// # Errors
     /// `queue-locked`, `queue-in-use`, `queue-not-empty`, `reserved-name`, `home-elsewhere`,
-    /// `queue-moving`, or a failed write.
+    /// `queue-moving`, `store-corrupt`, or a failed write.
     pub async fn delete(
         self,
         name: &QueueName,
         only_if: DeleteIf,
         by: &Connection,
     ) -> Result<u64, ApiError> {
+        if !only_if.empty
+            && let Some(queue) = self.open(name, by)?
+        {
+            self.check_readable(&queue).await?;
+        }
         if only_if.empty && self.shared.consumers.usage(name).unacked > 0 {
             // The store commits in order, so the check below sees the puts that were submitted.
             let earlier = self.shared.store.commit(Unit::default()).await;

@@ -6,6 +6,7 @@ use oncue_core::declared::Declaration;
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
+use oncue_store::StoreError;
 
 use super::{create, declare, delete, durable, exclusive, is_stored, new_queue};
 use crate::rig::Rig;
@@ -88,4 +89,18 @@ fn a_client_cannot_delete_a_queue_away_from_its_home() {
     rig.define("far", &[("home", "berlin")]);
     let deleted = delete(&mut rig, "far", DeleteIf::default());
     assert_eq!(deleted, Err(Code::HomeElsewhere));
+}
+
+#[test]
+fn a_queue_with_an_unreadable_message_is_neither_hidden_nor_emptied() {
+    let (mut rig, store) = Rig::faulty();
+    declare(&mut rig, "q", &[]);
+    rig.put("q", "a");
+    store.fail_reads(Some(StoreError::Corrupt("a row".to_owned())));
+    let deleted = delete(&mut rig, "q", DeleteIf::default());
+    assert_eq!(deleted, Err(Code::StoreCorrupt));
+    store.fail_reads(None);
+    rig.advance(2_000);
+    assert!(rig.handle.declared().declaration(&name("q")).is_some());
+    assert_eq!(rig.bodies("q"), ["a"]);
 }
