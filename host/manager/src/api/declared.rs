@@ -192,6 +192,20 @@ impl Declared<'_> {
         deleted.map_err(|error| self.refusal(error))
     }
 
+    /// Deletes a defined queue that has messages. This can fail at any step, so the consumers are
+    /// only suspended. They are cancelled when the queue is gone.
+    async fn delete_defined(self, name: &QueueName) -> Result<(), ApiError> {
+        let queues = self.handle.queues();
+        // A lease makes the deletion fail, so the consumers must keep their messages.
+        let is_leased = queues.get(name.clone()).await?.counts.leased > 0;
+        let subscribers = self.shared.consumers.get(name).filter(|_| !is_leased);
+        let _suspension = subscribers.map(|it| it.suspend(self.shared));
+        // Acknowledgements that are being committed keep their messages in flight.
+        let earlier = self.shared.store.commit(Unit::default()).await;
+        earlier.map_err(|error| self.refusal(ApiError::from(error)))?;
+        queues.delete(name.clone(), true).await.map(drop)
+    }
+
     /// Checks that a deletion could remove all messages of a queue. The store finds a damaged
     /// message only by reading it, and cannot remove it.
     async fn check_readable(self, queue: &QueueState) -> Result<(), ApiError> {
@@ -276,12 +290,7 @@ impl Declared<'_> {
             false => queues.delete(name.clone(), false).await.map(drop),
         };
         if !must_be_empty && matches!(&deleted, Err(error) if error.code == Code::QueueNotEmpty) {
-            // A lease makes the deletion fail, so the consumers must keep their messages.
-            let view = queues.get(name.clone()).await;
-            if view.is_ok_and(|it| it.counts.leased == 0) {
-                self.shared.evict_for_deletion(&queue);
-            }
-            deleted = queues.delete(name.clone(), true).await.map(drop);
+            deleted = self.delete_defined(name).await;
         }
         match deleted {
             Err(error) if error.code != Code::UnknownQueue => Err(error),

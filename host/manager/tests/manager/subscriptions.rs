@@ -13,7 +13,7 @@ use oncue_manager::contract::consumer::{
     Client, ConsumerEvent, ConsumerState, Delivery, Ending, Outcome, Subscribe, UnknownTag,
 };
 use oncue_manager::contract::declared::{Connection, DeleteIf, NewQueue, Quota};
-use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::port::{GetOptions, PutOptions};
 use oncue_manager::contract::routing::Publish;
 use oncue_manager::contract::status::VisibleQueues;
 use oncue_store::CommitError;
@@ -376,6 +376,33 @@ fn deleting_a_queue_cancels_its_consumers_and_their_acks_do_nothing() {
     settle_all(&mut receiver, Ack);
     assert!(events(&mut rig, &mut receiver).is_empty());
     assert_eq!(rig.handle.consumers().totals().bytes, 0);
+}
+
+#[test]
+fn a_deletion_cancels_consumers_only_if_it_succeeds() {
+    let mut rig = defined(&[]);
+    put(&mut rig, "a b");
+    rig.trigger_plugin("p", &[("grants.get", "in")], &[("work", &[])]);
+    rig.put("work", "x");
+    let task = rig.task_of("work");
+    rig.got(&task);
+    let get = GetOptions {
+        queue: Some(name("in")),
+        ..GetOptions::default()
+    };
+    rig.drive(task.get(get)).expect("the get is granted");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "b");
+    let (handle, queue, connection) = (rig.handle.clone(), name("in"), Connection::default());
+    let declared = handle.declared();
+    let refused = rig.ask(declared.delete(&queue, DeleteIf::default(), &connection));
+    assert_eq!(refused.map_err(|it| it.code), Err(Code::QueueInUse));
+    assert_eq!(received(&mut rig, &mut receiver), "b*");
+    rig.end(&task, oncue_core::outcome::CallEnd::Ok);
+    let deleted = rig.ask(declared.delete(&queue, DeleteIf::default(), &connection));
+    deleted.expect("only the consumer holds a message");
+    let reported = events(&mut rig, &mut receiver);
+    assert!(matches!(reported[..], [ConsumerEvent::Cancelled { .. }]));
 }
 
 #[test]

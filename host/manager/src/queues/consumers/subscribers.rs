@@ -92,7 +92,8 @@ pub(super) struct State {
     /// Whether the next message was lost with a connection, and no consumer could take it.
     pub(super) is_suspect_next: bool,
     pub(super) has_dispatcher: bool,
-    /// The time before which nothing is assigned, because the store has refused a settlement.
+    /// The time before which nothing is assigned, because the store has refused a settlement or
+    /// the queue is about to be deleted.
     pub(super) resumes_at: Timestamp,
 }
 
@@ -152,6 +153,16 @@ impl State {
         if self.held.is_empty() {
             self.held.shrink_to(256);
         }
+    }
+}
+
+/// A guard that resumes the deliveries of a queue when it is dropped.
+pub(crate) struct Suspension(Arc<Subscribers>);
+
+impl Drop for Suspension {
+    fn drop(&mut self) {
+        self.0.state.lock().resumes_at = Timestamp(0);
+        self.0.queue.arrivals.notify_waiters();
     }
 }
 
@@ -350,6 +361,20 @@ impl Subscribers {
     pub(super) fn evict(&self, shared: &ManagerState, reason: &ApiError) {
         let mut state = self.state.lock();
         self.cancel_all(shared, &mut state, reason);
+        self.take_back(shared, &mut state);
+    }
+
+    /// Takes back the messages that clients hold, and assigns no more until the result is dropped.
+    /// The consumers stay subscribed.
+    pub(crate) fn suspend(self: Arc<Self>, shared: &ManagerState) -> Suspension {
+        let mut state = self.state.lock();
+        state.resumes_at = Timestamp(u64::MAX);
+        self.take_back(shared, &mut state);
+        drop(state);
+        Suspension(self)
+    }
+
+    fn take_back(&self, shared: &ManagerState, state: &mut State) {
         state.epoch += 1;
         state.held_bytes = 0;
         let mut held: Vec<_> = std::mem::take(&mut state.held).into_keys().collect();
