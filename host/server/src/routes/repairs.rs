@@ -108,7 +108,7 @@ async fn resend_message(
 ///
 /// Each message gets a new id, and keeps the old one in
 /// the property `oncue-imported-from`. Also needs the right `put` on this queue and on the queues
-/// to which a redrive would move the messages.
+/// to which a redrive would move the messages, and `publish` on the exchanges that they name.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/import", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),

@@ -349,6 +349,23 @@ async fn a_reader_who_copies_a_dead_letter_does_not_keep_it_from_redrives() {
     }
 }
 
+#[tokio::test]
+async fn an_import_names_an_exchange_only_with_the_right_to_publish_to_it() {
+    let importer = Grants {
+        operate: patterns(&["oncue.dead-letter"]),
+        publish: patterns(&["shop"]),
+        ..grants(&["b", "oncue.dead-letter"], &[], &[])
+    };
+    let (host, _, made) = Guarded::with(&[("importer", Role::Application, importer)]).await;
+    let import = format!("{DEAD}/import");
+    for (publication, status) in [("%04bank%01k", 403), ("%04shop%01k", 200)] {
+        let mut exported = letter(&json!("1".repeat(24)), "b", "payment");
+        exported["messages"][0]["amqp"] = json!(publication);
+        let answer = host.json(&made[0], "POST", &import, exported).await;
+        answer.is(status);
+    }
+}
+
 fn letter(id: &Value, origin: &str, body: &str) -> Value {
     let record = json!({"reason": "rejected", "queue": origin, "detail": "card 4711 is blocked"});
     json!({"messages": [{"id": id, "body": body, "dead-letter": record}]})

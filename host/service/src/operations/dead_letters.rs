@@ -1,8 +1,9 @@
 //! Counts, reads, redrives, discards and imports dead letters.
 
 use oncue_access::audit::Entry;
-use oncue_access::identity::Right;
+use oncue_access::identity::{ExchangeRight, Right};
 use oncue_core::code::Code;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_manager::Handle;
@@ -123,6 +124,7 @@ impl DeadLetters<'_> {
             self.require(Right::Put, queue)?;
             for letter in &letters {
                 self.require(Right::Put, &letter.record.queue)?;
+                self.check_exchange_of(letter)?;
             }
             let browsable = self.queues_with(Right::Browse);
             self.handle()
@@ -133,6 +135,23 @@ impl DeadLetters<'_> {
         let count = |done: &Imported, entry: &mut Entry| entry.messages = Some(done.imported);
         self.perform_with(ImportMessages, OnQueue(queue), work, count)
             .await
+    }
+
+    /// Requires the right `publish` on the exchange that an imported message names, because readers
+    /// trust that the message was published there.
+    fn check_exchange_of(self, letter: &ExportedLetter) -> Result<()> {
+        let name = letter.options.amqp.as_ref().map_or("", |it| it.exchange());
+        if name.is_empty() {
+            return Ok(());
+        }
+        let exchange = ExchangeName::new(name).map_err(|error| {
+            let text = format!(
+                "dead letter {id} cannot be imported: {error}",
+                id = letter.id
+            );
+            oncue_manager::ApiError::new(Code::InvalidMessage, text)
+        })?;
+        self.require_on_exchange(ExchangeRight::Publish, &exchange)
     }
 
     /// Requires the right `browse` if the filter matches on the handler's error message. Otherwise
