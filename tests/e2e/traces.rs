@@ -5,7 +5,9 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
@@ -112,6 +114,15 @@ impl Collector {
 
 /// One request of a connection; `None` at its end.
 fn take(stream: &mut BufReader<impl Read + Write>, sink: &Mutex<Vec<Collected>>) -> Option<()> {
+    take_and_respond(stream, sink, &[])
+}
+
+/// Reads one request and responds with the status 200 and the body `response`.
+fn take_and_respond(
+    stream: &mut BufReader<impl Read + Write>,
+    sink: &Mutex<Vec<Collected>>,
+    response: &[u8],
+) -> Option<()> {
     let mut line = String::new();
     stream.read_line(&mut line).ok().filter(|read| *read > 0)?;
     assert_eq!(line.trim_end(), "POST /v1/traces HTTP/1.1");
@@ -130,10 +141,13 @@ fn take(stream: &mut BufReader<impl Read + Write>, sink: &Mutex<Vec<Collected>>)
     stream.read_exact(&mut body).expect("the body");
     let request = ExportTraceServiceRequest::decode(&*body).expect("OTLP");
     sink.lock().expect("requests").push((headers, request));
-    let answer =
-        "HTTP/1.1 200 OK\r\ncontent-type: application/x-protobuf\r\ncontent-length: 0\r\n\r\n";
+    let answer = format!(
+        "HTTP/1.1 200 OK\r\ncontent-type: application/x-protobuf\r\ncontent-length: {}\r\n\r\n",
+        response.len()
+    );
     let out = stream.get_mut();
     out.write_all(answer.as_bytes()).expect("the answer");
+    out.write_all(response).expect("the body of the answer");
     out.flush().expect("the answer is on its way");
     Some(())
 }
@@ -575,6 +589,37 @@ fn a_collector_that_is_not_there_costs_its_spans_and_one_line() {
     let lines = host.log().matches("spans cannot be sent").count();
     assert_eq!(lines, 1, "{}", host.log());
     assert_eq!(host.stop(), 0);
+}
+
+#[test]
+fn a_partial_success_is_counted_and_logged_and_empty_variables_are_unset() {
+    let response = ExportTraceServiceResponse {
+        partial_success: Some(ExportTracePartialSuccess {
+            rejected_spans: 1,
+            error_message: "the span is too old".to_owned(),
+        }),
+    };
+    let response = response.encode_to_vec();
+    let collector = Collector::with("http", move |stream, sink| {
+        let mut reader = BufReader::new(stream);
+        while take_and_respond(&mut reader, sink, &response).is_some() {}
+    });
+    let variables = [
+        ("OTEL_EXPORTER_OTLP_HEADERS", "x-key=a%20b%2541"),
+        ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", ""),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", ""),
+    ];
+    let home = Dirs::new();
+    let host = home.start_with(&["--otlp-endpoint", &collector.address()], &variables);
+    host.define_plain("q");
+    host.put_with("q", &[("traceparent", PARENT)], b"x");
+    until("the span to be lost", || lost(&host) == 1);
+    until("the reason", || host.log().contains("the span is too old"));
+    let page = String::from_utf8(host.get("/metrics").expect(200).body).expect("text");
+    let none_exported = "oncue_spans_total{result=\"exported\"} 0";
+    assert!(page.contains(none_exported), "{page}");
+    let requests = collector.requests.lock().expect("requests");
+    assert_eq!(requests[0].0["x-key"], "a b%41");
 }
 
 /// Spans of this host that its collector did not take.

@@ -6,17 +6,20 @@
 
 mod data;
 mod environment;
+mod response;
 mod tls;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oncue_core::code::Code;
 use oncue_core::printable::mask_url;
 use oncue_manager::observe::traces::{Span, TraceConfig, TraceCounts, WAITING_SPANS};
 use oncue_terminal::exit::Failure;
+use opentelemetry_http::HttpClient;
+use opentelemetry_http::hyper::HyperClient;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _, WithHttpConfig as _};
 use opentelemetry_sdk::trace::SpanExporter as _;
 use tokio::sync::{mpsc, oneshot};
@@ -25,6 +28,7 @@ use ureq::http::{HeaderName, HeaderValue};
 
 use crate::config::Config;
 use environment::Environment;
+use response::{LastResponse, PartialSuccess};
 use tls::TlsClient;
 
 /// The value of the `otlp-endpoint` setting that disables tracing.
@@ -47,6 +51,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long shutdown waits for the remaining spans to be exported.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The minimum time between two warnings about partial successes.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The standard environment variables for the collector's endpoint, in order of precedence. The
 /// flag says whether [`PATH`] must be appended to the variable's value.
@@ -104,10 +111,11 @@ impl Otlp {
             environment.ratio()
         };
         let ratio = ratio.unwrap_or(1.0);
-        check_headers(variable)?;
+        let headers = parse_headers(variable)?;
         let ca_file = config.optional("otlp-ca-file").map(ToOwned::to_owned);
         let ca_file = ca_file.or_else(|| first(&CA_VARIABLES, variable).map(|(_, file)| file));
-        let mut exporter = exporter(&endpoint, ca_file.as_deref())?;
+        let response = LastResponse::default();
+        let mut exporter = exporter(&endpoint, ca_file.as_deref(), headers, &response)?;
         exporter.set_resource(&environment.resource(config.text("name")));
         let (spans, taken) = mpsc::channel(WAITING_SPANS);
         let counts = Arc::new(TraceCounts::default());
@@ -125,6 +133,8 @@ impl Otlp {
                 counts,
                 endpoint,
                 is_failing: false,
+                response,
+                warned_at: None,
             },
         }))
     }
@@ -176,29 +186,37 @@ fn first(
     said.next()
 }
 
-/// Rejects malformed OTLP headers. The exporter would drop such headers silently, and the collector
+/// Returns the OTLP headers with their values still percent-encoded, as the exporter expects. The
+/// exporter also reads the variables itself, but does not treat an empty one as unset.
+///
+/// Rejects malformed headers. The exporter would drop such headers silently, and the collector
 /// might then reject every span. The error omits header values because they are secrets.
-fn check_headers(variable: impl Fn(&str) -> Option<String>) -> Result<(), Failure> {
+fn parse_headers(
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<HashMap<String, String>, Failure> {
+    let mut headers = HashMap::new();
     let Some((name, text)) = first(&HEADER_VARIABLES, variable) else {
-        return Ok(());
+        return Ok(headers);
     };
-    let is_header = |part: &str| {
+    let parse = |part: &str| {
         let (name, value) = part.split_once('=')?;
-        HeaderName::from_bytes(name.trim().as_bytes()).ok()?;
-        let value = HeaderValue::from_str(value.trim()).ok()?;
-        (!value.is_empty()).then_some(())
+        let name = HeaderName::from_bytes(name.trim().as_bytes()).ok()?;
+        let value = value.trim();
+        HeaderValue::from_str(value).ok()?;
+        (!value.is_empty()).then(|| (name.as_str().to_owned(), value.to_owned()))
     };
     for (number, part) in text.split_terminator(',').enumerate() {
-        if is_header(part.trim()).is_none() {
+        let Some((header, value)) = parse(part.trim()) else {
             let message = format!(
                 "variable {name}: part {position} is not a valid header; use comma-separated \
                  NAME=VALUE pairs, with %2C for a comma",
                 position = number + 1
             );
             return Err(Failure::coded(Code::InvalidConfiguration, message));
-        }
+        };
+        headers.insert(header, value);
     }
-    Ok(())
+    Ok(headers)
 }
 
 /// Returns the collector's full URL from the setting or the variables, or `None` if none is set.
@@ -242,22 +260,33 @@ fn endpoint(
     if host.is_none_or(|host| host.is_empty() || host.starts_with(['/', ':'])) {
         return Err(refused("which is not a valid collector URL"));
     }
-    let address = address.trim_end_matches('/');
-    let path = if add_path { PATH } else { "" };
-    Ok(Some(format!("{address}{path}")))
+    if !add_path {
+        return Ok(Some(address));
+    }
+    let base = address.trim_end_matches('/');
+    Ok(Some(format!("{base}{PATH}")))
 }
 
-fn exporter(endpoint: &str, ca_file: Option<&str>) -> Result<SpanExporter, Failure> {
+fn exporter(
+    endpoint: &str,
+    ca_file: Option<&str>,
+    headers: HashMap<String, String>,
+    response: &LastResponse,
+) -> Result<SpanExporter, Failure> {
     let agent = concat!("oncue/", env!("CARGO_PKG_VERSION")).to_owned();
-    let mut builder = SpanExporter::builder().with_http();
-    if endpoint.starts_with(HTTPS) {
-        builder = builder.with_http_client(TlsClient::new(ca_file)?);
-    }
-    let exporter = builder
+    let client: Box<dyn HttpClient> = if endpoint.starts_with(HTTPS) {
+        Box::new(TlsClient::new(ca_file)?)
+    } else {
+        Box::new(HyperClient::with_default_connector(TIMEOUT, None))
+    };
+    let exporter = SpanExporter::builder()
+        .with_http()
+        .with_http_client(response.record(client))
         .with_endpoint(endpoint)
         .with_protocol(Protocol::HttpBinary)
         .with_timeout(TIMEOUT)
         .with_headers(HashMap::from([("user-agent".to_owned(), agent)]))
+        .with_headers(headers)
         .build()
         .context("cannot create the trace exporter")?;
     Ok(exporter)
@@ -271,6 +300,9 @@ struct Sender {
     endpoint: String,
     /// Whether the last export failed. This limits the log to one warning per outage.
     is_failing: bool,
+    response: LastResponse,
+    /// When a partial success was last logged.
+    warned_at: Option<Instant>,
 }
 
 impl Sender {
@@ -321,8 +353,12 @@ impl Sender {
         let sent = tokio::time::timeout(TIMEOUT, self.exporter.export(spans)).await;
         let why = match sent {
             Ok(Ok(())) => {
-                self.counts.exported.add(count);
-                if std::mem::take(&mut self.is_failing) {
+                let partial = self.response.take();
+                let rejected = partial.rejected.min(count);
+                self.warn_of_partial_success(&partial);
+                self.counts.exported.add(count - rejected);
+                self.counts.lost.add(rejected);
+                if rejected < count && std::mem::take(&mut self.is_failing) {
                     tracing::info!(
                         endpoint = self.endpoint,
                         "the trace collector is accepting spans again"
@@ -342,6 +378,22 @@ impl Sender {
                  as lost, until the collector accepts them again"
             );
         }
+    }
+
+    /// Logs a partial success, at most once per [`WARNING_INTERVAL`].
+    fn warn_of_partial_success(&mut self, partial: &PartialSuccess) {
+        let is_due = self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        if !is_due || *partial == PartialSuccess::default() {
+            return;
+        }
+        self.warned_at = Some(Instant::now());
+        tracing::warn!(
+            endpoint = self.endpoint,
+            rejected = partial.rejected,
+            why = partial.message,
+            "the OTLP collector reported a partial success; any rejected trace spans are dropped \
+             and counted as lost"
+        );
     }
 }
 
@@ -386,6 +438,8 @@ mod tests {
             &[(base, "http://x:1"), (whole, "http://y:2/t")],
             Some("http://y:2/t"),
         );
+        check(OFF, &[(whole, "http://y:2/t/")], Some("http://y:2/t/"));
+        check(OFF, &[(base, "http://x:1/"), (whole, "")], Some("http://x:1/v1/traces"));
     }
 
     #[test]
@@ -413,7 +467,7 @@ mod tests {
     #[test]
     fn headers_that_would_be_passed_over_are_refused_without_their_value() {
         let of = |text: &'static str| {
-            check_headers(move |name: &str| {
+            parse_headers(move |name: &str| {
                 (name == "OTEL_EXPORTER_OTLP_HEADERS").then(|| text.to_owned())
             })
         };

@@ -46,7 +46,7 @@ fn new_agent(ca_file: Option<&str>) -> Result<ureq::Agent, Failure> {
 }
 
 /// A future that resolves to the collector's HTTP response.
-type PendingAnswer<'a> =
+pub(super) type PendingAnswer<'a> =
     Pin<Box<dyn Future<Output = Result<Response<Bytes>, HttpError>> + Send + 'a>>;
 
 impl HttpClient for TlsClient {
