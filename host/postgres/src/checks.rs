@@ -233,7 +233,13 @@ fn tls(row: &Row, mode: Mode) -> Found {
     let cure = (!row.get::<_, bool>("is_local"))
         .then_some("add ?sslmode=verify-full&sslrootcert=FILE to --store");
     match row.get("ssl") {
-        true if mode >= Mode::VerifyCa => ("encrypted, to a verified server".to_owned(), None),
+        true if mode == Mode::VerifyFull => ("encrypted, to a verified server".to_owned(), None),
+        true if mode == Mode::VerifyCa => (
+            "encrypted, and the certificate's authority is verified; only sslmode=verify-full \
+             always checks the server's name"
+                .to_owned(),
+            None,
+        ),
         true => (
             "encrypted, but the server's identity is not verified".to_owned(),
             cure,

@@ -120,11 +120,11 @@ fn tls_proves_as_much_as_sslmode_asks_for() {
     );
     assert!(fact(&url("disable")).contains("unencrypted"));
     assert!(fact(&database.url()).contains("is not verified"));
-    assert!(fact(&(url("verify-ca") + &root)).contains("verified"));
+    assert!(fact(&(url("verify-ca") + &root)).contains("authority is verified"));
     assert_refused(&(url("verify-full") + &root), "for this name");
     let by_name = url("verify-full").replace("127.0.0.1", "localhost");
     assert_refused(&by_name, "sslrootcert");
-    assert!(fact(&(by_name + &root)).contains("verified"));
+    assert!(fact(&(by_name + &root)).contains("verified server"));
 }
 
 /// Returns the version of TLS on a connection, or an empty text without TLS.
