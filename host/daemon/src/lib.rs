@@ -27,6 +27,7 @@ pub mod host;
 pub mod host_lock;
 pub mod listener;
 pub mod log;
+mod log_targets;
 mod machine;
 pub mod network;
 mod notify;

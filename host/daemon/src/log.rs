@@ -15,6 +15,7 @@ use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::reload::{Error, Handle};
 
 use crate::config::Config;
+use crate::log_targets::with_moved_modules;
 
 /// A default log filter that hides warnings about handlers' HTTP requests, because a handler could
 /// flood the log with them. The handler still receives the errors. The `log` setting can override
@@ -120,7 +121,8 @@ fn replacing<S: 'static>(handle: Handle<EnvFilter, S>) -> Replace {
 }
 
 fn filter(written: &str) -> Result<EnvFilter, Failure> {
-    EnvFilter::try_new(format!("{QUIET},{written}")).map_err(|error| {
+    let directives = with_moved_modules(written);
+    EnvFilter::try_new(format!("{QUIET},{directives}")).map_err(|error| {
         let message = format!(
             "setting \"log\" is {written:?}, which is not a valid filter ({error}); use a level \
              such as info, or comma-separated TARGET=LEVEL pairs"

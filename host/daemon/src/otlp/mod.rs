@@ -382,7 +382,9 @@ impl Sender {
 
     /// Logs a partial success, at most once per [`WARNING_INTERVAL`].
     fn warn_of_partial_success(&mut self, partial: &PartialSuccess) {
-        let is_due = self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        let is_due = self
+            .warned_at
+            .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
         if !is_due || *partial == PartialSuccess::default() {
             return;
         }
@@ -439,7 +441,11 @@ mod tests {
             Some("http://y:2/t"),
         );
         check(OFF, &[(whole, "http://y:2/t/")], Some("http://y:2/t/"));
-        check(OFF, &[(base, "http://x:1/"), (whole, "")], Some("http://x:1/v1/traces"));
+        check(
+            OFF,
+            &[(base, "http://x:1/"), (whole, "")],
+            Some("http://x:1/v1/traces"),
+        );
     }
 
     #[test]
