@@ -350,6 +350,8 @@ pub struct Browse {
 #[derive(Clone, Debug, Default)]
 pub struct Page {
     pub messages: Vec<Browsed>,
+    /// The number of messages that belong in this page, but are damaged and cannot be read.
+    pub damaged: u64,
     /// The cursor for the next page, or `None` if this is the last page.
     pub next: Option<String>,
 }

@@ -311,6 +311,7 @@ impl Store for MemoryStore {
             let messages = messages.into_iter().map(browsed).collect();
             Ok(Page {
                 messages,
+                damaged: 0,
                 next: next.map(|place| cursor::seal(&list, &place.to_string())),
             })
         })

@@ -86,8 +86,8 @@ impl Default for EmbeddedOptions {
 pub enum OpenError {
     /// Another process has the store open.
     #[error(
-        "data directory \"{directory}\" is in use by process {process}; stop that process or use \
-         another directory [store-in-use]",
+        "store directory \"{directory}\" is in use by process {process}; stop that process or \
+         use another directory [store-in-use]",
         directory = path.display()
     )]
     InUse {
@@ -97,7 +97,7 @@ pub enum OpenError {
     },
     /// The directory contains something other than the expected store.
     #[error(
-        "data directory \"{directory}\" contains other data ({found}); use an empty or a new \
+        "store directory \"{directory}\" contains other data ({found}); use an empty or a new \
          directory [store-version]",
         directory = path.display()
     )]
@@ -108,9 +108,9 @@ pub enum OpenError {
     },
     /// The store has a format that this version cannot read.
     #[error(
-        "data directory \"{directory}\" has format {found}, but this version supports up to format \
-         {known}; use the version of oncue that wrote it, or a later one. If no newer version has \
-         used the directory, its file \"format\" is damaged [store-version]",
+        "store directory \"{directory}\" has format {found}, but this version supports up to \
+         format {known}; use the version of oncue that wrote it, or a later one. If no newer \
+         version has used the directory, its file \"format\" is damaged [store-version]",
         directory = path.display()
     )]
     Version {
@@ -129,8 +129,9 @@ pub enum OpenError {
     FormatFile { path: PathBuf },
     /// Commits that were acknowledged are missing from the store.
     #[error(
-        "data directory \"{directory}\" has lost acknowledged commits: {what}; restore a backup, \
-         or continue without those commits by running oncue repair --accept-loss [store-corrupt]",
+        "store directory \"{directory}\" has lost acknowledged commits: {what}; restore a \
+         backup, or continue without those commits by running oncue repair --accept-loss \
+         [store-corrupt]",
         directory = path.display()
     )]
     Lost {
@@ -149,8 +150,8 @@ pub enum OpenError {
     Diverged { path: PathBuf, what: String },
     /// A row or a file is damaged.
     #[error(
-        "data directory \"{directory}\" is damaged: {what}; restore a backup, or keep the readable \
-         data by running oncue repair --accept-loss [store-corrupt]",
+        "store directory \"{directory}\" is damaged: {what}; restore a backup, or keep the \
+         readable data by running oncue repair --accept-loss [store-corrupt]",
         directory = path.display()
     )]
     Damaged {
@@ -160,7 +161,7 @@ pub enum OpenError {
     },
     /// The store has damage that `oncue repair` cannot fix.
     #[error(
-        "data directory \"{directory}\" is damaged beyond repair: {what}; keep the directory, and \
+        "store directory \"{directory}\" is damaged beyond repair: {what}; keep the directory, and \
          restore a backup into an empty directory [store-corrupt]",
         directory = path.display()
     )]
@@ -173,7 +174,7 @@ pub enum OpenError {
     Stray { path: PathBuf },
     /// An I/O operation failed.
     #[error(
-        "data directory \"{directory}\" cannot be opened: {error}; check that it exists, is \
+        "store directory \"{directory}\" cannot be opened: {error}; check that it exists, is \
          writable and has free space [store-stopped]",
         directory = path.display()
     )]

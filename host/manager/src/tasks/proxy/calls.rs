@@ -84,6 +84,7 @@ impl Mode for ProxySession {
         });
         Ok(Page {
             messages: messages.collect(),
+            damaged: 0,
             next,
         })
     }

@@ -49,6 +49,15 @@ const DIVERGED_FILE: &str = "diverged";
 pub(crate) const SMALL_FILES: [&str; 4] =
     [FORMAT_FILE, HIGH_WATER_FILE, RUNNING_FILE, REBUILDING_FILE];
 
+/// Returns whether `path` directly contains the files of a store, even a damaged one.
+#[must_use]
+pub fn is_store_directory(path: &Path) -> bool {
+    let format = path.join(FORMAT_FILE);
+    let is_ours = |text: Vec<u8>| text.starts_with(FORMAT_WORDS.as_bytes());
+    (format.is_file() && std::fs::read(&format).is_ok_and(is_ours))
+        || (path.join(HIGH_WATER_FILE).is_file() && path.join(TABLES_FOLDER).is_dir())
+}
+
 /// An empty file whose presence records a state of the store.
 #[derive(Clone, Copy)]
 pub(crate) enum Marker {

@@ -50,6 +50,8 @@ type Rank = (u8, u64);
 /// The result of searching for the next message to list when browsing a queue.
 enum Next {
     Found(Box<FoundMessage>),
+    /// The message at this position cannot be read.
+    Damaged(Rank),
     /// The scan reached its row limit at this position without finding a message.
     ScanLimit(Rank),
     End,
@@ -125,6 +127,8 @@ impl Index {
         let (mut page, mut size) = (Page::default(), PageSize::default());
         let mut last = from;
         let mut scanned = 0;
+        // The damaged messages after `last`. If the page ends there, the next page counts them.
+        let mut damaged_ahead = 0;
         for section in SECTIONS {
             if from.is_some_and(|cursor| section < cursor.section)
                 || (browse.ready_only && section != Section::Ready)
@@ -141,7 +145,13 @@ impl Index {
                 let found =
                     match self.next_in(engine, number, &mut lanes, rank, browse, &mut scanned)? {
                         Next::End => break,
+                        Next::Damaged(here) => {
+                            rank = Some(here);
+                            damaged_ahead += 1;
+                            continue;
+                        }
                         Next::ScanLimit(rank) => {
+                            page.damaged += damaged_ahead;
                             page.next = Some(Cursor { section, rank }.write(&browse.queue));
                             return Ok(page);
                         }
@@ -152,6 +162,7 @@ impl Index {
                     page.next = last.map(|cursor| cursor.write(&browse.queue));
                     return Ok(page);
                 }
+                page.damaged += std::mem::take(&mut damaged_ahead);
                 rank = Some(here);
                 last = Some(Cursor {
                     section,
@@ -170,6 +181,7 @@ impl Index {
                 });
             }
         }
+        page.damaged += damaged_ahead;
         Ok(page)
     }
 
@@ -188,7 +200,7 @@ impl Index {
         }
     }
 
-    /// Returns the next unexpired message of a section after `rank`, skipping damaged messages.
+    /// Returns the next unexpired message of a section after `rank`, or the next damaged one.
     fn next_in(
         &mut self,
         engine: &Engine,
@@ -208,7 +220,7 @@ impl Index {
                 Ok(None) => continue,
                 Err(StoreError::Corrupt(why)) => {
                     tracing::warn!(why, sequence = next.1, "a browse skipped a damaged message");
-                    continue;
+                    return Ok(Next::Damaged(next));
                 }
                 Err(error) => return Err(error),
             };

@@ -1,10 +1,11 @@
 //! Tests with corrupted rows.
 
 use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{KeepTasks, OwnerId, TaskRow, Unit};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::tables::Space;
-use oncue_store::{Store, StoreError, Take};
+use oncue_store::{Browse, Store, StoreError, Take};
 
 use super::files::tamper;
 use super::{Embedded, StoreDir, open, options};
@@ -54,6 +55,22 @@ fn a_flipped_byte_in_a_body_is_an_error_about_that_message_alone() {
         Some(Some(row))
     });
     let store = open(&home.path);
+    // Exactly one page counts the damaged message, wherever the pages end.
+    for (max, wanted) in [(1, vec![0, 1]), (2, vec![1])] {
+        let mut browse = Browse {
+            queue: home.q.clone(),
+            cursor: None,
+            max,
+            now: Timestamp(0),
+            ready_only: false,
+        };
+        for damaged in wanted {
+            let page = store.browse(&browse).expect("a page");
+            assert_eq!((page.messages.len(), page.damaged), (max, damaged));
+            browse.cursor = page.next;
+        }
+        assert_eq!(browse.cursor, None);
+    }
     assert!(matches!(take(&store, &home.q), Err(StoreError::Corrupt(_))));
     assert!(matches!(
         store.find(&home.q, put[1]),
