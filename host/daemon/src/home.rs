@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use oncue_access::Owner;
 use oncue_access::tokens::Tokens;
 use oncue_core::code::Code;
+use oncue_store::embedded::is_store_directory;
 use oncue_terminal::exit::{Exit, Failure};
 
 use super::host_lock::HostLock;
@@ -146,6 +147,21 @@ pub fn refuse_copy(data: &Path, cure: &str) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Fails if `data` is the directory of a store rather than the data directory that contains it.
+/// Using it would create a second, empty store inside the first. A directory in which that has
+/// already happened is accepted, because the inner store may hold messages by now.
+pub fn refuse_store_directory(data: &Path) -> Result<(), Failure> {
+    if !is_store_directory(data) || data.join(STORE).exists() || data.join(COPY).exists() {
+        return Ok(());
+    }
+    let message = format!(
+        "\"{directory}\" is a store directory, not a data directory; set --data-dir to the \
+         directory that contains it",
+        directory = data.display()
+    );
+    Err(Failure::coded(Code::InvalidConfiguration, message))
+}
+
 /// The host's data and plugins directories.
 pub struct Home {
     pub(super) data: PathBuf,
@@ -167,6 +183,7 @@ impl Home {
         let data = PathBuf::from(config.text("data-dir"));
         let plugins = PathBuf::from(config.text("plugins-dir"));
         check_user(&data)?;
+        refuse_store_directory(&data)?;
         let made_plugins = DirBuilder::new().recursive(true).create(&plugins);
         for (what, path, made) in [
             ("data", &data, make_data(&data)),
@@ -263,6 +280,19 @@ pub fn make_data(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_store_directory_is_refused_unless_it_already_has_a_nested_store() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let data = folder.path();
+        fs::write(data.join("format"), "something else").expect("written");
+        refuse_store_directory(data).expect("not a store");
+        fs::write(data.join("format"), "oncue store format 3\n").expect("written");
+        let failure = refuse_store_directory(data).expect_err("a store");
+        assert_eq!(failure.code, Some(Code::InvalidConfiguration));
+        fs::create_dir(data.join(STORE)).expect("created");
+        refuse_store_directory(data).expect("a nested store");
+    }
 
     #[test]
     fn a_new_data_directory_is_for_its_user_only_and_one_that_is_there_stays_as_it_is() {

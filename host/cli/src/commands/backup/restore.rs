@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
-use oncue_daemon::home::{RESTORING, STORE, check_user, make_data, record_store, refuse_copy};
+use oncue_daemon::home::{RESTORING, STORE, check_user, make_data, record_store, refuse_copy, refuse_store_directory};
 use oncue_daemon::host_lock::HostLock;
 use oncue_manager::queue_manager::trial_start;
 use oncue_store::backup::{Reader, RestoreError};
@@ -47,6 +47,7 @@ pub(in crate::commands) fn run(
     flags.extend(args.store.clone().map(|url| ("store", url)));
     let config = Config::load(flags, cli.globals.config.as_deref())?;
     let data = Path::new(config.text("data-dir"));
+    refuse_store_directory(data)?;
     if let Some(url) = config.optional("store") {
         return super::upload::run(context, url, data, file, &mut reader);
     }
