@@ -18,6 +18,9 @@ api_types! {
         /// The number of scanned messages that have no dead-letter record, because they were put to
         /// the queue directly.
         pub without_record: u64,
+        /// The number of messages that the summary omits because they are damaged; absent if none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub damaged: Option<u64>,
         /// Whether the queue has more messages than were scanned.
         pub more: bool,
         /// The time at which this summary was taken.

@@ -168,6 +168,9 @@ api_types! {
         /// `preview` parameter.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub scanned: Option<usize>,
+        /// The number of messages that this page omits because they are damaged; absent if none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub damaged: Option<u64>,
         /// The cursor of the next page; absent at the end.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub next: Option<String>,

@@ -195,6 +195,7 @@ struct DeadLettersPage {
     scanned: String,
     more_unscanned: bool,
     without_record: u64,
+    damaged: u64,
     rows: Vec<MessageRow>,
     next: Option<String>,
     first: Option<String>,
@@ -244,6 +245,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         scanned: format::number(view.scanned),
         more_unscanned: view.more,
         without_record: view.without_record,
+        damaged: view.damaged.unwrap_or_default(),
         rows: rows.iter().map(|row| MessageRow::of(row, now)).collect(),
         next: next.map(|next| asked.here(PATH, &next)),
         first: cursor.map(|_| asked.here(PATH, "")),
@@ -453,6 +455,10 @@ async fn oldest(
     loop {
         let (reader, from) = (reader.clone(), cursor);
         let part = run_blocking(move || reader.page(from, BATCH)).await??;
+        if part.damaged > 0 {
+            let detail = "the queue has damaged messages; \"oncue dlq export\" exports the others";
+            return Err(Problem::new(Code::StoreCorrupt, detail).into());
+        }
         for row in part.messages.iter().filter(|row| filter.wants(row)) {
             let id = row.message.header.id;
             if after.is_none_or(|after| id.sequence > after) {

@@ -29,6 +29,7 @@ struct MessagesPage {
     rows: Vec<MessageRow>,
     find: String,
     looked_at: usize,
+    damaged: u64,
     only_ready: bool,
     next: Option<String>,
     first: Option<String>,
@@ -77,6 +78,7 @@ pub(super) async fn browse(
         retrying: view.counts.retrying,
         rows: rows.collect(),
         looked_at: found.scanned,
+        damaged: found.damaged,
         next: found.next.as_deref().map(&to),
         first: params.get("cursor").map(|_| to("")),
         // A search is too expensive to repeat on every live update.

@@ -176,6 +176,8 @@ struct QueuePage {
     sentence: String,
     /// The messages at the head of the queue, or `None` if they cannot be browsed.
     messages: Option<Vec<MessageRow>>,
+    /// The number of damaged messages that `messages` omits.
+    damaged: u64,
     conditions: Vec<Condition>,
     chart: Option<Chart>,
     flow: Flow,
@@ -255,15 +257,16 @@ pub(super) async fn show(
     }
     page_of.is_away = !home.is_here;
     page_of.home = view.attributes.home.is_some().then_some(home.sentence);
-    if page_of.allowed.browse && home.is_here {
-        page_of.messages = first_messages(&viewer, &queue).await;
+    if page_of.allowed.browse && home.is_here && let Some((rows, damaged)) = first_messages(&viewer, &queue).await {
+        (page_of.messages, page_of.damaged) = (Some(rows), damaged);
     }
     page(&page_of)
 }
 
-/// Returns the messages at the head of the queue, or `None` if they cannot be read. The error is
-/// ignored so that the rest of the page still works. The queue's messages page reports it.
-async fn first_messages(viewer: &Viewer, queue: &QueueName) -> Option<Vec<MessageRow>> {
+/// Returns the messages at the head of the queue and the number of damaged ones among them, or
+/// `None` if the queue cannot be read. The error is ignored so that the rest of the page still
+/// works. The queue's messages page reports it.
+async fn first_messages(viewer: &Viewer, queue: &QueueName) -> Option<(Vec<MessageRow>, u64)> {
     let search = Search {
         text: None,
         cursor: None,
@@ -276,7 +279,7 @@ async fn first_messages(viewer: &Viewer, queue: &QueueName) -> Option<Vec<Messag
         preview: format::plain(preview.as_deref().unwrap_or("(binary)")),
         ..MessageRow::of(browsed, now)
     });
-    Some(rows.collect())
+    Some((rows.collect(), found.damaged))
 }
 
 fn about(
@@ -307,6 +310,7 @@ fn about(
         is_read_by_applications: reason == Some(NO_TRIGGER) && view.running == 0,
         sentence,
         messages: None,
+        damaged: 0,
         conditions: conditions
             .map(|condition| Condition::of(condition, reason))
             .collect(),

@@ -25,6 +25,7 @@ struct ResultsPage {
     /// The matching messages, each with the name of its queue.
     rows: Vec<(String, MessageRow)>,
     scanned: usize,
+    damaged: u64,
     next: Option<String>,
 }
 
@@ -62,6 +63,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         frame,
         rows: rows.collect(),
         scanned: found.scanned,
+        damaged: found.damaged,
         next: next.map(|cursor| address(PATH, &[("find", &find), ("cursor", &cursor)])),
         find,
     })

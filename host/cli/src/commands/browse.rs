@@ -2,6 +2,7 @@
 
 use oncue_api_types::client::{DeadLetterJson, MessageJson, PageJson};
 use oncue_core::cause::words_first;
+use oncue_core::code::Code;
 use oncue_core::quantity::number_of;
 use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
@@ -40,15 +41,15 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
 }
 
 /// Describes a queue whose listing is empty. It may still hold expired messages, for example while
-/// they are in doubt, or damaged messages, which a browse skips.
+/// they are in doubt.
 fn describe_unlisted(context: &Context, name: &str) -> String {
     // The caller may lack the right to see the queue.
     let view = context.client.ask(Request::get(&["queues", name]));
     match view.ok().and_then(|view| view["depth"].as_u64()) {
         None | Some(0) => format!("queue \"{name}\" is empty"),
         Some(depth) => format!(
-            "queue \"{name}\" holds {messages}, but none can be shown, because expired or \
-             damaged messages are not listed; see \"oncue explain {name}\" and \"oncue alarms\"",
+            "queue \"{name}\" holds {messages}, but none can be shown, because expired messages \
+             are not listed; see \"oncue explain {name}\"",
             messages = number_of(depth, "message")
         ),
     }
@@ -64,13 +65,30 @@ pub(super) fn search(context: &Context, args: &SearchArgs) -> Result<(), Failure
 
 fn show(context: &Context, page: &Value, has_queues: bool, none: &str) -> Result<(), Failure> {
     let screen = &context.screen;
+    let damaged = page["damaged"].as_u64().unwrap_or_default();
+    let none = if damaged > 0 { "" } else { none };
     context.present(page, |page: PageJson| {
         screen.table(&table(&page.messages, has_queues), none)?;
         if let Some(next) = page.next {
             screen.say(&format!("more messages: --cursor {next}"));
         }
         Ok(())
-    })
+    })?;
+    check_none_damaged(damaged)
+}
+
+/// Fails if the host omitted damaged messages from a listing. Call it after the readable messages
+/// have been written.
+pub(super) fn check_none_damaged(damaged: u64) -> Result<(), Failure> {
+    if damaged == 0 {
+        return Ok(());
+    }
+    let message = format!(
+        "the result is incomplete, because {messages} cannot be read; stop the host and run \
+         \"oncue verify\"",
+        messages = number_of(damaged, "damaged message")
+    );
+    Err(Failure::coded(Code::StoreCorrupt, message))
 }
 
 /// Builds a request to browse `queue`. Body previews are requested unless the output is JSON.
@@ -89,6 +107,7 @@ fn read(
     request: impl Fn() -> Request,
 ) -> Result<Value, Failure> {
     let (mut found, mut total, max) = (Vec::new(), 0_usize, max as usize);
+    let mut omitted = 0_u64;
     loop {
         let request = request()
             .query("max", Some(max - found.len()))
@@ -97,13 +116,17 @@ fn read(
         if !page.is_object() {
             return Ok(page);
         }
-        let PageJson { scanned, next, .. } = decode(&page)?;
+        let PageJson { scanned, damaged, next, .. } = decode(&page)?;
+        omitted = omitted.saturating_add(damaged.unwrap_or_default());
         total = total.saturating_add(scanned.unwrap_or_default());
         found.extend_from_slice(items(&page));
         if next.is_none() || found.len() >= max {
             page["messages"] = found.into();
             if scanned.is_some() {
                 page["scanned"] = total.into();
+            }
+            if omitted > 0 {
+                page["damaged"] = omitted.into();
             }
             return Ok(page);
         }

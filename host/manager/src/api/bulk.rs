@@ -114,6 +114,7 @@ impl Messages<'_> {
             end: self.shared.store.next_id().sequence,
             began: self.shared.now(),
             removed: 0,
+            damaged: 0,
         };
         match clear.run().await {
             Ok(()) => Ok(clear.removed),
@@ -147,6 +148,20 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
         tracing::warn!("{error}");
     }
     error
+}
+
+/// Fails if a bulk operation had to skip damaged messages. Call it after the readable messages have
+/// been processed, so that damage does not block them.
+pub(super) fn check_none_damaged(queue: &QueueName, damaged: u64) -> Result<(), ApiError> {
+    if damaged == 0 {
+        return Ok(());
+    }
+    let text = format!(
+        "skipped {messages} on queue \"{queue}\", and processed only the readable messages; stop \
+         the host and run \"oncue verify\"",
+        messages = number_of(damaged, "damaged message")
+    );
+    Err(ApiError::new(Code::StoreCorrupt, text))
 }
 
 /// The time span from the start of a bulk operation until now. The operation skips messages that
@@ -198,6 +213,8 @@ struct Clear<'a> {
     /// The start time of the clear. Messages that became dead letters later are kept.
     began: Timestamp,
     removed: u64,
+    /// The number of damaged messages that the latest scan skipped.
+    damaged: u64,
 }
 
 impl Clear<'_> {
@@ -208,7 +225,7 @@ impl Clear<'_> {
         // Repeat, because a scan can miss a message that becomes due or becomes the head of its
         // group.
         while self.remove_browsed().await? > 0 {}
-        Ok(())
+        check_none_damaged(self.queue, self.damaged)
     }
 
     /// Removes one batch of the oldest ready messages. This is cheaper than browsing, because each
@@ -226,7 +243,7 @@ impl Clear<'_> {
             now: shared.now(),
         };
         let taken = match shared.store.take(&take) {
-            // Leave damaged messages to the browse, which skips and logs them.
+            // Leave damaged messages to the browse, which counts them.
             Err(StoreError::Corrupt(_)) => return Ok(0),
             taken => taken?,
         };
@@ -252,9 +269,11 @@ impl Clear<'_> {
     /// Scans the queue once and removes messages in any state. Returns the number removed.
     async fn remove_browsed(&mut self) -> Result<u64, ApiError> {
         let (before, end) = (self.removed, self.end);
+        self.damaged = 0;
         let mut cursor = None;
         for _ in 0..MAX_BULK_PAGES {
             let mut page = self.handle.bulk_page(self.queue, cursor)?;
+            self.damaged += page.damaged;
             let meanwhile = self.handle.wall_period_since(self.began);
             page.messages.retain(|Browsed { message, .. }| {
                 message.header.id.sequence < end

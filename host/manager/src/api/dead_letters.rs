@@ -9,7 +9,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
 
-use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted, is_being_cleared};
+use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, check_none_damaged, interrupted, is_being_cleared};
 use super::handle::DeadLetters;
 use super::import::IMPORTED_FROM;
 use super::messages::MAX_PAGE;
@@ -136,6 +136,7 @@ impl DeadLetters<'_> {
             groups: Vec::new(),
             scanned: 0,
             without_record: 0,
+            damaged: None,
             more: false,
             now: self.shared.wall(),
             backout_queues: Default::default(),
@@ -146,6 +147,9 @@ impl DeadLetters<'_> {
             let messages = self.handle.messages();
             let page = messages.browse(queue, cursor, left.min(MAX_PAGE), false)?;
             view.scanned += page.messages.len() as u64;
+            if page.damaged > 0 {
+                view.damaged = Some(view.damaged.unwrap_or(0) + page.damaged);
+            }
             for browsed in &page.messages {
                 match &browsed.message.dead_letter {
                     Some(record) => groups.add(browsed, record, by_cause),
@@ -325,6 +329,7 @@ impl DeadLetters<'_> {
         let (began, mut selection, mut cursor) = (self.shared.now(), Selection::default(), None);
         for _ in 0..MAX_BULK_PAGES {
             let page = self.handle.bulk_page(queue, cursor)?;
+            selection.damaged += page.damaged;
             let meanwhile = self.handle.wall_period_since(began);
             for Browsed { message, .. } in page.messages.iter().filter(|it| filter.wants(it)) {
                 let record = message.dead_letter.as_deref();
@@ -370,7 +375,7 @@ impl DeadLetters<'_> {
         mut decide: impl FnMut(&Message, &DeadLetter) -> Option<Disposition> + Send,
     ) -> Result<DeadLettersDone, ApiError> {
         let began = self.shared.now();
-        let Selection { oldest, mut answer } = self.select_dead_letters(queue, filter).await?;
+        let Selection { oldest, damaged, mut answer } = self.select_dead_letters(queue, filter).await?;
         answer.started = self.shared.to_wall(began);
         let ids = Vec::from_iter(oldest.into_values().map(|(id, ..)| id));
         for (index, ids) in ids.chunks(BULK_PAGE).enumerate() {
@@ -398,6 +403,11 @@ impl DeadLetters<'_> {
             answer.done += done;
             answer.stayed += stayed;
         }
+        // A damaged message may match the filter, unless every requested id was found.
+        if filter.ids.is_empty() || ids.len() < filter.ids.len() {
+            check_none_damaged(queue, damaged)
+                .map_err(|error| interrupted(error, queue, answer.done))?;
+        }
         Ok(answer)
     }
 }
@@ -415,6 +425,8 @@ fn group_of(message: &Message, record: &DeadLetter) -> Option<MessageGroup> {
 struct Selection {
     /// At most [`MAX_REDRIVE`] messages, each with the queue that it came from and its group.
     oldest: BTreeMap<Sequence, (MessageId, QueueName, Option<String>)>,
+    /// The number of messages that could not be matched against the filter because of damage.
+    damaged: u64,
     /// The result that will be returned to the caller, with the counts of skipped dead letters.
     answer: DeadLettersDone,
 }

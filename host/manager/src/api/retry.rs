@@ -5,7 +5,7 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Wait};
 use oncue_store::{Browsed, MessageState};
 
-use super::bulk::{MAX_BULK_PAGES, interrupted};
+use super::bulk::{MAX_BULK_PAGES, check_none_damaged, interrupted};
 use super::handle::Messages;
 use crate::contract::error::ApiError;
 use crate::contract::failures::LastFailure;
@@ -40,9 +40,10 @@ impl Messages<'_> {
     }
 
     async fn retry_pages(self, queue: &QueueName, retried: &mut u64) -> Result<(), ApiError> {
-        let mut cursor = None;
+        let (mut cursor, mut damaged) = (None, 0);
         for _ in 0..MAX_BULK_PAGES {
             let page = self.handle.bulk_page(queue, cursor)?;
+            damaged += page.damaged;
             let is_retry =
                 |it: &&Browsed| matches!(it.state, MessageState::Waiting(Wait::Retry, _));
             let waiting = page.messages.iter().filter(is_retry);
@@ -55,6 +56,6 @@ impl Messages<'_> {
             }
             self.handle.give_way().await?;
         }
-        Ok(())
+        check_none_damaged(queue, damaged)
     }
 }

@@ -55,6 +55,8 @@ pub struct SearchPage {
     pub messages: Vec<(Browsed, Option<String>)>,
     /// The number of messages examined.
     pub scanned: usize,
+    /// The number of messages that could not be examined because they are damaged.
+    pub damaged: u64,
     /// The cursor for the next call, or `None` at the end of the queue. It can be set even if
     /// nothing matched.
     pub next: Option<String>,
@@ -165,6 +167,7 @@ impl Messages<'_> {
             }
             *bytes += cost;
             found.scanned += count;
+            found.damaged += page.damaged;
             for browsed in page.messages {
                 match self.add_match(browsed, search, found) {
                     Ok(()) | Err(StoreError::Gone) => {}

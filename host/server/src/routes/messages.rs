@@ -313,6 +313,7 @@ async fn browse_messages(
         let page = PageJson {
             messages: messages.collect(),
             scanned: reads_bodies.then_some(page.scanned),
+            damaged: (page.damaged > 0).then_some(page.damaged),
             next: page.next,
         };
         Json(page).into_response()

@@ -57,6 +57,7 @@ async fn search_messages(session: Session, query: Query) -> RouteResult<Response
         let page = PageJson {
             messages: messages.collect(),
             scanned: Some(page.scanned),
+            damaged: (page.damaged > 0).then_some(page.damaged),
             next: page.next,
         };
         Json(page).into_response()

@@ -190,6 +190,7 @@ impl Messages<'_> {
                     .browse(&name, search.cursor, search.max, search.ready_only)?;
             Ok(encode(SearchPage {
                 scanned: page.messages.len(),
+                damaged: page.damaged,
                 messages: page.messages.into_iter().map(|one| (one, None)).collect(),
                 next: page.next,
             }))

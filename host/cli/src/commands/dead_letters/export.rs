@@ -15,13 +15,15 @@ use super::holders;
 use super::selection::each;
 use crate::args::dead_letters::{ExportArgs, SelectionArgs};
 use crate::client::Request;
+use crate::commands::browse::check_none_damaged;
 use crate::commands::{Context, done, durable_output, message, messages};
 
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
+    let mut damaged = 0;
     let exported = match &args.out {
         None => {
             durable_output::require_open()?;
-            let exported = write_all(context, args, |line| context.screen.line(line))?;
+            let exported = write_all(context, args, &mut damaged, |line| context.screen.line(line))?;
             durable_output::sync(context)?;
             exported
         }
@@ -37,7 +39,7 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
             }
             let mut file = beside(path)?;
             let failed = || format!("file \"{}\" cannot be written", path.display());
-            let exported = write_all(context, args, |line| {
+            let exported = write_all(context, args, &mut damaged, |line| {
                 writeln!(file, "{line}").with_context(failed)?;
                 Ok(())
             })?;
@@ -63,7 +65,7 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
             done(context, &answer, &sentence)?;
         }
     }
-    Ok(())
+    check_none_damaged(damaged)
 }
 
 /// Creates a temporary file in the directory of `path`, to be renamed to `path` when complete.
@@ -80,10 +82,11 @@ fn beside(path: &Path) -> Result<tempfile::NamedTempFile, Failure> {
 fn write_all(
     context: &Context,
     args: &ExportArgs,
+    damaged: &mut u64,
     mut line: impl FnMut(&str) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
     let mut exported = 0;
-    for (_, id, queue) in select(context, &args.selection)? {
+    for (_, id, queue) in select(context, &args.selection, damaged)? {
         if let Some(whole) = whole(context, &queue, &id)? {
             line(&escape_json(&whole.to_string()))?;
             exported += 1;
@@ -102,7 +105,9 @@ type Selected = (Option<Sequence>, String, String);
 
 /// Returns the selected dead letters in arrival order. The host lists them by priority, but an
 /// import assigns new ids in the order of the file, which would reorder the messages of a group.
-fn select(context: &Context, selection: &SelectionArgs) -> Result<Vec<Selected>, Failure> {
+///
+/// Sets `damaged` to the number of unreadable messages that the selection might have included.
+fn select(context: &Context, selection: &SelectionArgs, damaged: &mut u64) -> Result<Vec<Selected>, Failure> {
     let holders = holders::find(context, &selection.holder, selection.filter.from.as_ref())?;
     let most = selection.filter.max.map_or(usize::MAX, |max| max as usize);
     let wanted: Vec<String> = selection.id.iter().map(ToString::to_string).collect();
@@ -113,7 +118,7 @@ fn select(context: &Context, selection: &SelectionArgs) -> Result<Vec<Selected>,
         let left = most - selected.len();
         let mut oldest = BinaryHeap::new();
         let request = || Request::get(&["queues", queue, "messages"]);
-        each(context, request, &selection.filter, |_, message| {
+        *damaged += each(context, request, &selection.filter, |_, message| {
             if wanted.is_empty() || wanted.contains(&message.id) {
                 let sequence = message.id.parse::<MessageId>().ok().map(|id| id.sequence);
                 oldest.push((sequence, message.id.clone(), queue.to_owned()));
@@ -130,7 +135,11 @@ fn select(context: &Context, selection: &SelectionArgs) -> Result<Vec<Selected>,
     if selected.len() < most
         && let Some(id) = wanted.iter().find(is_missing)
     {
+        check_none_damaged(*damaged)?;
         return Err(not_found(id));
+    }
+    if !wanted.is_empty() {
+        *damaged = 0;
     }
     selected.sort_unstable();
     Ok(selected)

@@ -14,7 +14,7 @@ use super::holders;
 use super::selection::{each, is_selected};
 use crate::args::dead_letters::ListArgs;
 use crate::client::{Request, decode};
-use crate::commands::browse::{self, DETAIL_LENGTH};
+use crate::commands::browse::{self, DETAIL_LENGTH, check_none_damaged};
 use crate::commands::{Context, messages};
 
 /// The number of messages that `dlq list --messages` shows by default.
@@ -41,14 +41,17 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
         holders::add(&mut total, view);
     }
     let screen = &context.screen;
+    let damaged = total["damaged"].as_u64().unwrap_or_default();
     if screen.is_json() {
-        return screen.json(&total);
+        screen.json(&total)?;
+        return check_none_damaged(damaged);
     }
-    screen.table(&groups(&views), &none_in(&holders, args.filter.is_some()))?;
+    let none = none_in(&holders, args.filter.is_some(), damaged);
+    screen.table(&groups(&views), &none)?;
     for view in &views {
         report_uncounted(context, view);
     }
-    Ok(())
+    check_none_damaged(damaged)
 }
 
 /// Prints a note if the dead-letter summary leaves out some of the queue's messages, because they
@@ -102,33 +105,39 @@ pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Fa
     let holders = holders::find(context, &args.holder, args.filter.from.as_ref())?;
     let most = args.filter.max.map_or(LISTED, |max| max as usize);
     let mut found = Vec::new();
-    let mut more = false;
+    let (mut more, mut damaged) = (false, 0_u64);
     holders::each(context, &holders, |queue| {
         let request = || browse::request(context, queue, args.search.as_deref());
-        each(context, request, &args.filter, |json, _| {
+        damaged += each(context, request, &args.filter, |json, _| {
             more = found.len() == most;
             if !more {
                 found.push(json.clone());
             }
             Ok(!more)
-        })
+        })?;
+        Ok(())
     })?;
-    let list = json!({ "messages": found, "more": more });
+    let mut list = json!({ "messages": found, "more": more });
+    if damaged > 0 {
+        list["damaged"] = damaged.into();
+    }
     context.present(&list, |page: PageJson| {
         let table = browse::table(&page.messages, false);
-        context.screen.table(&table, &none_in(&holders, true))?;
+        context.screen.table(&table, &none_in(&holders, true, damaged))?;
         if more {
             context
                 .screen
                 .say("there are more messages; raise --max to see them");
         }
         Ok(())
-    })
+    })?;
+    check_none_damaged(damaged)
 }
 
 /// Returns the text to print when no dead letters are found.
-fn none_in(holders: &[String], is_filtered: bool) -> String {
+fn none_in(holders: &[String], is_filtered: bool, damaged: u64) -> String {
     let what = match is_filtered {
+        _ if damaged > 0 => return String::new(),
         true => "no matching dead letters",
         false => "no dead letters",
     };
@@ -143,6 +152,17 @@ mod tests {
     use crate::client::sample;
 
     use super::*;
+
+    #[test]
+    fn a_queue_with_a_damaged_dead_letter_is_not_called_empty() {
+        let holders = ["q".to_owned()];
+        assert_eq!(none_in(&holders, false, 0), "queue \"q\" has no dead letters");
+        assert_eq!(none_in(&holders, false, 1), "");
+        check_none_damaged(0).expect("complete");
+        let failure = check_none_damaged(1).expect_err("incomplete");
+        assert!(failure.message.contains("1 damaged message"), "{failure}");
+        assert!(failure.message.ends_with("[store-corrupt]"), "{failure}");
+    }
 
     #[test]
     fn a_group_is_a_line_with_its_cause() {

@@ -23,24 +23,26 @@ pub(super) fn is_selected(record: &DeadLetterJson, filter: &FilterArgs) -> bool 
 }
 
 /// Passes each dead letter that matches `filter` to `take`, page by page, until `take` returns
-/// false.
+/// false. Returns the number of damaged messages that the host omitted from those pages.
 pub(super) fn each(
     context: &Context,
     request: impl Fn() -> Request,
     filter: &FilterArgs,
     mut take: impl FnMut(&Value, &MessageJson) -> Result<bool, Failure>,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     let mut cursor: Option<String> = None;
+    let mut omitted = 0_u64;
     loop {
         let request = request()
             .query("max", Some(PAGE))
             .query("cursor", cursor.as_ref());
         let page = context.client.ask(request)?;
-        let PageJson { messages, next, .. } = decode(&page)?;
+        let PageJson { messages, damaged, next, .. } = decode(&page)?;
+        omitted = omitted.saturating_add(damaged.unwrap_or_default());
         for (json, message) in items(&page).iter().zip(&messages) {
             let record = message.dead_letter.as_ref();
             if record.is_some_and(|it| is_selected(it, filter)) && !take(json, message)? {
-                return Ok(());
+                return Ok(omitted);
             }
         }
         if next.is_some() && next == cursor {
@@ -48,7 +50,7 @@ pub(super) fn each(
         }
         cursor = next;
         if cursor.is_none() {
-            return Ok(());
+            return Ok(omitted);
         }
     }
 }
