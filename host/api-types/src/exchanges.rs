@@ -110,6 +110,9 @@ api_types! {
     pub struct PublishAnswer {
         /// The number of queues that the message was routed to. Each has one copy.
         pub queues: u32,
+        /// Whether an earlier publish with the same idempotency key had already created every copy.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        pub repeated: bool,
     }
 }
 

@@ -163,7 +163,10 @@ pub(super) async fn publish(viewer: Viewer, form: Form) -> PageResult {
             body,
             options,
         };
-        let queues = viewer.exchanges().publish_counted(publish, false).await?;
+        let (queues, repeated) = viewer.exchanges().publish_counted(publish, false).await?;
+        if repeated {
+            return Ok("The message is a duplicate, so no queue got another copy.".to_owned());
+        }
         Ok::<_, PageError>(format!(
             "The message was published to {}.",
             format::of(queues.into(), "queue")

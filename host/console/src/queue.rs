@@ -257,7 +257,10 @@ pub(super) async fn show(
     }
     page_of.is_away = !home.is_here;
     page_of.home = view.attributes.home.is_some().then_some(home.sentence);
-    if page_of.allowed.browse && home.is_here && let Some((rows, damaged)) = first_messages(&viewer, &queue).await {
+    if page_of.allowed.browse
+        && home.is_here
+        && let Some((rows, damaged)) = first_messages(&viewer, &queue).await
+    {
         (page_of.messages, page_of.damaged) = (Some(rows), damaged);
     }
     page(&page_of)

@@ -116,7 +116,12 @@ fn read(
         if !page.is_object() {
             return Ok(page);
         }
-        let PageJson { scanned, damaged, next, .. } = decode(&page)?;
+        let PageJson {
+            scanned,
+            damaged,
+            next,
+            ..
+        } = decode(&page)?;
         omitted = omitted.saturating_add(damaged.unwrap_or_default());
         total = total.saturating_add(scanned.unwrap_or_default());
         found.extend_from_slice(items(&page));

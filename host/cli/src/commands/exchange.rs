@@ -316,7 +316,12 @@ pub(super) fn publish(context: &Context, args: &PublishArgs) -> Result<(), Failu
     let answer = context
         .client
         .ask(put::with_fields(request, &args.fields))?;
-    let sentence = match decode::<PublishAnswer>(&answer)?.queues {
+    let PublishAnswer { queues, repeated } = decode(&answer)?;
+    let sentence = match queues {
+        _ if repeated => format!(
+            "exchange \"{name}\": duplicate skipped; a message with this idempotency key was \
+             already published"
+        ),
         0 => format!("exchange \"{name}\": no queue matched, so the message was dropped"),
         queues => format!(
             "exchange \"{name}\": published to {}",

@@ -148,8 +148,12 @@ impl Copies {
     }
 
     /// Commits the unit of work and counts its copies, even if the returned future is dropped while
-    /// the commit is pending.
-    pub(super) async fn commit(&mut self, handle: &Handle, unit: Unit) -> Result<(), CommitError> {
+    /// the commit is pending. Returns whether every copy was a duplicate.
+    pub(super) async fn commit(
+        &mut self,
+        handle: &Handle,
+        unit: Unit,
+    ) -> Result<bool, CommitError> {
         let commit = self.submit(handle, unit);
         let mut pending = PendingCopies {
             handle,
@@ -159,8 +163,11 @@ impl Copies {
         let result = pending.commit.insert(commit).await;
         pending.commit = None;
         let receipt = result?;
-        std::mem::take(pending.copies).committed(handle, &receipt);
-        Ok(())
+        let copies = std::mem::take(pending.copies);
+        let is_repeat = |place: usize| receipt.puts.get(place).is_some_and(|it| it.repeated);
+        let repeated = !copies.placed.is_empty() && copies.placed.iter().all(|it| is_repeat(it.0));
+        copies.committed(handle, &receipt);
+        Ok(repeated)
     }
 
     /// Counts and traces the copies after their commit has succeeded.
@@ -209,7 +216,7 @@ impl Drop for PendingCopies<'_> {
 
 impl Handle {
     /// Counts a publish that has completed, and returns its result.
-    pub(super) fn published(&self, routed: Routed, verdict: Verdict) -> Published {
+    pub(super) fn published(&self, routed: Routed, verdict: Verdict, repeated: bool) -> Published {
         let publish = routed.publish;
         let is_routed = verdict.copies > 0 || verdict.rejected_by.is_some();
         self.shared.count_publish(&publish.exchange, is_routed);
@@ -222,6 +229,7 @@ impl Handle {
         match is_routed || is_direct_reply {
             true => Published::Routed {
                 queues: verdict.copies,
+                repeated,
             },
             false => Published::Unroutable(Box::new(publish)),
         }

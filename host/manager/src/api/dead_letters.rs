@@ -375,7 +375,11 @@ impl DeadLetters<'_> {
         mut decide: impl FnMut(&Message, &DeadLetter) -> Option<Disposition> + Send,
     ) -> Result<DeadLettersDone, ApiError> {
         let began = self.shared.now();
-        let Selection { oldest, damaged, mut answer } = self.select_dead_letters(queue, filter).await?;
+        let Selection {
+            oldest,
+            damaged,
+            mut answer,
+        } = self.select_dead_letters(queue, filter).await?;
         answer.started = self.shared.to_wall(began);
         let ids = Vec::from_iter(oldest.into_values().map(|(id, ..)| id));
         for (index, ids) in ids.chunks(BULK_PAGE).enumerate() {

@@ -244,10 +244,10 @@ impl Exchanges<'_> {
                 verdicts.push(verdict);
             }
             match copies.commit(self.handle, unit).await {
-                Ok(()) => {
+                Ok(repeated) => {
                     let results = all.into_iter().zip(verdicts);
                     return Ok(results
-                        .map(|(it, v)| self.handle.published(it, v))
+                        .map(|(it, v)| self.handle.published(it, v, repeated))
                         .collect());
                 }
                 Err(CommitError::UnknownQueue(queue))

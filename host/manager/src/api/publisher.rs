@@ -173,7 +173,7 @@ impl Publisher {
 
     fn result(&self, routed: Routed, result: Result<Verdict, ApiError>) -> Published {
         match result {
-            Ok(verdict) => self.handle.published(routed, verdict),
+            Ok(verdict) => self.handle.published(routed, verdict, false),
             Err(error) => {
                 self.handle.shared.metrics.applications.refused.add(1);
                 Published::Refused(self.handle.refusal(error))

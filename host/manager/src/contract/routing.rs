@@ -107,7 +107,12 @@ pub(crate) fn refusal_of_copy(
 #[derive(Debug)]
 pub enum Published {
     /// Each of this many queues has a copy.
-    Routed { queues: u32 },
+    Routed {
+        queues: u32,
+        /// Whether every copy in the unit of work was a duplicate according to its idempotency key.
+        /// A `Publisher` does not check this, and always reports `false`.
+        repeated: bool,
+    },
     /// The message matched no queue.
     Unroutable(Box<Publish>),
     /// This queue was declared to reject messages at its length limit, and did so. The other queues

@@ -184,7 +184,7 @@ async fn publish_message(
         body,
         options,
     };
-    let queues = session
+    let (queues, repeated) = session
         .exchanges()
         .publish_counted(publish, may_drop)
         .await?;
@@ -192,7 +192,7 @@ async fn publish_message(
         0 => StatusCode::OK,
         _ => StatusCode::CREATED,
     };
-    Ok((status, Json(PublishAnswer { queues })))
+    Ok((status, Json(PublishAnswer { queues, repeated })))
 }
 
 /// Shows which bindings and queues a message would reach, without publishing it.

@@ -44,9 +44,10 @@ async fn a_publish_reaches_all_its_queues_or_none() {
         .json();
     assert_eq!(trace["queues"], json!(["archive", "billing"]));
     assert_eq!(trace["steps"].as_array().map(Vec::len), Some(3));
-    for key in ["first", "first", "second"] {
+    let (new, repeated) = (json!({"queues": 2}), json!({"queues": 2, "repeated": true}));
+    for (key, wanted) in [("first", &new), ("first", &repeated), ("second", &new)] {
         let answer = publish(&server, "key=order.paid", key).await.is(201).json();
-        assert_eq!(answer, json!({"queues": 2}));
+        assert_eq!(&answer, wanted);
     }
     publish(&server, "key=order.paid", "third")
         .await

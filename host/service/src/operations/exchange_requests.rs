@@ -41,14 +41,14 @@ impl Exchanges<'_> {
         self.require_publish(exchange)
     }
 
-    /// Publishes a message, and returns the number of its queues.
+    /// Publishes a message, and returns the number of its queues and whether it was a duplicate.
     ///
     /// # Errors
     /// `unroutable` if no queue matches, unless `may_drop` is set.
-    pub async fn publish_counted(self, publish: Publish, may_drop: bool) -> Result<u32> {
+    pub async fn publish_counted(self, publish: Publish, may_drop: bool) -> Result<(u32, bool)> {
         match self.publish(publish).await? {
-            Published::Routed { queues } => Ok(queues),
-            Published::Unroutable(_) if may_drop => Ok(0),
+            Published::Routed { queues, repeated } => Ok((queues, repeated)),
+            Published::Unroutable(_) if may_drop => Ok((0, false)),
             Published::Unroutable(publish) => {
                 let text = format!(
                     "exchange \"{exchange}\" has no route to a queue for routing key \"{key}\", \

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
-use oncue_daemon::home::{RESTORING, STORE, check_user, make_data, record_store, refuse_copy, refuse_store_directory};
+use oncue_daemon::home::{
+    RESTORING, STORE, check_user, make_data, record_store, refuse_copy, refuse_store_directory,
+};
 use oncue_daemon::host_lock::HostLock;
 use oncue_manager::queue_manager::trial_start;
 use oncue_store::backup::{Reader, RestoreError};

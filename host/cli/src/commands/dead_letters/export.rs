@@ -23,7 +23,9 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let exported = match &args.out {
         None => {
             durable_output::require_open()?;
-            let exported = write_all(context, args, &mut damaged, |line| context.screen.line(line))?;
+            let exported = write_all(context, args, &mut damaged, |line| {
+                context.screen.line(line)
+            })?;
             durable_output::sync(context)?;
             exported
         }
@@ -107,7 +109,11 @@ type Selected = (Option<Sequence>, String, String);
 /// import assigns new ids in the order of the file, which would reorder the messages of a group.
 ///
 /// Sets `damaged` to the number of unreadable messages that the selection might have included.
-fn select(context: &Context, selection: &SelectionArgs, damaged: &mut u64) -> Result<Vec<Selected>, Failure> {
+fn select(
+    context: &Context,
+    selection: &SelectionArgs,
+    damaged: &mut u64,
+) -> Result<Vec<Selected>, Failure> {
     let holders = holders::find(context, &selection.holder, selection.filter.from.as_ref())?;
     let most = selection.filter.max.map_or(usize::MAX, |max| max as usize);
     let wanted: Vec<String> = selection.id.iter().map(ToString::to_string).collect();

@@ -123,7 +123,9 @@ pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Fa
     }
     context.present(&list, |page: PageJson| {
         let table = browse::table(&page.messages, false);
-        context.screen.table(&table, &none_in(&holders, true, damaged))?;
+        context
+            .screen
+            .table(&table, &none_in(&holders, true, damaged))?;
         if more {
             context
                 .screen
@@ -156,7 +158,10 @@ mod tests {
     #[test]
     fn a_queue_with_a_damaged_dead_letter_is_not_called_empty() {
         let holders = ["q".to_owned()];
-        assert_eq!(none_in(&holders, false, 0), "queue \"q\" has no dead letters");
+        assert_eq!(
+            none_in(&holders, false, 0),
+            "queue \"q\" has no dead letters"
+        );
         assert_eq!(none_in(&holders, false, 1), "");
         check_none_damaged(0).expect("complete");
         let failure = check_none_damaged(1).expect_err("incomplete");

@@ -37,7 +37,12 @@ pub(super) fn each(
             .query("max", Some(PAGE))
             .query("cursor", cursor.as_ref());
         let page = context.client.ask(request)?;
-        let PageJson { messages, damaged, next, .. } = decode(&page)?;
+        let PageJson {
+            messages,
+            damaged,
+            next,
+            ..
+        } = decode(&page)?;
         omitted = omitted.saturating_add(damaged.unwrap_or_default());
         for (json, message) in items(&page).iter().zip(&messages) {
             let record = message.dead_letter.as_ref();

@@ -167,7 +167,11 @@ impl Mode for ReplaySession {
             message: found.0.message.clone(),
             state: MessageState::Ready,
         }));
-        Ok(Page { messages, damaged: 0, next })
+        Ok(Page {
+            messages,
+            damaged: 0,
+            next,
+        })
     }
 
     async fn depth(&self, queue: &QueueName) -> Result<u64, PortError> {

@@ -71,7 +71,7 @@ fn publish(rig: &mut Rig, message: Publish) -> Result<u32, ApiError> {
         None,
     ))?;
     match &results[..] {
-        [Published::Routed { queues }] => Ok(*queues),
+        [Published::Routed { queues, .. }] => Ok(*queues),
         [Published::Unroutable(_)] => Ok(0),
         other => panic!("{other:?}"),
     }

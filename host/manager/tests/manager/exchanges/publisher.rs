@@ -29,7 +29,7 @@ fn poll(rig: &mut Rig, publisher: &mut Publisher) -> Vec<String> {
         publisher.poll_results(cx, &mut results)
     })));
     let word = |result: Published| match result {
-        Published::Routed { queues } => queues.to_string(),
+        Published::Routed { queues, .. } => queues.to_string(),
         Published::Unroutable(_) => "unroutable".to_owned(),
         Published::Rejected(_) => "rejected".to_owned(),
         Published::Refused(error) => error.code.to_string(),
@@ -92,7 +92,7 @@ fn a_busy_or_full_store_delays_messages_and_keeps_their_order() {
         while publisher.pending() > 0 {
             rig.ask(poll_fn(|cx| publisher.poll_results(cx, &mut results)));
         }
-        let is_routed = |result: &Published| matches!(result, Published::Routed { queues: 1 });
+        let is_routed = |result: &Published| matches!(result, Published::Routed { queues: 1, .. });
         assert!(results.iter().all(is_routed));
         assert_eq!(rig.bodies("q"), ["1", "2", "3", "4"]);
     }
