@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use oncue_authors::handler_tests;
 use oncue_core::admission::Demand;
-use oncue_core::definition::NEXT_FAULT;
 use oncue_daemon::capacity::{fuel_capacity, memory_capacity};
 use oncue_daemon::config::Config;
 use oncue_daemon::host::plugin_keys;
@@ -74,11 +73,11 @@ pub(crate) fn inspect(screen: &Screen, file: &Path) -> Result<(), Failure> {
     }
     let sandbox = sandbox()?;
     let inspected = plugin::inspect(file, &sandbox, compiler()?).map_err(|fault| {
-        let (exit, message) = match fault {
-            InspectFault::Refused(message) => (Exit::Refused, message),
-            InspectFault::Host(message) => (Exit::Failed, message),
+        let (exit, refusal) = match fault {
+            InspectFault::Refused(refusal) => (Exit::Refused, refusal),
+            InspectFault::Host(refusal) => (Exit::Failed, refusal),
         };
-        let mut faults = message.split(NEXT_FAULT).map(str::to_owned);
+        let mut faults = refusal.into_faults().into_iter();
         let first = faults.next().unwrap_or_default();
         Failure::new(exit, first).with_faults(faults.collect())
     })?;
@@ -124,7 +123,11 @@ fn inspection_table(inspection: &Inspection) -> Table {
         fact("manifest", "embedded".to_owned());
     }
     if let Some(reason) = &inspection.manifest_fault {
-        rows(&mut fact, "manifest fault", reason.split(NEXT_FAULT));
+        rows(
+            &mut fact,
+            "manifest fault",
+            reason.faults().iter().map(String::as_str),
+        );
     }
     let granted = |(name, value): &(String, String)| {
         let name = name.strip_prefix("grants.").unwrap_or(name);
@@ -169,7 +172,7 @@ fn costs(inspection: &Inspection, fact: &mut impl FnMut(&str, String)) {
         }
     }
     if let Some(fault) = &inspection.fault {
-        rows(fact, "fault", fault.split(NEXT_FAULT));
+        rows(fact, "fault", fault.faults().iter().map(String::as_str));
     }
 }
 

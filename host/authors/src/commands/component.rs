@@ -4,7 +4,6 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use oncue_core::definition::NEXT_FAULT;
 use oncue_core::text::read_bytes;
 use oncue_runtime::plugin::{self, World};
 use oncue_terminal::exit::{Exit, Failure};
@@ -32,7 +31,7 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
     let made = plugin::componentize(&bytes, file, world).map_err(|faults| {
         refused(
             format!("\"{file}\" could not be converted to a component"),
-            &faults,
+            faults,
         )
     })?;
     let out = match &args.out {
@@ -83,7 +82,7 @@ pub fn pack(screen: &Screen, args: &PackArgs) -> Result<(), Failure> {
     let stem = out.file_stem().and_then(OsStr::to_str).unwrap_or_default();
     let file = file_name(&args.component);
     let packed = plugin::pack(&component, file, stem, &manifest, file_name(&manifest_path))
-        .map_err(|faults| refused(format!("\"{file}\" could not be packed"), &faults))?;
+        .map_err(|faults| refused(format!("\"{file}\" could not be packed"), faults))?;
     write(out, &packed.bytes)?;
     let (shown, size) = (out.display().to_string(), packed.bytes.len() as u64);
     if screen.is_json() {
@@ -104,9 +103,7 @@ pub fn pack(screen: &Screen, args: &PackArgs) -> Result<(), Failure> {
 }
 
 /// Builds the error for an input file that was refused, with one entry for each problem.
-fn refused(message: String, faults: &[String]) -> Failure {
-    let faults = faults.iter().flat_map(|faults| faults.split(NEXT_FAULT));
-    let faults: Vec<String> = faults.map(str::to_owned).collect();
+fn refused(message: String, faults: Vec<String>) -> Failure {
     Failure::new(Exit::Refused, message).with_faults(faults)
 }
 

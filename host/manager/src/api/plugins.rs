@@ -29,7 +29,7 @@ impl Plugins<'_> {
     pub async fn update(self, update: PluginUpdate) -> Result<(), PluginRefusal> {
         self.ask(|answer| Command::Plugin(Box::new(update), answer))
             .await
-            .unwrap_or_else(|error| Err(PluginRefusal(error.message)))
+            .unwrap_or_else(|error| Err(PluginRefusal::from(error)))
     }
 
     /// Reports that the plugins directory has been read for the first time, so any plugin not

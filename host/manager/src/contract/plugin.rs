@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 pub use oncue_api_types::{IgnoredFile, NEXT_VERSION, PINNED, PluginView};
+use oncue_core::code::Code;
 use oncue_core::definition::{ProcessPatch, QueuePatch};
 use oncue_core::exchange::{Binding, ExchangeName};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
@@ -161,12 +162,19 @@ impl PluginState {
 /// The reason why the manager rejected a plugin's definitions. The plugins directory quarantines
 /// the plugin with this reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct PluginRefusal(pub String);
+#[error("{message}")]
+pub struct PluginRefusal {
+    pub message: String,
+    /// The error code with which `message` ends, if any.
+    pub code: Option<Code>,
+}
 
 impl From<super::error::ApiError> for PluginRefusal {
     fn from(error: super::error::ApiError) -> Self {
-        Self(error.message)
+        Self {
+            message: error.message,
+            code: Some(error.code),
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::alarm::Alarm;
+use oncue_core::code::Code;
 use oncue_core::definition::{Change, Fault, ProcessDefinition, QueueDefinition};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::time::Timestamp;
@@ -18,6 +19,7 @@ use super::main_loop::Manager;
 use super::staged::Staged;
 use super::task_table::{ActiveTask, is_outdated};
 use super::upgrade::warn_of_shared_state;
+use crate::contract::error::ApiError;
 use crate::contract::plugin::{
     Handlers, PluginDefinitions, PluginRefusal, PluginState, PluginUpdate,
 };
@@ -231,10 +233,9 @@ fn claimed_queues(
     let mut claimed = Vec::new();
     for (queue, patch) in &definitions.queues {
         if queue.is_reserved() {
-            return Err(PluginRefusal(format!(
-                "queue \"{queue}\" is reserved for the queue manager; bind another queue \
-                 [reserved-name]"
-            )));
+            let message =
+                format!("queue \"{queue}\" is reserved for the queue manager; bind another queue");
+            return Err(ApiError::new(Code::ReservedName, message).into());
         }
         let mut definition = QueueDefinition::from_manifest(bound(patch, process));
         if let Some(known) = catalog.queues.get(queue) {
@@ -250,12 +251,16 @@ fn claimed_queues(
             other.name != update.name && queues.any(|(name, _)| name == queue)
         });
         if let Some(holder) = holder {
-            return Err(PluginRefusal(format!(
+            let message = format!(
                 "queue \"{queue}\" is claimed by {owner} and by {file}; {owner} keeps the queue; \
                  remove the queue from one of the manifests",
                 owner = holder.file,
                 file = update.file
-            )));
+            );
+            return Err(PluginRefusal {
+                message,
+                code: None,
+            });
         }
         claimed.push((queue.clone(), definition));
     }
@@ -267,9 +272,10 @@ fn refuse_faults(what: &str, name: &str, faults: &[Fault]) -> Result<(), PluginR
         return Ok(());
     }
     let listed = Vec::from_iter(faults.iter().map(ToString::to_string)).join("; ");
-    Err(PluginRefusal(format!(
-        "{what} \"{name}\" is not valid: {listed}"
-    )))
+    Err(PluginRefusal {
+        message: format!("{what} \"{name}\" is not valid: {listed}"),
+        code: None,
+    })
 }
 
 /// Raises or clears the alarms of a plugin that has changed.

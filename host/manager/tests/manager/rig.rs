@@ -316,7 +316,7 @@ impl Rig {
     pub(crate) fn update(&mut self, update: PluginUpdate) -> Result<(), String> {
         let handle = self.handle.clone();
         self.ask(async move { handle.plugins().update(update).await })
-            .map_err(|refusal| refusal.0)
+            .map_err(|refusal| refusal.message)
     }
 
     pub(crate) fn put(&mut self, queue: &str, body: &str) -> String {

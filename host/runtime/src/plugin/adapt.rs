@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::error::Error;
 
 use oncue_core::code::Code;
-use oncue_core::definition::NEXT_FAULT;
 use wasi_preview1_component_adapter_provider::{
     WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME as PREVIEW_1,
     WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER as COMMAND,
@@ -25,6 +24,7 @@ use wit_component::metadata::Bindgen;
 use wit_parser::WorldItem;
 
 use super::module::{Module, malformed, name_all};
+use super::refusal::Refusal;
 use super::unsupported;
 use crate::repair::repair;
 
@@ -36,20 +36,20 @@ pub(crate) fn is_core_module(bytes: &[u8]) -> bool {
 /// Converts a core module to a component.
 ///
 /// # Errors
-/// Returns a message that lists every problem and its fix. The caller prefixes it with the file
+/// Returns a refusal that lists every problem and its fix. The caller prefixes it with the file
 /// name.
-pub(crate) fn adapt(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let refuse = |text: String| format!("{text} [{}]", Code::PluginRefused);
+pub(crate) fn adapt(bytes: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let refuse = |refusal: Refusal| refusal.or_code(Code::PluginRefused);
     // An unsupported feature also causes unknown imports, so report the feature first.
     encode(bytes).map_err(|fault| refuse(unsupported::explain(bytes).unwrap_or(fault)))
 }
 
-fn encode(bytes: &[u8]) -> Result<Vec<u8>, String> {
+fn encode(bytes: &[u8]) -> Result<Vec<u8>, Refusal> {
     let whole = Validator::new_with_features(WasmFeatures::all()).validate_all(bytes);
     whole.map_err(|error| malformed(&error, bytes.len(), "module"))?;
     let module = Module::read(bytes)?;
     if !module.has_start() && !module.has_world {
-        return Err(neither(&module));
+        return Err(neither(&module).into());
     }
     let world = embedded_world(bytes)?;
     let faults: Vec<String> = [
@@ -59,8 +59,8 @@ fn encode(bytes: &[u8]) -> Result<Vec<u8>, String> {
     .into_iter()
     .flatten()
     .collect();
-    if !faults.is_empty() {
-        return Err(faults.join(NEXT_FAULT));
+    if let Some(refusal) = Refusal::list(faults) {
+        return Err(refusal);
     }
     let adapter = if module.has_start() { COMMAND } else { REACTOR };
     let encoder = ComponentEncoder::default().validate(true);

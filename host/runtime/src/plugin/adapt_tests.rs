@@ -44,7 +44,7 @@ pub(in super::super) fn with_world(text: &str, world: &str) -> Vec<u8> {
 
 /// Demands that a module is refused in these words.
 fn check_refused(module: &[u8], parts: &[&str]) {
-    let reason = adapt(module).expect_err("refused");
+    let reason = adapt(module).expect_err("refused").to_string();
     for part in parts {
         assert!(reason.contains(part), "{reason}\nlacks: {part}");
     }

@@ -55,11 +55,12 @@ impl Artifact {
         }
     }
 
-    /// Builds the artifact in this process, without limits on memory or time.
+    /// Builds the artifact in this process, without limits on memory or time. An error is the line
+    /// that the compiler process reports.
     pub(super) fn make(self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         match self {
             Self::Adapted => {
-                let component = adapt::adapt(bytes)?;
+                let component = adapt::adapt(bytes).map_err(|refusal| refusal.to_string())?;
                 within(
                     component.len() as u64,
                     MAX_COMPONENT_BYTES,

@@ -12,6 +12,7 @@ use oncue_manager::contract::task::ComponentVersion;
 
 use super::catalog::{CheckError, Next, ServingState, Update, Version};
 use super::digest::Digest;
+use super::refusal::Refusal;
 use super::unsupported;
 use crate::crashes::VersionTag;
 use crate::engine::{self, InstantiationCost, Loaded, Sandbox};
@@ -26,7 +27,7 @@ pub(crate) fn compatibility() -> Result<String, PluginError> {
 /// feature. The caller prefixes the error with the file name.
 pub(crate) fn precompile(component: &[u8]) -> Result<Vec<u8>, String> {
     engine::compile(component).map_err(|error| match unsupported::explain(component) {
-        Some(text) => format!("{text} [{}]", error.code()),
+        Some(refusal) => refusal.or_code(error.code()).to_string(),
         None => format!("is refused: {error}"),
     })
 }
@@ -65,27 +66,27 @@ pub(crate) async fn smoke_test(
     let needs = loaded.needs();
     if needs.memory > attributes.memory {
         let (needs, limit) = (format_bytes(needs.memory), format_bytes(attributes.memory));
-        return Err(CheckError::Refused(format!(
+        return Err(CheckError::Refused(Refusal::verbatim(format!(
             "\"{file}\" starts with {needs} of memory but its limit is {limit}; raise memory in \
             its manifest [plugin-refused]"
-        )));
+        ))));
     }
     if needs.table_elements > attributes.table_elements {
         let (needs, limit) = (needs.table_elements, attributes.table_elements);
-        return Err(CheckError::Refused(format!(
+        return Err(CheckError::Refused(Refusal::verbatim(format!(
             "\"{file}\" starts with {needs} table elements but its limit is {limit}; raise \
             table-elements in its manifest [plugin-refused]"
-        )));
+        ))));
     }
     let tried = sandbox.smoke(loaded, attributes).await;
     tried.map_err(|error| check_error(file, &error))
 }
 
 fn check_error(file: &str, error: &PluginError) -> CheckError {
-    let text = format!("\"{file}\": {error}");
+    let refusal = Refusal::verbatim(format!("\"{file}\": {error}"));
     match error {
-        PluginError::Io(_) => CheckError::Host(text),
-        _ => CheckError::Refused(text),
+        PluginError::Io(_) => CheckError::Host(refusal),
+        _ => CheckError::Refused(refusal),
     }
 }
 
@@ -120,7 +121,7 @@ pub(crate) fn update(directory: &Path, update: &Update) -> PluginUpdate {
                 },
             },
             ServingState::Quarantined { reason, serving } => PluginState::Quarantined {
-                reason: reason.clone(),
+                reason: reason.to_string(),
                 serving: serving.as_ref().map(version),
             },
             ServingState::Missing => PluginState::Missing,

@@ -7,7 +7,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use oncue_core::definition::NEXT_FAULT;
 use oncue_core::names::{PluginName, QueueName};
 use serde::Serialize;
 
@@ -17,6 +16,7 @@ use super::compile::Compiler;
 use super::digest::Digest;
 use super::loader::Loader;
 use super::manifest;
+use super::refusal::Refusal;
 use super::scan::{self, FileKind, classify};
 use super::signatures::PluginKeys;
 use super::single;
@@ -103,11 +103,6 @@ pub fn check(
                 ..CheckReport::default()
             }),
         }
-    }
-    for report in &mut reports {
-        let faults = report.faults.iter();
-        let each = faults.flat_map(|fault| fault.split(NEXT_FAULT));
-        report.faults = each.map(str::to_owned).collect();
     }
     Ok(reports)
 }
@@ -211,7 +206,7 @@ impl PluginFiles {
             oncue_core::text::read_bytes(fs::File::open(&path)?, kind.max_bytes())
         };
         let signed = read()
-            .map_err(|error| format!("cannot be read ({error})"))
+            .map_err(|error| Refusal::from(format!("cannot be read ({error})")))
             .and_then(|bytes| self.keys.check(&path, &bytes).map(|_signature| bytes));
         let state = match (signed, kind, PluginName::new(stem)) {
             (Err(fact), ..) => FileState::Unreadable(fact),
@@ -224,7 +219,9 @@ impl PluginFiles {
             (Ok(bytes), FileKind::Manifest, Ok(plugin)) => {
                 FileState::Manifest(Arc::new(ManifestFile::read(&bytes, file, &plugin)))
             }
-            (Ok(_), FileKind::Manifest, Err(error)) => FileState::Unreadable(error.to_string()),
+            (Ok(_), FileKind::Manifest, Err(error)) => {
+                FileState::Unreadable(Refusal::verbatim(error.to_string()))
+            }
         };
         self.files.insert(file.to_owned(), state);
     }
@@ -267,7 +264,9 @@ impl PluginFiles {
                 let others = claims.get(&queue).into_iter().flatten();
                 let rivals = others.filter(|other| **other != candidate.source_name);
                 let clash = |rival: &&str| both_claim(&candidate.source_name, rival, &queue);
-                report.faults.extend(rivals.map(clash));
+                report
+                    .faults
+                    .extend(rivals.map(clash).flat_map(Refusal::into_faults));
             }
             reports.push(report);
         }
@@ -319,7 +318,9 @@ impl PluginFiles {
         capacity: &Capacity,
         report: &mut CheckReport,
     ) {
-        report.faults.extend(candidate.fault(plugin, capacity));
+        if let Some(refusal) = candidate.fault(plugin, capacity) {
+            report.faults.extend(refusal.into_faults());
+        }
         let file = &candidate.file;
         let digest = match &candidate.component {
             Component::There(digest) => digest,
@@ -342,7 +343,7 @@ impl PluginFiles {
         let (interfaces, component) = match read {
             Ok(read) => read,
             Err(CheckError::Refused(reason) | CheckError::Host(reason)) => {
-                report.faults.push(reason);
+                report.faults.extend(reason.into_faults());
                 return;
             }
         };
@@ -364,7 +365,7 @@ impl PluginFiles {
                 report.compile_time = Some(fit.compile_time.map_or(0, millis));
             }
             Err(CheckError::Refused(reason) | CheckError::Host(reason)) => {
-                report.faults.push(reason);
+                report.faults.extend(reason.into_faults());
             }
         }
     }

@@ -27,6 +27,7 @@ use oncue_core::quantity::{format_bytes, format_millis};
 pub use self::child::compile_child;
 use super::artifact::Artifact;
 use super::bounds::{COMPILE_POLL, COMPILE_WAIT_FACTOR, MAX_COMPILE_STDERR};
+use super::refusal::Refusal;
 
 /// The hidden subcommand that runs the binary as the compiler's child process.
 pub const SUBCOMMAND: &str = "__compile";
@@ -100,10 +101,10 @@ impl CompileBounds {
 pub(crate) enum CompileError {
     /// The component is invalid or exceeds the limits, so a retry would fail too.
     #[error("{0}")]
-    Refused(String),
+    Refused(Refusal),
     /// The host could not run the compilation, and a retry may succeed.
     #[error("{0}")]
-    Host(String),
+    Host(Refusal),
     /// The host is stopping.
     #[error("was not loaded because the host is stopping")]
     Cancelled,
@@ -125,7 +126,9 @@ impl Compiler {
     ) -> Result<(), CompileError> {
         match self {
             Self::InProcess => {
-                let made = artifact.make(bytes).map_err(CompileError::Refused)?;
+                let made = artifact
+                    .make(bytes)
+                    .map_err(|line| CompileError::Refused(Refusal::from_compiler(&line)))?;
                 let written = output.write_all(&made).and_then(|()| output.rewind());
                 written.map_err(|error| full(artifact, &error))
             }
@@ -147,7 +150,11 @@ fn full(artifact: Artifact, error: &io::Error) -> CompileError {
 
 /// Creates the error for a failure that the host caused.
 fn unable(artifact: Artifact, why: impl std::fmt::Display) -> CompileError {
-    CompileError::Host(format!("could not be {}: {why}", artifact.made()))
+    host_error(artifact, why.to_string().into())
+}
+
+fn host_error(artifact: Artifact, why: Refusal) -> CompileError {
+    CompileError::Host(why.prefixed(&format!("could not be {}: ", artifact.made())))
 }
 
 fn start(
@@ -302,22 +309,24 @@ fn interpret_exit(
             }
             output.rewind().map_err(|error| full(artifact, &error))
         }
-        Some(Ok(REFUSED)) => Err(CompileError::Refused(words.to_owned())),
-        Some(Ok(UNABLE)) => Err(unable(artifact, words)),
-        _ if status.signal() == Some(libc::SIGXCPU) => Err(CompileError::Refused(format!(
-            "needs more than {} of processor time to be {done}; make it smaller [{code}]",
-            shown(bounds.timeout)
-        ))),
+        Some(Ok(REFUSED)) => Err(CompileError::Refused(Refusal::from_compiler(words))),
+        Some(Ok(UNABLE)) => Err(host_error(artifact, Refusal::from_compiler(words))),
+        _ if status.signal() == Some(libc::SIGXCPU) => {
+            Err(CompileError::Refused(Refusal::verbatim(format!(
+                "needs more than {} of processor time to be {done}; make it smaller [{code}]",
+                shown(bounds.timeout)
+            ))))
+        }
         // Rust prints this when an allocation fails, and then aborts.
         _ if ended.words.contains("memory allocation of") => {
             let memory = format_bytes(bounds.memory);
-            Err(CompileError::Refused(format!(
+            Err(CompileError::Refused(Refusal::verbatim(format!(
                 "needs more than {memory} of memory to be {done}; make it smaller [{code}]"
-            )))
+            ))))
         }
-        _ => Err(CompileError::Refused(format!(
+        _ => Err(CompileError::Refused(Refusal::verbatim(format!(
             "crashed the compiler ({status}): {words} [{code}]"
-        ))),
+        )))),
     }
 }
 

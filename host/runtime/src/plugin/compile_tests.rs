@@ -36,11 +36,11 @@ fn check(script: &str, wanted: &CompileError) {
 }
 
 fn refused(text: &str) -> CompileError {
-    CompileError::Refused(text.to_owned())
+    CompileError::Refused(Refusal::from_compiler(text))
 }
 
 fn host(text: &str) -> CompileError {
-    CompileError::Host(text.to_owned())
+    CompileError::Host(text.to_owned().into())
 }
 
 #[test]

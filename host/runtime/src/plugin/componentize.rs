@@ -74,7 +74,7 @@ pub fn componentize(
         let embedded = embed(module.to_mut(), world);
         embedded.map_err(|fault| vec![format!("{fault} [{code}]")])?;
     }
-    let component = adapt::adapt(&module).map_err(|reason| vec![format!("\"{file}\" {reason}")])?;
+    let component = adapt::adapt(&module).map_err(|reason| reason.of_file(file).into_faults())?;
     describe(component, file).map_err(|fault| vec![fault])
 }
 
@@ -122,7 +122,7 @@ fn describe(bytes: Vec<u8>, file: &str) -> Result<Componentized, String> {
     let interfaces = introspect::read(&bytes, file)?;
     let (style, why) = match detect::detect_style(&interfaces, Style::Auto, file) {
         Ok(detected) => (Some(detected.style.to_string()), detected.why),
-        Err(reason) => (None, reason),
+        Err(reason) => (None, reason.to_string()),
     };
     Ok(Componentized {
         bytes,

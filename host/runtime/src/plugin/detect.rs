@@ -5,11 +5,12 @@
 //! comes first because it is cheap and gives better messages.
 
 use oncue_core::code::Code;
-use oncue_core::definition::{NEXT_FAULT, Style, nearest};
+use oncue_core::definition::{Style, nearest};
 
 use super::bounds::MAX_LISTED;
 use super::introspect::{Export, ExportKind, Import, Interfaces};
 use super::module::{join_names, name_all};
+use super::refusal::Refusal;
 use crate::contract::difference;
 use crate::style::offers::{Name, PACKAGE, VERSION, offers, version_fits};
 use crate::style::{HandlerExport, STYLES, StyleDef, find, is_offered};
@@ -41,13 +42,13 @@ impl DetectedStyle {
 /// style that fits.
 ///
 /// # Errors
-/// Returns one message that covers both unknown imports and a missing handler export.
+/// Returns one refusal that covers both unknown imports and a missing handler export.
 pub(crate) fn detect_style(
     interfaces: &Interfaces,
     wanted: Style,
     file: &str,
-) -> Result<DetectedStyle, String> {
-    let unknown = import_error(&interfaces.imports, file);
+) -> Result<DetectedStyle, Refusal> {
+    let unknown = import_error(&interfaces.imports, file).map(Refusal::verbatim);
     let fits: Vec<(&StyleDef, &HandlerExport)> = STYLES
         .iter()
         .filter_map(|def| Some((*def, fitting(interfaces, def)?)))
@@ -61,12 +62,15 @@ pub(crate) fn detect_style(
             Some(other) => other_style(wanted, *other, file),
             None => wrong_world(interfaces, wanted, file),
         };
-        let faults: Vec<String> = unknown.into_iter().chain([misfit]).collect();
-        return Err(faults.join(NEXT_FAULT));
+        let misfit = Refusal::verbatim(misfit);
+        return Err(match unknown {
+            Some(fault) => fault.and(misfit),
+            None => misfit,
+        });
     };
     if let Some(fault) = unknown {
         return Err(match second_handler(interfaces) {
-            Some(fix) => format!("{fault}{NEXT_FAULT}{fix} [{}]", Code::PluginRefused),
+            Some(fix) => fault.and(Refusal::new(Code::PluginRefused, fix)),
             None => fault,
         });
     }

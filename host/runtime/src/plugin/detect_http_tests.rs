@@ -76,7 +76,7 @@ const ACTIONS: &str = r#""delete" "leave""#;
 
 fn judged(bytes: &[u8]) -> Result<DetectedStyle, String> {
     let interfaces = introspect::read(bytes, "x.wasm")?;
-    detect_style(&interfaces, Style::Auto, "x.wasm")
+    detect_style(&interfaces, Style::Auto, "x.wasm").map_err(|refusal| refusal.to_string())
 }
 
 fn fits(bytes: &[u8], style: Style, why: &str) {

@@ -57,7 +57,9 @@ pub(super) const ON_MESSAGE: &str =
 
 pub(super) fn style_of(bytes: &[u8], wanted: Style) -> Result<Style, String> {
     let interfaces = introspect::read(bytes, "orders.wasm")?;
-    detect_style(&interfaces, wanted, "orders.wasm").map(|detected| detected.style)
+    detect_style(&interfaces, wanted, "orders.wasm")
+        .map(|detected| detected.style)
+        .map_err(|refusal| refusal.to_string())
 }
 
 /// Demands a refusal that names the file, has all the parts, and ends with the code.

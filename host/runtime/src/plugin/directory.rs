@@ -185,7 +185,7 @@ impl CheckError {
                 "\"{file}\": the host panicked while loading it, which is a bug in \
                  oncue; report this"
             );
-            Err(Self::Host(why))
+            Err(Self::host(why))
         })
     }
 }

@@ -21,7 +21,7 @@ pub fn read_manifest(bytes: &[u8]) -> Result<PluginDefinitions, String> {
             queues,
             routing,
         }),
-        Err(faults) => Err(manifest::reason(&faults)),
+        Err(faults) => Err(manifest::reason(&faults).to_string()),
     }
 }
 
@@ -32,7 +32,8 @@ pub fn embedded_manifest(component: &[u8]) -> Option<&[u8]> {
 
 pub fn detect_style(component: &[u8]) -> Result<Style, String> {
     let interfaces = introspect::read(component, "fuzz.wasm")?;
-    Ok(detect::detect_style(&interfaces, Style::Auto, "fuzz.wasm")?.style)
+    let detected = detect::detect_style(&interfaces, Style::Auto, "fuzz.wasm");
+    Ok(detected.map_err(|refusal| refusal.to_string())?.style)
 }
 
 pub fn repair(component: &[u8]) -> Result<Vec<u8>, String> {

@@ -25,6 +25,7 @@ use super::compile::{CompileBounds, Compiler};
 use super::digest::Digest;
 use super::loader::Loader;
 use super::manifest::Definitions;
+use super::refusal::Refusal;
 use super::scan::FileKind;
 use super::signatures::PluginKeys;
 use super::single::SinglePlugin;
@@ -64,7 +65,7 @@ pub struct Inspection {
     /// Whether the manifest in effect is embedded in the component.
     pub embedded_manifest: bool,
     /// The error message if the manifest in effect is invalid.
-    pub manifest_fault: Option<String>,
+    pub manifest_fault: Option<Refusal>,
     /// The attribute name and value of each grant in the manifest.
     pub grants: Vec<(String, String)>,
     /// The compile time in milliseconds, or `None` if the component was not compiled.
@@ -81,7 +82,7 @@ pub struct Inspection {
     /// this in.
     pub empty_call: Option<EmptyCall>,
     /// The error message if the component could not be compiled or instantiated.
-    pub fault: Option<String>,
+    pub fault: Option<Refusal>,
 }
 
 /// The result of calling a handler with an empty message and no grants.
@@ -100,9 +101,9 @@ pub struct EmptyCall {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InspectFault {
     /// The file is not a component and cannot be converted to one. The message names the file.
-    Refused(String),
+    Refused(Refusal),
     /// The file could not be read, or the host could not run the inspection.
-    Host(String),
+    Host(Refusal),
 }
 
 impl From<CheckError> for InspectFault {
@@ -135,7 +136,9 @@ pub fn inspect(
 ) -> Result<Inspected, InspectFault> {
     let shown = path.display().to_string();
     let cannot = |error: &dyn std::fmt::Display| {
-        InspectFault::Host(format!("\"{shown}\" cannot be read ({error})"))
+        InspectFault::Host(Refusal::from(format!(
+            "\"{shown}\" cannot be read ({error})"
+        )))
     };
     let length = fs::metadata(path).map_err(|error| cannot(&error))?.len();
     if length > FileKind::Component.max_bytes() {
@@ -169,7 +172,7 @@ pub fn inspect(
             let def = style::find(detected.style);
             inspection.world = def.map(|def| def.world.to_owned());
         }
-        Err(why) => inspection.why.clone_from(why),
+        Err(why) => inspection.why = why.to_string(),
     }
     inspection.exports = interfaces.exports.into_iter().map(|it| it.name).collect();
     inspection.imports = interfaces.imports.into_iter().map(|it| it.name).collect();
@@ -229,7 +232,9 @@ fn ungrant(process: &mut ProcessPatch) {
 
 fn loader(sandbox: &Sandbox, compiler: Compiler) -> Result<Loader, InspectFault> {
     let host = |error: &dyn std::fmt::Display| {
-        InspectFault::Host(format!("the plugin loader cannot be started: {error}"))
+        InspectFault::Host(Refusal::from(format!(
+            "the plugin loader cannot be started: {error}"
+        )))
     };
     let bounds = CompileBounds {
         timeout: COMPILE_TIMEOUT,
@@ -293,7 +298,7 @@ impl Inspection {
             Err(LoadFault::CheckError(fault)) => return Err(fault),
             Err(LoadFault::Stale(text)) => {
                 let text = format!("\"{file}\": the newly compiled code cannot be loaded ({text})");
-                return Err(CheckError::Host(text));
+                return Err(CheckError::host(text));
             }
         };
         let InstantiationCost { time, fuel, memory } =

@@ -28,6 +28,7 @@ use super::compile::{Cancelled, CompileBounds, CompileError, Compiler};
 use super::detect::{self, DetectedStyle};
 use super::digest::Digest;
 use super::introspect::{self, Interfaces};
+use super::refusal::Refusal;
 use super::signatures::PluginKeys;
 use crate::crashes::VersionTag;
 use crate::engine::{InstantiationCost, Loaded, Sandbox};
@@ -99,16 +100,16 @@ impl Loader {
     ) -> Result<Passed, CheckError> {
         let (file, digest) = (&job.file, &job.key.component);
         let bytes = source.read(digest).map_err(|error| {
-            CheckError::Host(format!(
+            CheckError::host(format!(
                 "\"{file}\": its archived copy cannot be read ({error})"
             ))
         })?;
         // An archived version may predate the current keys. The failure is temporary, because the
         // same bytes may be deployed again with a signature.
         if !self.keys.is_empty() && !source.is_signed(&bytes, &self.keys) {
-            return Err(CheckError::Host(format!(
-                "\"{file}\": version {digest} is not signed by a key in plugin-keys [{}]",
-                Code::SignatureWrong
+            return Err(CheckError::Host(Refusal::new(
+                Code::SignatureWrong,
+                format!("\"{file}\": version {digest} is not signed by a key in plugin-keys"),
             )));
         }
         let known = components.get(digest.as_str());
@@ -146,12 +147,12 @@ impl Loader {
             None => self.load(&component, digest, file)?,
         };
         if !bridge::has_style(&loaded, detected.style) {
-            return Err(CheckError::Refused(format!(
+            return Err(CheckError::Refused(Refusal::verbatim(format!(
                 "\"{file}\" {}, but the sandbox cannot find that handler; build it against this \
                  host's WIT worlds [{}]",
                 detected.why,
                 Code::WrongWorld
-            )));
+            ))));
         }
         let cost = self.smoke_test(&loaded, file, attributes)?;
         Ok(Prepared {
@@ -217,7 +218,7 @@ impl Loader {
             if let Some(cache) = &self.cache {
                 cache.discard(Artifact::Interfaces, digest);
             }
-            CheckError::Host(format!(
+            CheckError::host(format!(
                 "\"{file}\": its list of imports and exports cannot be decoded ({error})"
             ))
         })
@@ -240,7 +241,7 @@ impl Loader {
             None => self.make(artifact, bytes, digest, file)?,
         };
         fs::read(made.path()).map_err(|error| {
-            CheckError::Host(format!(
+            CheckError::host(format!(
                 "\"{file}\": the compiler's output cannot be read ({error})"
             ))
         })
@@ -257,7 +258,7 @@ impl Loader {
         let tag = VersionTag::of(digest.as_str());
         if let Some(reason) = tag.quarantine_reason(file) {
             // A temporary refusal is retried, so deleting the record needs no restart.
-            return Err(CheckError::Host(reason));
+            return Err(CheckError::Host(Refusal::verbatim(reason)));
         }
         if let Some(cache) = &self.cache
             && let Some(compiled) = cache.look_up(Artifact::Compiled, digest)
@@ -280,7 +281,7 @@ impl Loader {
         match bridge::load(&self.sandbox, file, compiled.path(), tag) {
             Ok(loaded) => Ok((loaded, Some(time))),
             Err(LoadFault::CheckError(check_error)) => Err(check_error),
-            Err(LoadFault::Stale(text)) => Err(CheckError::Host(format!(
+            Err(LoadFault::Stale(text)) => Err(CheckError::host(format!(
                 "\"{file}\": the newly compiled code cannot be loaded ({text})"
             ))),
         }
@@ -298,7 +299,7 @@ impl Loader {
         // Without a cache, use a dummy whose files stay in the temporary directory.
         let nowhere = Cache::open("/dev/null".into(), &self.engine, 0);
         let host = |error: io::Error| {
-            CheckError::Host(format!(
+            CheckError::host(format!(
                 "\"{file}\": no file can be created for the compiler's output ({error})"
             ))
         };
@@ -314,10 +315,11 @@ impl Loader {
         }
         match made {
             Ok(()) => Ok(cache.store(artifact, digest, output)),
-            Err(CompileError::Refused(text)) => {
-                Err(CheckError::Refused(format!("\"{file}\" {text}")))
+            Err(CompileError::Refused(why)) => Err(CheckError::Refused(why.of_file(file))),
+            Err(CompileError::Host(why)) => Err(CheckError::Host(why.of_file(file))),
+            Err(error @ CompileError::Cancelled) => {
+                Err(CheckError::host(format!("\"{file}\" {error}")))
             }
-            Err(error) => Err(CheckError::Host(format!("\"{file}\" {error}"))),
         }
     }
 

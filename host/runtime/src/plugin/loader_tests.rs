@@ -135,6 +135,7 @@ fn what_cannot_serve_is_refused_with_the_files_name() {
         .load(bytes, attributes)
     {
         Err(CheckError::Refused(reason)) => {
+            let reason = reason.to_string();
             assert!(reason.starts_with("\"orders.wasm\""), "{reason}");
             assert!(reason.contains(part), "{reason} lacks {part}");
         }

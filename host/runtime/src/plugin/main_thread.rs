@@ -27,6 +27,7 @@ use super::catalog::{CheckError, CheckJob, Passed, Update};
 use super::compile::Cancelled;
 use super::config::PluginDirectoryConfig;
 use super::reconciler::Reconciler;
+use super::refusal::Refusal;
 use super::schedule::Schedule;
 use super::shared::{SYNC_TIMEOUT, SharedPlugins};
 use crate::host::Components;
@@ -156,7 +157,7 @@ impl Thread {
         }
     }
 
-    async fn handle_command<T: AsyncFnMut(Update) -> Result<(), String>>(
+    async fn handle_command<T: AsyncFnMut(Update) -> Result<(), Refusal>>(
         &mut self,
         command: PluginCommand,
         reconciler: &mut Reconciler<T>,
@@ -190,7 +191,7 @@ impl Thread {
     }
 
     /// Scans the directory, and notifies the manager once the initial scan is complete.
-    async fn scan<T: AsyncFnMut(Update) -> Result<(), String>>(
+    async fn scan<T: AsyncFnMut(Update) -> Result<(), Refusal>>(
         &mut self,
         reconciler: &mut Reconciler<T>,
         schedule: &mut Schedule,
@@ -212,7 +213,7 @@ impl Thread {
     }
 
     /// Sends pending checks to idle compile threads.
-    fn dispatch<T: AsyncFnMut(Update) -> Result<(), String>>(
+    fn dispatch<T: AsyncFnMut(Update) -> Result<(), Refusal>>(
         &mut self,
         reconciler: &mut Reconciler<T>,
     ) {
@@ -240,7 +241,7 @@ impl Thread {
 
 /// Saves the plugin's current rollback or rollout in the store, so that backups include it. Then
 /// passes the update to the manager.
-async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<(), String> {
+async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<(), Refusal> {
     let pin = update.pin.as_ref();
     let pin = pin.map(|pin| serde_json::to_vec(pin).expect("a pin is plain data"));
     handle
@@ -251,7 +252,10 @@ async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<()
             include it yet; retrying");
     }
     let changed = handle.plugins().update(bridge::update(directory, &update));
-    changed.await.map_err(|refusal| refusal.to_string())
+    changed.await.map_err(|refusal| match refusal.code {
+        Some(_) => Refusal::verbatim(refusal.message),
+        None => Refusal::from(refusal.message),
+    })
 }
 
 fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
@@ -281,7 +285,7 @@ async fn overriding_share(
     let process = match handle.processes().get(plugin.into()).await {
         Ok(process) => process,
         Err(error) if error.code == Code::UnknownProcess => return Ok(None),
-        Err(error) => return Err(CheckError::Host(error.message)),
+        Err(error) => return Err(CheckError::Host(Refusal::verbatim(error.message))),
     };
     let is_operators = process.origins.get("rollout.share") == Some(&Origin::Operator);
     Ok(is_operators.then_some(process.attributes.rollout.share))
@@ -291,24 +295,21 @@ async fn overriding_share(
 /// survives a failover. Returns an error if the database does not confirm it in time.
 fn stored<T>(
     shared: Option<&SharedPlugins>,
-    result: Result<T, (Code, String)>,
-) -> Result<T, (Code, String)> {
+    result: Result<T, (Code, Refusal)>,
+) -> Result<T, (Code, Refusal)> {
     if result.is_err() || shared.is_none_or(|shared| shared.catch_up(SYNC_TIMEOUT)) {
         return result;
     }
     let text = "the requested version is active, but the database has not confirmed the change, so \
         a failover may undo it; check the plugin's version once the database is reachable";
-    Err((Code::CommitUnknown, text.to_owned()))
+    Err((Code::CommitUnknown, text.to_owned().into()))
 }
 
 /// Sends the result of a rollback or promotion, unless the caller has stopped waiting.
-fn reply(answer: Answer<Result<String, ApiError>>, result: Result<super::Digest, (Code, String)>) {
+fn reply(answer: Answer<Result<String, ApiError>>, result: Result<super::Digest, (Code, Refusal)>) {
     let result = result.map(|digest| digest.to_string());
-    let _ = answer.send(result.map_err(|(code, text)| {
-        // Some messages already end with their code.
-        match Code::split(&text) {
-            (_, Some(_)) => ApiError::verbatim(code, text),
-            (_, None) => ApiError::new(code, text),
-        }
-    }));
+    let _ = answer
+        .send(result.map_err(|(code, refusal)| {
+            ApiError::verbatim(code, refusal.or_code(code).to_string())
+        }));
 }

@@ -9,8 +9,7 @@ use std::ops::Range;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    Change, Fault, NEXT_FAULT, ProcessDefinition, ProcessPatch, QueueDefinition, QueuePatch, Raw,
-    limits,
+    Change, Fault, ProcessDefinition, ProcessPatch, QueueDefinition, QueuePatch, Raw, limits,
 };
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_manager::contract::plugin::PluginRouting;
@@ -18,6 +17,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::manifest_routing::{self, BINDING, EXCHANGE};
+use super::refusal::Refusal;
 
 /// The name of the manifest's table that defines the process.
 const PROCESS: &str = "process";
@@ -75,10 +75,11 @@ impl fmt::Display for ManifestFault {
     }
 }
 
-/// Joins manifest errors into one message that ends with the error code.
-pub(crate) fn reason(faults: &[ManifestFault]) -> String {
+/// Combines manifest errors into one refusal that ends with the error code.
+pub(crate) fn reason(faults: &[ManifestFault]) -> Refusal {
     let texts: Vec<String> = faults.iter().map(ToString::to_string).collect();
-    format!("{} [{}]", texts.join(NEXT_FAULT), Code::InvalidManifest)
+    let listed = Refusal::list(texts).unwrap_or_else(|| String::new().into());
+    listed.or_code(Code::InvalidManifest)
 }
 
 /// The result of parsing a manifest.
@@ -486,7 +487,7 @@ mod tests {
         let manifest = parse(b"[process]\nuser-data = \"\xff\"", "orders.toml", &plugin());
         let faults = manifest.definitions.expect_err("not UTF-8");
         assert_eq!((faults[0].line, faults[0].column), (2, 14));
-        assert!(reason(&faults).ends_with("[invalid-manifest]"));
+        assert!(reason(&faults).to_string().ends_with("[invalid-manifest]"));
     }
 
     #[test]

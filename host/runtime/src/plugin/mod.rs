@@ -12,6 +12,7 @@
 //!   the artifacts, and `bridge` calls the sandbox.
 //! - `archive` stores good versions, `manifest` parses `NAME.toml`, and `packed` finds embedded
 //!   manifests.
+//! - `refusal` holds the errors that these modules find.
 //! - `supply` reads files for remote workers, and `received` loads them there.
 //! - [`check`], `inspect`, `single`, `componentize` and `packed` implement commands that need no
 //!   server.
@@ -46,6 +47,7 @@ mod module;
 mod packed;
 mod received;
 mod reconciler;
+mod refusal;
 mod scan;
 mod schedule;
 mod settle;
@@ -71,6 +73,7 @@ pub use directory::PluginDirectory;
 pub use inspect::{EmptyCall, InspectFault, Inspected, Inspection, inspect};
 pub use packed::{Packed, pack};
 pub use received::{NotLoaded, ReceivedPlugins};
+pub use refusal::Refusal;
 pub use shared::{FileStore, NewListing, PluginSharing, SharedPlugins};
 pub use signatures::PluginKeys;
 pub use single::{SingleFault, SinglePlugin, SingleRequest, load_single};

@@ -33,8 +33,8 @@ pub enum NotLoaded {
 impl From<CheckError> for NotLoaded {
     fn from(error: CheckError) -> Self {
         match error {
-            CheckError::Host(why) => Self::ForNow(why),
-            CheckError::Refused(why) => Self::Refused(why),
+            CheckError::Host(why) => Self::ForNow(why.to_string()),
+            CheckError::Refused(why) => Self::Refused(why.to_string()),
         }
     }
 }

@@ -22,6 +22,7 @@ use super::catalog::{
     Update,
 };
 use super::digest::Digest;
+use super::refusal::Refusal;
 use super::scan::{self, Content, FileKind, FileStamp, classify};
 use super::settle::{Moment, Settler};
 use super::shared::{SharedPlugins, View};
@@ -29,7 +30,7 @@ use super::signatures::PluginKeys;
 use super::writers::Writers;
 
 /// The callback that receives the result of a rollback.
-pub(crate) type RollbackReply = Box<dyn FnOnce(Result<Digest, (Code, String)>) + Send>;
+pub(crate) type RollbackReply = Box<dyn FnOnce(Result<Digest, (Code, Refusal)>) + Send>;
 
 /// Keeps the manager's plugins in sync with the files in one plugins directory.
 pub(crate) struct Reconciler<T> {
@@ -64,7 +65,7 @@ pub(crate) struct Reconciler<T> {
     taken: shared::Taken,
 }
 
-impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
+impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
     /// Creates a reconciler and reads the archive's records. The directory is not scanned yet.
     pub(crate) fn new(
         directory: PathBuf,
@@ -177,9 +178,9 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         self.unreadable.remove(file);
         let state = match look {
             None => None,
-            Some(FileStamp::Unreadable(reason)) => Some(Err(format!(
+            Some(FileStamp::Unreadable(reason)) => Some(Err(Refusal::from(format!(
                 "cannot be accessed ({reason}); check its permissions"
-            ))),
+            )))),
             Some(FileStamp::File(print)) => {
                 let Some((stem, kind)) = classify(file) else {
                     return;
@@ -193,7 +194,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                         let signed = self.keys.check(&self.directory.join(file), &bytes);
                         Some(signed.and_then(|it| self.take(file, stem, kind, bytes, it)))
                     }
-                    Err(error) => Some(Err(format!("cannot be read: it {error}"))),
+                    Err(error) => Some(Err(Refusal::from(format!("cannot be read: it {error}")))),
                 }
             }
         };
@@ -213,7 +214,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         kind: FileKind,
         bytes: Vec<u8>,
         signature: Option<String>,
-    ) -> Result<FileState, String> {
+    ) -> Result<FileState, Refusal> {
         match kind {
             FileKind::Component => {
                 let embedded = ManifestFile::embedded(&bytes, file);
@@ -225,7 +226,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
             }
             FileKind::Manifest => {
                 // The catalog warns about an invalid name.
-                let plugin = PluginName::new(stem).map_err(|error| error.to_string())?;
+                let plugin =
+                    PluginName::new(stem).map_err(|error| Refusal::verbatim(error.to_string()))?;
                 let manifest = ManifestFile::read(&bytes, file, &plugin);
                 Ok(FileState::Manifest(Arc::new(manifest)))
             }
@@ -338,7 +340,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         &mut self,
         plugin: &PluginName,
         version: &str,
-    ) -> Result<Digest, (Code, String)> {
+    ) -> Result<Digest, (Code, Refusal)> {
         let record = self.catalog.promoted(plugin, version)?;
         self.keep_rollout(plugin, record).await?;
         self.catalog.ready(plugin)
@@ -360,13 +362,13 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
         &mut self,
         plugin: &PluginName,
         record: Record,
-    ) -> Result<(), (Code, String)> {
+    ) -> Result<(), (Code, Refusal)> {
         self.kept.write_record(plugin, &record).map_err(|error| {
             let text = format!(
                 "plugin \"{plugin}\": its version history cannot be written ({error}), so its \
                  rollout cannot end; free some disk space"
             );
-            (Code::StoreFull, text)
+            (Code::StoreFull, Refusal::from(text))
         })?;
         if record.pin.is_none() {
             info!(

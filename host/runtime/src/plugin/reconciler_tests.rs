@@ -40,11 +40,11 @@ fn ready(text: &str) -> String {
     format!("ready {}", Digest::of(text.as_bytes()).short())
 }
 
-fn host() -> Host<impl AsyncFnMut(Update) -> Result<(), String>> {
+fn host() -> Host<impl AsyncFnMut(Update) -> Result<(), Refusal>> {
     host_in(tempfile::tempdir().expect("a folder"))
 }
 
-fn host_in(folder: TempDir) -> Host<impl AsyncFnMut(Update) -> Result<(), String>> {
+fn host_in(folder: TempDir) -> Host<impl AsyncFnMut(Update) -> Result<(), Refusal>> {
     let updates = Updates::default();
     let published = Rc::clone(&updates);
     let publish = async move |update: Update| {
@@ -83,7 +83,7 @@ fn wait<F: Future>(future: F) -> F::Output {
     runtime.block_on(future)
 }
 
-impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
+impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Host<T> {
     fn path(&self, file: &str) -> PathBuf {
         self.reconciler.directory.join(file)
     }
@@ -127,13 +127,15 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
         while let Some((job, source)) = self.reconciler.next_job() {
             let bytes = source.read(&job.key.component);
             let result = match bytes.as_deref() {
-                Ok(b"bad") => Err(CheckError::Refused(format!("\"{}\" is bad", job.file))),
+                Ok(b"bad") => Err(CheckError::Refused(
+                    format!("\"{}\" is bad", job.file).into(),
+                )),
                 Ok(b"half") => panic!("half a file was loaded"),
                 Ok(_) => Ok(Passed {
                     style: Style::Message,
                     facts: Vec::new(),
                 }),
-                Err(error) => Err(CheckError::Host(error.to_string())),
+                Err(error) => Err(CheckError::host(error.to_string())),
             };
             assert!(self.reconciler.catalog.awaits(&job.plugin, &job.key));
             wait(self.reconciler.checked(job, result, self.now));

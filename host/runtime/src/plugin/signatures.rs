@@ -13,6 +13,8 @@ use minisign_verify::{PublicKey, Signature};
 use oncue_core::code::Code;
 use oncue_core::text::read_text;
 
+use super::refusal::Refusal;
+
 /// The suffix that is appended to a file's name to get the name of its signature.
 pub(crate) const SUFFIX: &str = ".minisig";
 
@@ -76,7 +78,7 @@ impl PluginKeys {
     /// # Errors
     /// Fails if the signature is missing or invalid. The caller prefixes the message with the file
     /// name.
-    pub(crate) fn check(&self, path: &Path, bytes: &[u8]) -> Result<Option<String>, String> {
+    pub(crate) fn check(&self, path: &Path, bytes: &[u8]) -> Result<Option<String>, Refusal> {
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         self.check_with(&file, bytes, || read(&beside(path)))
     }
@@ -87,7 +89,7 @@ impl PluginKeys {
         file: &str,
         bytes: &[u8],
         signature: impl FnOnce() -> io::Result<String>,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, Refusal> {
         if self.is_empty() {
             return Ok(None);
         }
@@ -95,27 +97,25 @@ impl PluginKeys {
         let signature = match signature() {
             Ok(signature) => signature,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(format!(
+                let text = format!(
                     "is not signed: the setting plugin-keys requires a signature, but the \
-                     signature file \"{name}\" does not exist; sign it with minisign [{}]",
-                    Code::SignatureMissing
-                ));
+                     signature file \"{name}\" does not exist; sign it with minisign"
+                );
+                return Err(Refusal::new(Code::SignatureMissing, text));
             }
             Err(error) => {
-                let code = Code::SignatureMissing;
-                return Err(format!(
-                    "has a signature file \"{name}\" that cannot be read: {error} [{code}]"
-                ));
+                let text = format!("has a signature file \"{name}\" that cannot be read: {error}");
+                return Err(Refusal::new(Code::SignatureMissing, text));
             }
         };
         if self.have_signed(bytes, &signature) {
             return Ok(Some(signature));
         }
-        Err(format!(
+        let text = format!(
             "is not signed by a key in plugin-keys: \"{name}\" was made for another file or with \
-             another key; sign it again [{}]",
-            Code::SignatureWrong
-        ))
+             another key; sign it again"
+        );
+        Err(Refusal::new(Code::SignatureWrong, text))
     }
 
     /// Returns whether `signature` is a valid signature of `bytes` by one of the keys.
@@ -165,7 +165,7 @@ mod tests {
         let (ours, other) = (pair(), pair());
         let keys = PluginKeys::parse(&ours.pk.to_base64()).expect("a key");
         let check = |bytes: &[u8], part: &str| {
-            let fact = keys.check(&path, bytes).expect_err("refused");
+            let fact = keys.check(&path, bytes).expect_err("refused").to_string();
             assert!(fact.contains(part), "{fact}");
             assert!(fact.contains("\"orders.wasm.minisig\""), "{fact}");
         };
@@ -186,7 +186,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("orders.wasm");
         let keys = PluginKeys::parse(&pair().pk.to_base64()).expect("a key");
-        let refused = || keys.check(&path, b"code").expect_err("refused");
+        let refused = || keys.check(&path, b"code").expect_err("refused").to_string();
         fs::create_dir(beside(&path)).expect("a directory");
         assert!(refused().contains("not a regular file"), "{}", refused());
         fs::remove_dir(beside(&path)).expect("removed");
@@ -197,7 +197,7 @@ mod tests {
         let (told, wait) = std::sync::mpsc::sync_channel(1);
         std::thread::spawn(move || told.send(keys.check(&path, b"code")));
         let answer = wait.recv_timeout(std::time::Duration::from_secs(60));
-        let fact = answer.expect("an answer").expect_err("refused");
+        let fact = answer.expect("an answer").expect_err("refused").to_string();
         assert!(fact.contains("not a regular file"), "{fact}");
     }
 

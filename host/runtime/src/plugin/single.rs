@@ -110,7 +110,8 @@ pub fn load_single(
     faults.extend(
         request
             .capacity
-            .refuse(&file_name(source_name), &attributes),
+            .refuse(&file_name(source_name), &attributes)
+            .map(|refusal| refusal.to_string()),
     );
     let loader = loader(request.cache, sandbox, compiler).map_err(|error| {
         SingleFault::Host(format!("the plugin loader cannot be started: {error}"))
@@ -121,9 +122,9 @@ pub fn load_single(
     }
     let fit = match loader.prepare(&component, &digest, &file, &attributes, None) {
         Ok(fit) => Some(fit),
-        Err(CheckError::Host(text)) => return Err(SingleFault::Host(text)),
+        Err(CheckError::Host(text)) => return Err(SingleFault::Host(text.to_string())),
         Err(CheckError::Refused(text)) => {
-            faults.push(text);
+            faults.push(text.to_string());
             None
         }
     };

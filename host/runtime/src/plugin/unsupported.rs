@@ -4,9 +4,9 @@
 //! This runs only for a file that was already refused. A feature is detected by validating the file
 //! with the feature disabled, which does not depend on the wording of the engine's errors.
 
-use oncue_core::definition::NEXT_FAULT;
 use wasmparser::{Validator, WasmFeatures};
 
+use super::refusal::Refusal;
 use super::{detect, introspect};
 
 /// The unsupported WebAssembly proposals, each with its display name and advice for avoiding it.
@@ -39,7 +39,7 @@ const FEATURES: [(WasmFeatures, &str, &str); 4] = [
 
 /// Describes the unsupported features that a module or component uses, as a phrase that starts with
 /// "uses". Returns `None` if the file is invalid or uses none.
-pub(super) fn explain(bytes: &[u8]) -> Option<String> {
+pub(super) fn explain(bytes: &[u8]) -> Option<Refusal> {
     let needs = |features: WasmFeatures| {
         let mut validator = Validator::new_with_features(WasmFeatures::all() - features);
         validator.validate_all(bytes).is_err()
@@ -61,7 +61,10 @@ pub(super) fn explain(bytes: &[u8]) -> Option<String> {
         let fix = "build it for WASI: Rust without wasm-bindgen, C without __externref_t";
         faults.push(sentence("references to host objects (externref)", fix));
     }
-    (!faults.is_empty()).then(|| faults.join(&format!("{NEXT_FAULT}it ")))
+    for fault in faults.iter_mut().skip(1) {
+        fault.insert_str(0, "it ");
+    }
+    Refusal::list(faults)
 }
 
 #[cfg(test)]
@@ -87,7 +90,8 @@ mod tests {
                 r#"(module (memory (export "memory") {memory}) (func (export "_start")) {items})"#
             );
             let made = adapt::adapt(&wat::parse_str(text).expect("a module"));
-            made.and_then(|component| bridge::precompile(&component))
+            made.map_err(|refusal| refusal.to_string())
+                .and_then(|component| bridge::precompile(&component))
                 .expect_err("refused")
         };
         let (throws, collects) = ("(tag $t) (func throw $t)", "(type (struct))");

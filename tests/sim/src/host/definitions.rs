@@ -88,7 +88,7 @@ pub(super) async fn give(
         Order::Component(is_there) => {
             let update = plugin(setup, queue, is_there.then_some(version));
             let answer = handle.plugins().update(update).await;
-            return answer.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.0));
+            return answer.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.message));
         }
         Order::Trigger(TriggerType::Depth) => {
             format!("trigger=depth trigger-max-wait={TRIGGER_MAX_WAIT}ms")

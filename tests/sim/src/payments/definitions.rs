@@ -71,7 +71,7 @@ pub(super) async fn load_plugins(
             facts: Vec::new(),
         };
         let loaded = handle.plugins().update(update).await;
-        loaded.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.0))?;
+        loaded.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.message))?;
     }
     Ok(())
 }

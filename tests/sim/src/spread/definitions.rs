@@ -69,7 +69,7 @@ pub(crate) async fn load_plugin(
 
 pub(super) async fn announce(handle: &Handle, update: PluginUpdate) -> Result<(), ApiError> {
     let answer = handle.plugins().update(update).await;
-    answer.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.0))
+    answer.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.message))
 }
 
 pub(super) fn plugin(

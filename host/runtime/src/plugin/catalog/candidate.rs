@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use oncue_core::admission::Demand;
 use oncue_core::code::Code;
-use oncue_core::definition::{Layered, NEXT_FAULT, ProcessAttributes};
+use oncue_core::definition::{Layered, ProcessAttributes};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::quantity::{format_bytes, format_count};
 
@@ -16,6 +16,7 @@ use super::super::bounds::MAX_MANIFEST_BYTES;
 use super::super::digest::Digest;
 use super::super::manifest::{self, Definitions, Manifest};
 use super::super::packed;
+use super::super::refusal::Refusal;
 use super::super::scan::{FileKind, classify};
 
 /// The contents of a completely written file in the plugins directory.
@@ -26,7 +27,7 @@ pub(crate) enum FileState {
     /// A parsed manifest.
     Manifest(Arc<ManifestFile>),
     /// The file cannot be read, for the given reason.
-    Unreadable(String),
+    Unreadable(Refusal),
 }
 
 /// A parsed manifest together with its source text and digest.
@@ -35,7 +36,7 @@ pub(crate) struct ManifestFile {
     digest: Digest,
     text: String,
     component: Option<String>,
-    definitions: Result<Arc<Definitions>, String>,
+    definitions: Result<Arc<Definitions>, Refusal>,
 }
 
 impl ManifestFile {
@@ -48,7 +49,7 @@ impl ManifestFile {
                 digest: Digest::of(bytes),
                 text: String::new(),
                 component: None,
-                definitions: Err(reason),
+                definitions: Err(Refusal::verbatim(reason)),
             };
         }
         let Manifest {
@@ -95,7 +96,7 @@ pub(crate) struct Key {
 pub(crate) enum Component {
     There(Digest),
     Absent,
-    Unreadable(String),
+    Unreadable(Refusal),
 }
 
 /// The desired state of one plugin, according to the files in the plugins directory.
@@ -114,7 +115,7 @@ pub(crate) struct Candidate {
     /// The text of the manifest embedded in the component. It applies if there is no manifest file.
     pub(crate) embedded_text: Option<String>,
     /// The plugin's process and queue definitions, or the error from reading its manifest.
-    pub(crate) definitions: Result<Arc<Definitions>, String>,
+    pub(crate) definitions: Result<Arc<Definitions>, Refusal>,
 }
 
 impl Candidate {
@@ -245,13 +246,15 @@ impl Candidate {
 
     /// Returns an error that can be found without loading the component, such as a reserved name or
     /// an invalid manifest.
-    pub(crate) fn fault(&self, plugin: &PluginName, capacity: &Capacity) -> Option<String> {
+    pub(crate) fn fault(&self, plugin: &PluginName, capacity: &Capacity) -> Option<Refusal> {
         if plugin.is_reserved() {
-            let code = Code::ReservedName;
-            return Some(format!(
-                "\"{}\": names that start with \"oncue.\" are reserved for the queue manager; \
-                 rename the file [{code}]",
-                self.source_name
+            return Some(Refusal::new(
+                Code::ReservedName,
+                format!(
+                    "\"{}\": names that start with \"oncue.\" are reserved for the queue manager; \
+                     rename the file",
+                    self.source_name
+                ),
             ));
         }
         let definitions = match &self.definitions {
@@ -259,18 +262,14 @@ impl Candidate {
             Err(reason) => return Some(reason.clone()),
         };
         if let Component::Unreadable(reason) = &self.component {
-            return Some(coded(&self.file, reason, Code::PluginRefused));
+            return Some(
+                reason
+                    .clone()
+                    .of_file(&self.file)
+                    .or_code(Code::PluginRefused),
+            );
         }
         capacity.refuse(&self.source_name, &attributes(definitions))
-    }
-}
-
-/// Formats an error about a file, and appends `code` unless `reason` already has a code.
-fn coded(file: &str, reason: &str, code: Code) -> String {
-    if Code::split(reason).1.is_some() {
-        format!("\"{file}\" {reason}")
-    } else {
-        format!("\"{file}\" {reason} [{code}]")
     }
 }
 
@@ -299,7 +298,7 @@ pub struct Capacity {
 
 impl Capacity {
     /// Returns an error message if a process with these attributes exceeds the host's capacity.
-    pub(crate) fn refuse(&self, file: &str, attributes: &ProcessAttributes) -> Option<String> {
+    pub(crate) fn refuse(&self, file: &str, attributes: &ProcessAttributes) -> Option<Refusal> {
         let Self {
             total,
             table_elements,
@@ -324,9 +323,8 @@ impl Capacity {
                 "table-elements is {asked} but the sandbox allows at most {table_elements}"
             ));
         }
-        let faults = faults.join(NEXT_FAULT);
-        (!faults.is_empty())
-            .then(|| format!("\"{file}\": {faults}; lower it [{}]", Code::OverCapacity))
+        let refusal = Refusal::list(faults)?.prefixed(&format!("\"{file}\": "));
+        Some(refusal.suffixed("; lower it").or_code(Code::OverCapacity))
     }
 }
 
@@ -371,7 +369,8 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, unsettled: &BTreeSet<S
         let mut candidate = Candidate::new(&plugin, component, there, manifest, embedded);
         if let Some(reason) = unreadable {
             candidate.source_name.clone_from(file);
-            candidate.definitions = Err(coded(file, reason, Code::InvalidManifest));
+            candidate.definitions =
+                Err(reason.clone().of_file(file).or_code(Code::InvalidManifest));
         }
         derived.candidates.insert(plugin, candidate);
     }
@@ -436,7 +435,7 @@ fn component_of<'a>(
         Some(FileState::Unreadable(reason)) => (Component::Unreadable(reason.clone()), None),
         Some(FileState::Manifest(_)) => {
             let reason = "is a manifest, not a component".to_owned();
-            (Component::Unreadable(reason), None)
+            (Component::Unreadable(reason.into()), None)
         }
         None => (Component::Absent, None),
     }

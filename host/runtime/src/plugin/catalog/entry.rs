@@ -13,6 +13,7 @@ use super::super::archive::{ArchivedVersion, Pin, Record};
 use super::super::bounds::KEPT_VERSIONS;
 use super::super::digest::Digest;
 use super::super::manifest::Definitions;
+use super::super::refusal::Refusal;
 use super::candidate::{Candidate, Component, Key, queues};
 use super::{Action, PINNED, RollbackId, ServingState, Update, Version};
 
@@ -25,14 +26,14 @@ const MAX_REFUSALS: usize = 4;
 pub(super) enum VersionCheck {
     /// The plugin version is waiting to be loaded and tested, or is being tested now. `before` is
     /// the error from an earlier attempt that failed because of a host problem.
-    Asked { before: Option<String> },
+    Asked { before: Option<Refusal> },
     /// The version loaded successfully and can run tasks.
     Passed(Passed),
     /// The version can never run, for the given reason.
-    Failed(String),
+    Failed(Refusal),
     /// The check failed because of a problem on the host, not in the plugin. It is repeated once
     /// `is_due` is set.
-    Deferred { reason: String, is_due: bool },
+    Deferred { reason: Refusal, is_due: bool },
 }
 
 /// The result of successfully loading and smoke-testing a version.
@@ -57,7 +58,7 @@ pub(super) struct GoodVersion {
 #[derive(Clone, Debug)]
 pub(super) struct RefusedUpdate {
     pub(super) update: Update,
-    pub(super) reason: String,
+    pub(super) reason: Refusal,
 }
 
 /// A rollback whose result has not been sent to the caller yet.
@@ -117,7 +118,7 @@ pub(super) struct PluginEntry {
     pub(super) refusals: Vec<RefusedUpdate>,
     /// The manager's last reason for rejecting an update. It is kept so that retries do not log the
     /// same warning again.
-    last_denial: Option<String>,
+    last_denial: Option<Refusal>,
     /// Whether an archived version may run if the plugin's file is invalid. This fallback applies
     /// only just after start-up.
     pub(super) may_restore: bool,
@@ -282,7 +283,7 @@ impl PluginEntry {
         &mut self,
         plugin: &PluginName,
         update: Update,
-        reason: String,
+        reason: Refusal,
     ) -> Vec<Action> {
         let mut actions = Vec::new();
         // The update is retried repeatedly, so log each reason only once.

@@ -8,6 +8,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::Style;
 use oncue_core::names::PluginName;
 
+use super::super::refusal::Refusal;
 use super::candidate::{Candidate, attributes};
 use super::entry::{PluginEntry, VersionCheck};
 
@@ -19,7 +20,7 @@ impl PluginEntry {
         plugin: &PluginName,
         wanted: &Candidate,
         style: Style,
-    ) -> Option<String> {
+    ) -> Option<Refusal> {
         if wanted.manifest_text.is_some() || !matches!(style, Style::Command | Style::WasiHttp) {
             return None;
         }
@@ -39,18 +40,18 @@ impl PluginEntry {
                 attributes(kept.definitions.as_ref().ok()?).output
             }
         }?;
-        Some(format!(
+        let text = format!(
             "\"{file}\" has lost the manifest that sent its output to queue \"{output}\", so the \
              output would be discarded; restore the manifest, or write a \"{plugin}.toml\" without \
-             output if the output is not needed [{code}]",
-            file = wanted.file,
-            code = Code::PluginRefused
-        ))
+             output if the output is not needed",
+            file = wanted.file
+        );
+        Some(Refusal::new(Code::PluginRefused, text))
     }
 
     /// Applies [`Self::lost_output`] to the version in the plugins directory, ignoring any rollback
     /// or rollout. Returns `None` until that version has passed its check.
-    pub(super) fn lost_output_of_file(&self, plugin: &PluginName) -> Option<String> {
+    pub(super) fn lost_output_of_file(&self, plugin: &PluginName) -> Option<Refusal> {
         let VersionCheck::Passed(passed) = self.checks.get(&self.file_key()?)? else {
             return None;
         };

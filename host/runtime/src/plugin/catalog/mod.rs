@@ -36,6 +36,7 @@ use super::archive::{Pin, Record};
 use super::bounds::MAX_IGNORED;
 use super::digest::Digest;
 use super::manifest::Definitions;
+use super::refusal::Refusal;
 use super::scan::classify;
 pub use candidate::Capacity;
 pub(crate) use candidate::{
@@ -61,7 +62,7 @@ pub(crate) enum ServingState {
     Compiling,
     Ready(Version),
     Quarantined {
-        reason: String,
+        reason: Refusal,
         serving: Option<Version>,
     },
     Missing,
@@ -119,9 +120,16 @@ pub(crate) struct CheckJob {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CheckError {
     /// The file is at fault, so a retry would fail too. The message names the file.
-    Refused(String),
+    Refused(Refusal),
     /// The host could not complete the check, and a retry may succeed.
-    Host(String),
+    Host(Refusal),
+}
+
+impl CheckError {
+    /// Creates a [`Self::Host`] error from a message that has no code.
+    pub(crate) fn host(message: String) -> Self {
+        Self::Host(message.into())
+    }
 }
 
 /// An effect that the catalog asks its caller to perform. Actions must be performed in order.
@@ -137,24 +145,24 @@ pub(crate) enum Action {
     Forget(PluginName),
     /// Reply to a rollback request with the digest of the version that is now active, or with an
     /// error.
-    Answer(RollbackId, Result<Digest, (Code, String)>),
+    Answer(RollbackId, Result<Digest, (Code, Refusal)>),
     /// Log a warning for the operator.
     Warn(String),
 }
 
 /// Returns the error message for two plugins that claim one queue. The order of `one` and `other`
 /// does not matter.
-pub(crate) fn both_claim(one: &str, other: &str, queue: &QueueName) -> String {
+pub(crate) fn both_claim(one: &str, other: &str, queue: &QueueName) -> Refusal {
     let (first, second) = if one < other {
         (one, other)
     } else {
         (other, one)
     };
-    format!(
+    let text = format!(
         "\"{first}\" and \"{second}\" both claim queue \"{queue}\"; remove one of the plugins, or \
-         name another queue in its manifest [{}]",
-        Code::QueueClaimed
-    )
+         name another queue in its manifest"
+    );
+    Refusal::new(Code::QueueClaimed, text)
 }
 
 /// The state of all plugins, and the logic that decides which version of each plugin is active.
@@ -261,7 +269,7 @@ impl Catalog {
     }
 
     /// Records the manager's response to an update, and returns the resulting actions.
-    pub(crate) fn published(&mut self, update: Update, answer: Result<(), String>) -> Vec<Action> {
+    pub(crate) fn published(&mut self, update: Update, answer: Result<(), Refusal>) -> Vec<Action> {
         let plugin = update.plugin.clone();
         let Some(entry) = self.entries.get_mut(&plugin) else {
             return Vec::new();
@@ -273,7 +281,7 @@ impl Catalog {
                 self.entries.remove(&plugin);
                 self.stored_pins.remove(&plugin);
                 actions.push(Action::Forget(plugin));
-                actions.extend(answer.err().map(Action::Warn));
+                actions.extend(answer.err().map(|why| Action::Warn(why.to_string())));
             }
             Ok(()) => {
                 let before = entry.record.clone();
@@ -433,7 +441,7 @@ impl Catalog {
     }
 
     /// Returns an error message if another plugin serves or claims one of `queues`.
-    fn conflict(&self, plugin: &PluginName, queues: &BTreeSet<QueueName>) -> Option<String> {
+    fn conflict(&self, plugin: &PluginName, queues: &BTreeSet<QueueName>) -> Option<Refusal> {
         let own = self.entries.get(plugin)?;
         let file = own
             .wanted
@@ -442,16 +450,16 @@ impl Catalog {
             .unwrap_or_default();
         let others = || self.entries.iter().filter(|(name, _)| *name != plugin);
         for queue in queues.difference(&own.bound) {
-            let code = Code::QueueClaimed;
             if let Some((name, other)) = others().find(|(_, other)| other.bound.contains(queue)) {
                 let holder = match &other.wanted {
                     Some(wanted) => wanted.source_name.clone(),
                     None => name.to_string(),
                 };
-                return Some(format!(
+                let text = format!(
                     "\"{file}\" claims queue \"{queue}\", which \"{holder}\" already serves; \
-                     remove one of the plugins, or name another queue in its manifest [{code}]"
-                ));
+                     remove one of the plugins, or name another queue in its manifest"
+                );
+                return Some(Refusal::new(Code::QueueClaimed, text));
             }
             let rival = others().find_map(|(name, other)| {
                 let wanted = other.effective(name)?;

@@ -6,6 +6,7 @@ use oncue_core::names::PluginName;
 use super::super::archive::Pin;
 #[cfg(test)]
 use super::super::archive::Record;
+use super::super::refusal::Refusal;
 use super::candidate::Candidate;
 use super::entry::{PendingRollback, PluginEntry, VersionCheck};
 use super::{Action, Catalog, RollbackId, ServingState, Version};
@@ -15,7 +16,7 @@ impl Catalog {
     /// [`Action::Answer`] reports the result later, once that version is active or has failed to
     /// load.
     pub(crate) fn rollback(&mut self, plugin: &PluginName, id: RollbackId) -> Vec<Action> {
-        let refuse = |code: Code, text: String| vec![Action::Answer(id, Err((code, text)))];
+        let refuse = |code: Code, why: Refusal| vec![Action::Answer(id, Err((code, why)))];
         let Some(wanted) = self
             .entries
             .get(plugin)
@@ -25,20 +26,19 @@ impl Catalog {
                 "plugin \"{plugin}\" is not in the plugins directory; run oncue plugin list to see \
                  the plugins"
             );
-            return refuse(Code::UnknownPlugin, text);
+            return refuse(Code::UnknownPlugin, text.into());
         };
         // An older component would be refused for the same reason.
         let fault = wanted.fault(plugin, &self.capacity);
         if let Some(reason) = fault.or_else(|| self.conflict(plugin, &wanted.queues())) {
-            let text = format!("plugin \"{plugin}\" cannot be rolled back: {reason}");
-            return refuse(Code::PluginRefused, text);
+            return refuse(Code::PluginRefused, not_rolled_back(plugin, reason));
         }
         let Some(entry) = self.entries.get_mut(plugin) else {
             return Vec::new();
         };
         match entry.pin_previous(plugin, id) {
             Ok(()) => vec![Action::Remember(plugin.clone(), entry.record.clone())],
-            Err(text) => refuse(Code::NoPreviousVersion, text),
+            Err(text) => refuse(Code::NoPreviousVersion, text.into()),
         }
     }
 
@@ -52,8 +52,8 @@ impl Catalog {
             return Vec::new();
         };
         entry.record.pin = waiting.before;
-        let text = format!("plugin \"{plugin}\" cannot be rolled back: {reason}");
-        vec![Action::Answer(waiting.id, Err((Code::StoreFull, text)))]
+        let why = not_rolled_back(plugin, reason.to_owned().into());
+        vec![Action::Answer(waiting.id, Err((Code::StoreFull, why)))]
     }
 
     /// Returns the plugin's version history.
@@ -137,7 +137,7 @@ impl PluginEntry {
                 "plugin \"{plugin}\": the rollback was cancelled because the plugin's \
                  file changed; check the new version, and roll back again if needed"
             );
-            actions.extend(self.fail_rollback(Code::PluginRefused, text));
+            actions.extend(self.fail_rollback(Code::PluginRefused, text.into()));
             actions.push(Action::Remember(plugin.clone(), self.record.clone()));
             return actions;
         }
@@ -147,13 +147,13 @@ impl PluginEntry {
         }
         let check = self.key(plugin).and_then(|key| self.checks.get(&key));
         if let Some(VersionCheck::Failed(reason) | VersionCheck::Deferred { reason, .. }) = check {
-            let text = format!("plugin \"{plugin}\" cannot be rolled back: {reason}");
+            let why = not_rolled_back(plugin, reason.clone());
             self.record.pin = self
                 .waiting
                 .as_mut()
                 .and_then(|waiting| waiting.before.take());
-            actions.push(Action::Warn(text.clone()));
-            actions.extend(self.fail_rollback(Code::PluginRefused, text));
+            actions.push(Action::Warn(why.to_string()));
+            actions.extend(self.fail_rollback(Code::PluginRefused, why));
             actions.push(Action::Remember(plugin.clone(), self.record.clone()));
         }
         actions
@@ -189,7 +189,7 @@ impl PluginEntry {
         &mut self,
         plugin: &PluginName,
         version: &Version,
-        reason: &str,
+        reason: &Refusal,
     ) -> Vec<Action> {
         if self
             .waiting
@@ -202,15 +202,15 @@ impl PluginEntry {
             .waiting
             .as_mut()
             .and_then(|waiting| waiting.before.take());
-        let text = format!("plugin \"{plugin}\" cannot be rolled back: {reason}");
+        let why = not_rolled_back(plugin, reason.clone());
         let mut actions = vec![Action::Remember(plugin.clone(), self.record.clone())];
-        actions.extend(self.fail_rollback(Code::PluginRefused, text));
+        actions.extend(self.fail_rollback(Code::PluginRefused, why));
         actions
     }
 
-    fn fail_rollback(&mut self, code: Code, text: String) -> Option<Action> {
+    fn fail_rollback(&mut self, code: Code, why: Refusal) -> Option<Action> {
         let waiting = self.waiting.take()?;
-        Some(Action::Answer(waiting.id, Err((code, text))))
+        Some(Action::Answer(waiting.id, Err((code, why))))
     }
 
     /// Returns the reply to a pending rollback, once the manager has accepted the resulting update.
@@ -223,14 +223,18 @@ impl PluginEntry {
             }
             // The candidate as a whole is refused, for instance for its manifest.
             ServingState::Quarantined { reason, .. } => {
-                let text = reason.clone();
+                let why = reason.clone();
                 self.record.pin = self
                     .waiting
                     .as_mut()
                     .and_then(|waiting| waiting.before.take());
-                self.fail_rollback(Code::PluginRefused, text)
+                self.fail_rollback(Code::PluginRefused, why)
             }
             _ => None,
         }
     }
+}
+
+fn not_rolled_back(plugin: &PluginName, reason: Refusal) -> Refusal {
+    reason.prefixed(&format!("plugin \"{plugin}\" cannot be rolled back: "))
 }

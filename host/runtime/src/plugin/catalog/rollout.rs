@@ -11,6 +11,7 @@ use oncue_manager::contract::rollout::{NextVersion, RolloutReport};
 
 use super::super::archive::{Pin, Record, RolloutState};
 use super::super::digest::Digest;
+use super::super::refusal::Refusal;
 use super::entry::{GoodVersion, PluginEntry, VersionCheck, put_first};
 use super::target::CheckStatus;
 use super::{Action, Catalog, CheckJob, Key, ServingState, Update, attributes};
@@ -79,8 +80,11 @@ impl Catalog {
         &self,
         plugin: &PluginName,
         version: &str,
-    ) -> Result<Record, (Code, String)> {
-        let refuse = |code, fact: &str| Err((code, format!("plugin \"{plugin}\" {fact}")));
+    ) -> Result<Record, (Code, Refusal)> {
+        let refuse = |code, fact: &str| {
+            let text = format!("plugin \"{plugin}\" {fact}");
+            Err((code, Refusal::from(text)))
+        };
         let Some(entry) = self.entries.get(plugin) else {
             let fact = "is not in the plugins directory; run oncue plugin list to see the plugins";
             return refuse(Code::UnknownPlugin, fact);
@@ -102,16 +106,18 @@ impl Catalog {
             Some(VersionCheck::Failed(reason) | VersionCheck::Deferred { reason, .. }) => {
                 Some(reason.clone())
             }
-            _ => Some("that version is still being loaded; try again".to_owned()),
+            _ => Some(
+                "that version is still being loaded; try again"
+                    .to_owned()
+                    .into(),
+            ),
         };
         let fault = wanted.fault(plugin, &self.capacity);
         let fault = fault.or_else(|| self.conflict(plugin, &wanted.queues()));
         let fault = fault.or_else(|| entry.lost_output_of_file(plugin));
         if let Some(reason) = fault.or_else(unfit) {
-            return refuse(
-                Code::PluginRefused,
-                &format!("cannot be promoted: {reason}"),
-            );
+            let prefix = format!("plugin \"{plugin}\" cannot be promoted: ");
+            return Err((Code::PluginRefused, reason.prefixed(&prefix)));
         }
         let mut record = entry.record.clone();
         record.pin = None;
@@ -137,24 +143,25 @@ impl Catalog {
     }
 
     /// Returns the digest of the version that was published as ready, or an error if there is none.
-    pub(crate) fn ready(&self, plugin: &PluginName) -> Result<Digest, (Code, String)> {
+    pub(crate) fn ready(&self, plugin: &PluginName) -> Result<Digest, (Code, Refusal)> {
         let published = self
             .entries
             .get(plugin)
             .and_then(|entry| entry.published.as_ref());
         let reason = match published.map(|update| &update.state) {
             Some(ServingState::Ready(version)) => return Ok(version.component.clone()),
-            Some(ServingState::Quarantined { reason, .. }) => reason,
+            Some(ServingState::Quarantined { reason, .. }) => reason.clone(),
             _ => {
-                "the plugin's files have changed in the meantime; run oncue plugin list to \
-                 see its state"
+                let text = "the plugin's files have changed in the meantime; run oncue plugin list \
+                     to see its state";
+                Refusal::from(text.to_owned())
             }
         };
-        let text = format!(
+        let prefix = format!(
             "plugin \"{plugin}\" has ended its rollout, but cannot handle messages, \
-             because it is not ready: {reason}"
+             because it is not ready: "
         );
-        Err((Code::PluginRefused, text))
+        Err((Code::PluginRefused, reason.prefixed(&prefix)))
     }
 }
 
@@ -275,7 +282,7 @@ impl PluginEntry {
         let (checked, job) = match self.check_status(plugin, &key, &wanted.file, &definitions) {
             CheckStatus::Pending(job) => (None, job),
             CheckStatus::Passed(next) => (Some(Ok(next)), None),
-            CheckStatus::Failed(reason, job) => (Some(Err(reason)), job),
+            CheckStatus::Failed(reason, job) => (Some(Err(reason.to_string())), job),
         };
         let (file, short) = (&wanted.file, key.component.short());
         let current = match current {
@@ -288,11 +295,14 @@ impl PluginEntry {
                     "was rolled back"
                 };
                 let pinned = pin.component.short();
-                let reason = format!(
-                    "version {short} {state}, and the previous version {pinned} cannot be loaded: \
-                     {reason}. Put version {pinned} into the plugins directory, or use version \
-                     {short} by running oncue plugin promote {plugin}"
+                let problem = format!(
+                    "version {short} {state}, and the previous version {pinned} cannot be loaded: "
                 );
+                let fix = format!(
+                    ". Put version {pinned} into the plugins directory, or use version {short} by \
+                     running oncue plugin promote {plugin}"
+                );
+                let reason = reason.prefixed(&problem).suffixed(&fix);
                 return (CheckStatus::Failed(reason, again), None, job);
             }
         };

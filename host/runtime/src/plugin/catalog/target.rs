@@ -8,6 +8,7 @@ use oncue_manager::contract::plugin::{NEXT_UNGUARDED, UNGUARDED};
 
 use super::super::digest::Digest;
 use super::super::manifest::Definitions;
+use super::super::refusal::Refusal;
 use super::candidate::{Candidate, Capacity, Key, attributes};
 use super::entry::{GoodVersion, Passed, PluginEntry, RefusedUpdate, VersionCheck};
 use super::rollout::Next;
@@ -44,7 +45,7 @@ pub(super) enum CheckStatus {
     Pending(Option<CheckJob>),
     Passed(GoodVersion),
     /// The check failed for the given reason. The job is set if a retry is due.
-    Failed(String, Option<CheckJob>),
+    Failed(Refusal, Option<CheckJob>),
 }
 
 impl PluginEntry {
@@ -54,7 +55,7 @@ impl PluginEntry {
         &self,
         plugin: &PluginName,
         capacity: &Capacity,
-        conflict: impl Fn(&BTreeSet<QueueName>) -> Option<String>,
+        conflict: impl Fn(&BTreeSet<QueueName>) -> Option<Refusal>,
     ) -> Target {
         let Some(wanted) = self.effective(plugin) else {
             return Target::publish(self.update(plugin, ServingState::Removed, None));
@@ -180,7 +181,7 @@ impl PluginEntry {
         plugin: &PluginName,
         update: Update,
         definitions: Arc<Definitions>,
-        conflict: &impl Fn(&BTreeSet<QueueName>) -> Option<String>,
+        conflict: &impl Fn(&BTreeSet<QueueName>) -> Option<Refusal>,
     ) -> Target {
         match self
             .refusals
@@ -200,10 +201,10 @@ impl PluginEntry {
     fn refused(
         &self,
         plugin: &PluginName,
-        reason: String,
+        reason: Refusal,
         definitions: Option<Arc<Definitions>>,
         unbound: bool,
-        conflict: &impl Fn(&BTreeSet<QueueName>) -> Option<String>,
+        conflict: &impl Fn(&BTreeSet<QueueName>) -> Option<Refusal>,
     ) -> Target {
         let mut jobs = Vec::new();
         let serving = match &self.good {
@@ -254,7 +255,7 @@ impl PluginEntry {
     fn restore(
         &self,
         plugin: &PluginName,
-        conflict: &impl Fn(&BTreeSet<QueueName>) -> Option<String>,
+        conflict: &impl Fn(&BTreeSet<QueueName>) -> Option<Refusal>,
         jobs: &mut Vec<CheckJob>,
     ) -> Restored {
         if !self.may_restore {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::Reconciler;
 use crate::plugin::catalog::{FileState, Update};
 use crate::plugin::digest::Digest;
+use crate::plugin::refusal::Refusal;
 use crate::plugin::scan::classify;
 use crate::plugin::shared::SharedPlugins;
 use crate::plugin::signatures::SUFFIX;
@@ -14,7 +15,7 @@ use crate::plugin::signatures::SUFFIX;
 /// contents and of its signature, or to `None` if it must be read again.
 pub(super) type Taken = BTreeMap<String, Option<(Digest, Option<Digest>)>>;
 
-impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
+impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
     pub(super) fn read_shared(&mut self, shared: &SharedPlugins) {
         let view = shared.view.lock();
         self.view = view.clone();
@@ -30,17 +31,18 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Reconciler<T> {
                 continue;
             }
             let state = match shared.contents.read(digest) {
-                Ok(bytes) if bytes.len() as u64 > kind.max_bytes() => {
-                    Err(format!("has more than {} bytes", kind.max_bytes()))
-                }
+                Ok(bytes) if bytes.len() as u64 > kind.max_bytes() => Err(Refusal::from(format!(
+                    "has more than {} bytes",
+                    kind.max_bytes()
+                ))),
                 Ok(bytes) => self
                     .keys
                     .check_with(file, &bytes, || shared.contents.signature(signature))
                     .and_then(|signature| self.take(file, stem, kind, bytes.to_vec(), signature)),
-                Err(error) => Err(format!(
+                Err(error) => Err(Refusal::from(format!(
                     "cannot be loaded, because this host's copy of the shared file is missing or \
                      damaged ({error}); see the host's log"
-                )),
+                ))),
             };
             self.unreadable.remove(file);
             let state = state.unwrap_or_else(|reason| {

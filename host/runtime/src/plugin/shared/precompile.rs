@@ -70,7 +70,7 @@ fn compile(
         return Ok(());
     }
     let bytes = shared.contents.read(digest);
-    let bytes = bytes.map_err(|error| CheckError::Host(format!("\"{file}\": {error}")))?;
+    let bytes = bytes.map_err(|error| CheckError::host(format!("\"{file}\": {error}")))?;
     let signature = || shared.contents.signature(signature.as_ref());
     let signed = loader.keys.check_with(file, &bytes, signature);
     signed.map_err(CheckError::Refused)?;

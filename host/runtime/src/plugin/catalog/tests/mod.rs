@@ -69,7 +69,9 @@ impl Host {
         for (file, text) in files {
             let state = match (*text, file.strip_suffix(".toml")) {
                 ("-", _) => None,
-                ("unreadable", _) => Some(FileState::Unreadable("cannot be opened".to_owned())),
+                ("unreadable", _) => {
+                    Some(FileState::Unreadable("cannot be opened".to_owned().into()))
+                }
                 (text, Some(stem)) => {
                     let manifest = ManifestFile::read(text.as_bytes(), file, &name(stem));
                     Some(FileState::Manifest(Arc::new(manifest)))
@@ -113,7 +115,7 @@ impl Host {
                                 ServingState::Quarantined { .. } | ServingState::Removed
                             ) =>
                         {
-                            Err(reason.clone())
+                            Err(Refusal::from(reason.clone()))
                         }
                         _ => Ok(()),
                     };
@@ -157,12 +159,12 @@ impl Host {
                 assert!(self.catalog.awaits(&job.plugin, &job.key));
                 let text = known.get(&job.key.component).copied().unwrap_or("good");
                 let result = if text.starts_with("bad") {
-                    Err(CheckError::Refused(format!(
+                    Err(CheckError::Refused(Refusal::verbatim(format!(
                         "\"{}\" is {text} [plugin-refused]",
                         job.file
-                    )))
+                    ))))
                 } else if text.starts_with("late") {
-                    Err(CheckError::Host("no room".to_owned()))
+                    Err(CheckError::host("no room".to_owned()))
                 } else {
                     let style = match text.starts_with("command") {
                         true => Style::Command,
@@ -204,13 +206,13 @@ impl Host {
         );
     }
 
-    fn reason(&self, plugin: &str) -> &str {
+    fn reason(&self, plugin: &str) -> String {
         match self
             .published
             .get(&name(plugin))
             .map(|update| &update.state)
         {
-            Some(ServingState::Quarantined { reason, .. }) => reason,
+            Some(ServingState::Quarantined { reason, .. }) => reason.to_string(),
             other => panic!("{plugin} is not quarantined but {other:?}"),
         }
     }

@@ -124,7 +124,7 @@ fn a_current_version_that_cannot_be_loaded_promotes_nothing() {
     host.files(&[("p.toml", SHARED), ("p.wasm", "two")]);
     let CheckJob { plugin, key, .. } = host.jobs.remove(0);
     host.catalog
-        .checked(&plugin, key, Err(CheckError::Host("lost".to_owned())));
+        .checked(&plugin, key, Err(CheckError::host("lost".to_owned())));
     host.work(&[]);
     host.check("p", "quarantined");
     assert!(host.reason("p").contains("oncue plugin promote p"));

@@ -1,0 +1,147 @@
+//! The errors that the plugin loader finds, kept apart until they are rendered.
+
+use std::fmt::{self, Display};
+
+use oncue_core::code::Code;
+use oncue_core::definition::NEXT_FAULT;
+use serde::{Serialize, Serializer};
+
+/// One or more errors about a plugin. It is displayed and serialized as a single message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The message of each error. There is at least one.
+    faults: Vec<String>,
+    /// Whether the last message ends with an error code.
+    has_code: bool,
+}
+
+impl Refusal {
+    /// Creates a refusal and appends the code to its message.
+    pub(crate) fn new(code: Code, message: String) -> Self {
+        Self::from(message).or_code(code)
+    }
+
+    /// Wraps a message that already ends with its code.
+    pub(crate) fn verbatim(message: String) -> Self {
+        Self {
+            faults: vec![message],
+            has_code: true,
+        }
+    }
+
+    /// Combines messages that have no code. Returns `None` if there are none.
+    pub(crate) fn list(faults: Vec<String>) -> Option<Self> {
+        (!faults.is_empty()).then_some(Self {
+            faults,
+            has_code: false,
+        })
+    }
+
+    /// Decodes the line of text in which the compiler process reports its errors.
+    pub(super) fn from_compiler(line: &str) -> Self {
+        Self {
+            faults: line.split(NEXT_FAULT).map(str::to_owned).collect(),
+            has_code: Code::split(line).1.is_some(),
+        }
+    }
+
+    /// Returns the message of each error.
+    #[must_use]
+    pub fn faults(&self) -> &[String] {
+        &self.faults
+    }
+
+    /// Returns the message of each error, consuming the refusal.
+    #[must_use]
+    pub fn into_faults(self) -> Vec<String> {
+        self.faults
+    }
+
+    /// Appends the errors of `other`.
+    pub(crate) fn and(mut self, other: Self) -> Self {
+        self.faults.extend(other.faults);
+        self.has_code = other.has_code;
+        self
+    }
+
+    /// Inserts `prefix` before the first message.
+    pub(crate) fn prefixed(mut self, prefix: &str) -> Self {
+        if let Some(first) = self.faults.first_mut() {
+            first.insert_str(0, prefix);
+        }
+        self
+    }
+
+    /// Makes the file the subject of the first message.
+    pub(crate) fn of_file(self, file: &str) -> Self {
+        self.prefixed(&format!("\"{file}\" "))
+    }
+
+    /// Appends `suffix` to the last message, which then no longer ends with a code.
+    pub(crate) fn suffixed(mut self, suffix: &str) -> Self {
+        if let Some(last) = self.faults.last_mut() {
+            last.push_str(suffix);
+        }
+        self.has_code = false;
+        self
+    }
+
+    /// Appends `code` to the last message, unless that message already ends with a code.
+    pub(crate) fn or_code(self, code: Code) -> Self {
+        if self.has_code {
+            return self;
+        }
+        Self {
+            has_code: true,
+            ..self.suffixed(&format!(" [{code}]"))
+        }
+    }
+}
+
+impl From<String> for Refusal {
+    /// Wraps a message that has no code.
+    fn from(message: String) -> Self {
+        Self {
+            faults: vec![message],
+            has_code: false,
+        }
+    }
+}
+
+impl Display for Refusal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(&self.faults.join(NEXT_FAULT))
+    }
+}
+
+impl Serialize for Refusal {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_code_is_appended_only_if_the_message_ends_without_one() {
+        let shown = |refusal: Refusal| refusal.or_code(Code::PluginRefused).to_string();
+        let coded = Refusal::new(Code::SignatureWrong, "is unsigned".to_owned()).of_file("a");
+        assert_eq!(shown(coded.clone()), "\"a\" is unsigned [signature-wrong]");
+        assert_eq!(
+            shown(coded.suffixed(". Sign it")),
+            "\"a\" is unsigned [signature-wrong]. Sign it [plugin-refused]"
+        );
+    }
+
+    #[test]
+    fn several_errors_are_rendered_as_one_message_and_decoded_again() {
+        let second = Refusal::new(Code::WrongWorld, "two".to_owned());
+        let both = Refusal::from("one".to_owned()).and(second);
+        assert_eq!(both.faults(), ["one", "two [wrong-world]"]);
+        let json = serde_json::to_value(&both).expect("serialized");
+        assert_eq!(json, "one; also two [wrong-world]");
+        assert_eq!(Refusal::from_compiler(&both.to_string()), both);
+    }
+}
