@@ -5,7 +5,8 @@ use oncue_core::code::Code;
 use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
-use oncue_core::redact;
+use oncue_core::redact::HIDDEN;
+use oncue_store::StoreError;
 
 use super::puts::PutError;
 use super::task::Task;
@@ -112,10 +113,13 @@ fn without_queue(mut error: PutError, exchange: &ExchangeName) -> PortError {
         PutError::Port(PortError::UnknownQueue(text)) => (Code::UnknownQueue, text),
         PutError::Disabled(text) => (Code::PutDisabled, text),
         PutError::DuplicateKey(text) => (Code::DuplicateKey, text),
-        PutError::Port(PortError::Other(text)) => {
-            return PortError::Other(redact::queues(text, |_| false));
+        PutError::Store(StoreError::UnknownQueue(_)) => {
+            return PortError::Other(format!(
+                "queue {HIDDEN} is not defined; define it first [unknown-queue]"
+            ));
         }
-        PutError::Port(_) => return error.into(),
+        // Invalid options, the task's own limits and failed reads name no queue.
+        PutError::Store(_) | PutError::Port(_) => return error.into(),
     };
     if let Some((problem, fix)) = refusal_of_copy(exchange, code) {
         tracing::debug!(%exchange, cause = text.as_str(), "a handler's publish was refused");

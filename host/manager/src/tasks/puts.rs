@@ -13,6 +13,7 @@ use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{IdempotencyKey, Put};
+use oncue_store::StoreError;
 
 use super::open_unit::OpenUnit;
 use super::task::Task;
@@ -33,12 +34,13 @@ pub struct OutputRoom {
     pub most: u64,
 }
 
-/// The reason why a put failed. It distinguishes two refusals that a handler receives as
+/// The reason why a put failed. It distinguishes the failures that a handler receives as
 /// [`PortError::Other`].
 #[derive(Debug)]
 pub(crate) enum PutError {
     Disabled(String),
     DuplicateKey(String),
+    Store(StoreError),
     Port(PortError),
 }
 
@@ -52,6 +54,7 @@ impl From<PutError> for PortError {
     fn from(error: PutError) -> Self {
         match error {
             PutError::Disabled(text) | PutError::DuplicateKey(text) => Self::Other(text),
+            PutError::Store(error) => error.into(),
             PutError::Port(error) => error,
         }
     }
@@ -299,7 +302,7 @@ impl Task {
             return same(&digest, other.header.id);
         }
         let known = self.shared.store.key(queue, &key.key, self.shared.now());
-        let known = known.map_err(PortError::from)?;
+        let known = known.map_err(PutError::Store)?;
         known.map_or(Ok(None), |known| same(&known.body_digest, known.id))
     }
 
