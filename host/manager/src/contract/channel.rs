@@ -43,6 +43,9 @@ pub type ChannelTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub trait ChannelLink: Send + Sync + 'static {
     /// Sends `request` to `Channels::receive` on the manager `to`. Requests are idempotent. The
     /// future is dropped when the channel's timeout expires.
+    ///
+    /// Each error's message starts with the address that failed, except for
+    /// [`Misconfigured`](super::link::LinkError::Misconfigured).
     fn send(&self, to: &ManagerName, channel: &ChannelAttributes, request: Bytes) -> Reply<'_>;
 
     /// Spawns `task` on a runtime in which [`Self::send`] and the clock's timers work. The caller

@@ -23,6 +23,9 @@ pub enum LinkError {
     /// The request definitely did not arrive.
     #[error("{0}")]
     NotSent(String),
+    /// No address was tried, because a channel's token, CA file or URL is unusable.
+    #[error("{0}")]
+    Misconfigured(String),
     /// No response arrived. The request may have been executed, or may still be executed.
     #[error("{0}")]
     Unanswered(String),

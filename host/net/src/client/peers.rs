@@ -154,7 +154,11 @@ impl Reach {
 impl ChannelLink for Peers {
     fn send(&self, to: &ManagerName, attributes: &ChannelAttributes, batch: Bytes) -> Reply<'_> {
         let (to, attributes) = (to.clone(), attributes.clone());
-        Box::pin(async move { transfer(&to, self.reach(&to, &attributes).await?, batch).await })
+        Box::pin(async move {
+            let reach = self.reach(&to, &attributes).await;
+            let reach = reach.map_err(|error| LinkError::Misconfigured(error.to_string()))?;
+            transfer(&to, reach, batch).await
+        })
     }
 
     fn spawn(&self, task: ChannelTask) {

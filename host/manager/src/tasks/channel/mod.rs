@@ -47,13 +47,39 @@ impl From<ApiError> for Failed {
     }
 }
 
+/// A failed request of a channel.
+struct RequestError {
+    cause: LinkError,
+    /// Whether the message starts with the address that failed.
+    names_address: bool,
+}
+
+impl RequestError {
+    /// Wraps an error that the channel itself found.
+    fn local(cause: LinkError) -> Self {
+        Self {
+            cause,
+            names_address: false,
+        }
+    }
+
+    /// Wraps an error of the transport.
+    fn of_link(cause: LinkError) -> Self {
+        let names_address = !matches!(cause, LinkError::Misconfigured(_));
+        Self {
+            cause,
+            names_address,
+        }
+    }
+}
+
 /// Returns the text of a failed request, shortened to [`MAX_REASON`].
 fn reason(error: &LinkError) -> String {
     format!("{:.MAX_REASON$}", error.to_string())
 }
 
 /// Explains the error with which a receiver without AMQP refuses a request that needs it.
-fn with_upgrade_hint(error: LinkError, to: &ManagerName) -> LinkError {
+fn with_upgrade_hint(error: LinkError, to: &ManagerName) -> RequestError {
     match error {
         LinkError::Refused { code, message }
             if code == Code::InvalidMessage.as_str() && message.contains("missing field") =>
@@ -62,9 +88,9 @@ fn with_upgrade_hint(error: LinkError, to: &ManagerName) -> LinkError {
                 "a message was published to an exchange, and \"{to}\" runs a version of oncue \
                  that would lose its routing key and AMQP properties; upgrade \"{to}\""
             );
-            LinkError::Refused { code, message }
+            RequestError::local(LinkError::Refused { code, message })
         }
-        other => other,
+        other => RequestError::of_link(other),
     }
 }
 
@@ -124,7 +150,7 @@ impl<'a> Sender<'a> {
         let deadline = self.shared.now().after(attributes.timeout);
         let mut answer = tokio::select! {
             biased;
-            answer = self.request_by(attributes, batch, None) => answer,
+            answer = self.request_by(attributes, batch, None) => answer.map_err(|it| it.cause),
             () = self.shared.reached(Phase::Draining) => return Ok(Break(())),
         };
         if let (Err(error), Some(sent)) = (&answer, sent) {
@@ -155,7 +181,7 @@ impl<'a> Sender<'a> {
     ) -> Result<TransferAnswer, String> {
         self.request_by(self.channel.attributes(), batch, home)
             .await
-            .map_err(|error| reason(&error))
+            .map_err(|error| reason(&error.cause))
     }
 
     /// Tries each address of a channel that has several, and returns the errors of those that fail.
@@ -168,14 +194,11 @@ impl<'a> Sender<'a> {
             };
             let why = match self.request_by(only, None, None).await {
                 Ok(TransferAnswer::Stands(_)) => continue,
-                Ok(refusal) => self.describe(&refusal),
-                Err(error) => reason(&error),
+                Ok(refusal) => format!("{url}: {}", self.describe(&refusal)),
+                Err(error) if error.names_address => reason(&error.cause),
+                Err(error) => format!("{url}: {}", reason(&error.cause)),
             };
-            failures.push(if why.starts_with(url) {
-                why
-            } else {
-                format!("{url}: {why}")
-            });
+            failures.push(why);
         }
         failures
     }
@@ -185,34 +208,34 @@ impl<'a> Sender<'a> {
         attributes: ChannelAttributes,
         batch: Option<Batch>,
         home: Option<HomeRequest>,
-    ) -> Result<TransferAnswer, LinkError> {
-        use LinkError::{NotSent, Unanswered};
-
+    ) -> Result<TransferAnswer, RequestError> {
+        let not_sent = |why: String| RequestError::local(LinkError::NotSent(why));
+        let unanswered = |why: String| RequestError::local(LinkError::Unanswered(why));
         let (shared, to) = (self.shared, &self.channel.name);
         let link = shared.channels.link.as_ref();
         let link = link.ok_or_else(|| {
-            NotSent("this host was started without network support for channels".to_owned())
+            not_sent("this host was started without network support for channels".to_owned())
         })?;
         let transfer = Transfer {
-            from: ManagerName::new(&shared.name).map_err(|error| NotSent(error.to_string()))?,
+            from: ManagerName::new(&shared.name).map_err(|error| not_sent(error.to_string()))?,
             to: to.clone(),
             batch,
             home,
         };
-        let request = transfer.to_wire().map_err(|error| NotSent(error.0))?;
+        let request = transfer.to_wire().map_err(|error| not_sent(error.0))?;
         let uses_amqp = transfer.uses_amqp();
         drop(transfer);
         let limit = attributes.timeout + request.len() as u64 / MIN_BYTES_PER_SECOND * 1_000;
         let reply = link.send(to, &attributes, request);
-        let timed_out = || Unanswered(format!("no answer within {}", format_millis(limit)));
+        let timed_out = || unanswered(format!("no answer within {}", format_millis(limit)));
         let answer = shared.clock.timeout(Duration::from_millis(limit), reply);
         let answer = answer.await.ok_or_else(timed_out)?;
         let answer = answer.map_err(|error| match uses_amqp {
             true => with_upgrade_hint(error, to),
-            false => error,
+            false => RequestError::of_link(error),
         })?;
         decode(&answer)
-            .map_err(|error| Unanswered(format!("the response cannot be decoded: {error}")))
+            .map_err(|error| unanswered(format!("the response cannot be decoded: {error}")))
     }
 
     /// Describes the receiver's response for an operator.
