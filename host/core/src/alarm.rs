@@ -7,7 +7,7 @@
 
 use crate::definition::{QueueAttributes, TriggerType};
 use crate::names::QueueName;
-use crate::quantity::{format_millis, number_of};
+use crate::quantity::{format_duration, number_of};
 use crate::queue::Counts;
 use crate::time::{Millis, Timestamp};
 use crate::trigger::gate::Control;
@@ -471,7 +471,7 @@ pub fn coarse(millis: Millis) -> String {
     const UNITS: [Millis; 3] = [3_600_000, 60_000, 1_000];
     let unit = UNITS.into_iter().find(|unit| millis >= 10 * unit);
     let unit = unit.unwrap_or(1);
-    format_millis(millis - millis % unit)
+    format_duration(millis - millis % unit)
 }
 
 #[cfg(test)]

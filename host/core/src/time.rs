@@ -24,6 +24,15 @@ impl Timestamp {
     pub fn since(self, earlier: Self) -> Millis {
         self.0.saturating_sub(earlier.0)
     }
+
+    /// Returns whether this expiry time stands for `never`.
+    ///
+    /// A put with the expiry `never` stores the maximum timestamp. A channel transfers the
+    /// remaining lifetime, so the receiver can store a slightly lower value.
+    #[must_use]
+    pub fn is_never(self) -> bool {
+        i64::try_from(self.0).is_err()
+    }
 }
 
 /// The offset of the wall clock from the host's monotonic ("steady") clock, in milliseconds. It is

@@ -332,3 +332,9 @@ fn a_change_that_raises_no_alarm_needs_no_check() {
     assert!(!needs_check(&case));
     assert_eq!(case.watch.take_raised(), []);
 }
+
+#[test]
+fn durations_are_readable() {
+    let shown = [776, 7_776, 301_500, 929_291].map(super::coarse);
+    assert_eq!(shown, ["776ms", "7s", "5m 1s", "15m"]);
+}

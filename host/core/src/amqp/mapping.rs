@@ -191,6 +191,7 @@ fn derived(header: &Header, exchange: &str, routing_key: &str) -> Publication {
     let reply_to = header.reply_to.as_ref().map(QueueName::to_amqp);
     let expiration = header
         .expires
+        .filter(|end| !end.is_never())
         .map(|end| end.since(header.put_time).to_string());
     let timestamp = named(TIMESTAMP).and_then(|seconds| seconds.parse().ok());
     // An HTTP put stores the header `content-encoding` as a property of the same name.

@@ -287,3 +287,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_message_that_never_expires_has_no_expiration() {
+    for end in [u64::MAX, u64::MAX - 500] {
+        let header = Header {
+            expires: Some(Timestamp(end)),
+            ..header(None)
+        };
+        let publication = Publication::of(&header, &QueueName::new("q").expect("a name"));
+        assert_eq!(publication.properties().expiration, None);
+    }
+}

@@ -260,8 +260,8 @@ impl fmt::Display for HoldReason {
                 f.write_str("an operator turned the trigger off; turn it on to start tasks")
             }
             Self::TriggerOffByDepth => f.write_str(
-                "the depth trigger fired and turned itself off; the trigger turns on again when \
-                 its task ends or an operator enables it",
+                "the depth trigger fired and turned itself off; it turns on again when an \
+                 operator enables it or, if rearm is auto, when its task ends",
             ),
             Self::TriggerTypeNone => f.write_str(
                 "the trigger type is none, so messages wait for an application to get them",
