@@ -6,7 +6,7 @@ use oncue_core::message::{Body as StoredBody, DeadLetter, Message};
 use oncue_core::search::preview;
 use oncue_core::time::Timestamp;
 use oncue_manager::api::{Browsed, resend_target};
-use oncue_server::web::{IdPath, NO_END, Problem, QueuePath, state_words};
+use oncue_server::web::{IdPath, Problem, QueuePath, state_words};
 use oncue_service::run_blocking;
 
 use super::body::{self, Body};
@@ -240,7 +240,7 @@ fn fields(message: &Message, now: Timestamp) -> Vec<(&'static str, String)> {
         "Group sequence",
         header.group_sequence.map(|number| number.to_string()),
     );
-    let expires = header.expires.filter(|end| *end != NO_END);
+    let expires = header.expires.filter(|end| !end.is_never());
     add("Expires", expires.map(format::moment));
     let interrupted = message.attempts.interrupted_count;
     add(

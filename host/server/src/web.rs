@@ -15,7 +15,7 @@ pub use crate::routes::schedules::{page_of as schedules, runs};
 pub use crate::routing::Routes;
 pub use crate::stream::{Parts, events};
 pub use crate::wire::cloud_event::essence;
-pub use crate::wire::message::{MessageContext, NO_END, state_words};
+pub use crate::wire::message::{MessageContext, state_words};
 pub use crate::wire::page::Paging;
 pub use crate::wire::put::set as set_put_field;
 pub use crate::wire::text::QUERY_VALUE;

@@ -151,11 +151,9 @@ pub(crate) fn metadata(message: &oncue_core::message::Message, attempts_left: u3
 
 /// Returns a message's expiry time as the guest sees it, or `None` if the message never expires.
 ///
-/// A put with the expiry `never` stores the maximum timestamp, and a channel can lower that value
-/// slightly. A guest with signed times, such as Go, would read either value as a time in the past.
+/// A guest with signed times, such as Go, would read the stored value of `never` as a past time.
 pub(crate) fn expiry_time(expires: Option<Timestamp>) -> Option<u64> {
-    let millis = expires?.0;
-    i64::try_from(millis).is_ok().then_some(millis)
+    expires.filter(|end| !end.is_never()).map(|end| end.0)
 }
 
 /// Converts an error from the manager to an error for the guest, or to a [`Stop`] if it is fatal.

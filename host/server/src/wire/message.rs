@@ -12,9 +12,6 @@ use serde_json::{Map, Value};
 
 use super::{NON_PERSISTENT, PERSISTENT, header, lease, property_headers, text};
 
-/// The stored expiry time of a message that was put with the expiry `never`.
-pub const NO_END: Timestamp = Timestamp(u64::MAX);
-
 /// The queue, state and lease that a response reports together with a message.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageContext<'a> {
@@ -100,7 +97,7 @@ pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> Message
         properties: properties(header),
         amqp: header.amqp.clone().map(|it| it.without_bcc().to_text()),
         put_time: header.put_time.0,
-        expires: header.expires.filter(|end| *end != NO_END).map(|end| end.0),
+        expires: header.expires.filter(|end| !end.is_never()).map(|end| end.0),
         backout_count: attempts.backout_count,
         interrupted_count: attempts.interrupted_count,
         hop_count: header.hop_count,
@@ -201,7 +198,7 @@ pub(crate) fn headers(message: &Message, context: MessageContext<'_>) -> HeaderM
 /// time. A new put with the same headers therefore gets the same lifetime.
 fn expiry(header: &Header) -> Option<HeaderValue> {
     let end = header.expires?;
-    if end == NO_END {
+    if end.is_never() {
         return Some(HeaderValue::from_static("never"));
     }
     let life = format_millis(end.since(header.put_time));
