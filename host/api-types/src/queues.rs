@@ -42,6 +42,10 @@ api_types! {
         pub waiting_inputs: u32,
         /// Age of the oldest ready message, in milliseconds.
         pub oldest_age: Option<u64>,
+        /// Age of the oldest message that is ready, leased, retrying, parked or blocked by its
+        /// group, in milliseconds. It is present only when a single queue is read.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub oldest_message_age: Option<u64>,
         /// How long the queue has had messages to process without finishing any, in milliseconds.
         pub stalled_for: Option<u64>,
         /// The names of the queue's active alarms.

@@ -302,8 +302,9 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
     }
     let whole = |number: Option<u64>| number.map(|number| number as f64);
     let seconds = |millis: Option<u64>| millis.map(|millis| millis as f64 / 1_000.0);
-    // `oldest-age` covers ready messages only, not those that are retried or in flight.
-    let age = view.oldest_age.max(view.stalled_for);
+    // An older host reports only `oldest-age`, which covers ready messages.
+    let oldest = view.oldest_age.max(view.oldest_message_age);
+    let age = oldest.max(view.stalled_for);
     let data = vec![
         Measure {
             label: "depth",
@@ -323,7 +324,7 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
     let worst = data.iter().map(Measure::state).max();
     let mut text = format!("queue {name}: {}", number_of(depth, "message"));
     if let Some(age) = age {
-        let label = match view.stalled_for > view.oldest_age {
+        let label = match view.stalled_for > oldest {
             true => "stalled for",
             false => "oldest",
         };
@@ -441,6 +442,14 @@ mod tests {
         let verdict = judge(&sample(view), &args([None, None, None, Some(2_000)]));
         assert_eq!(verdict.state, CheckState::Critical);
         assert!(verdict.text.contains(", stalled for 3"), "{verdict:?}");
+    }
+
+    #[test]
+    fn a_message_that_blocks_its_group_has_an_age() {
+        let view = json!({ "name": "q", "depth": 5, "oldest-age": 1, "oldest-message-age": 3_000 });
+        let verdict = judge(&sample(view), &args([None, None, None, Some(2_000)]));
+        assert_eq!(verdict.state, CheckState::Critical);
+        assert!(verdict.text.contains(", oldest 3"), "{verdict:?}");
     }
 
     #[test]

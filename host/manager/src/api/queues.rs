@@ -5,6 +5,8 @@ use oncue_core::definition::QueuePatch;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
+use oncue_core::unit_of_work::Wait;
+use oncue_store::{Browsed, MessageState};
 
 use super::bulk;
 use super::handle::Queues;
@@ -15,6 +17,21 @@ use crate::contract::status::{Explanation, QueueFilter, QueuePage, QueueView, Vi
 /// The maximum number of times that a forced delete clears a queue, since messages may be put
 /// during each clear.
 const CLEARS_OF_A_DELETE: usize = 8;
+
+/// The maximum number of messages that are read to find the age of a queue's oldest message.
+const AGE_SCAN_MESSAGES: usize = 100;
+
+/// The maximum total size of those messages' bodies, in bytes.
+const AGE_SCAN_BYTES: u64 = 1 << 20;
+
+/// Returns whether a message's age indicates a backlog. A delayed or deferred message waits on
+/// purpose, and a message in a task is limited by the task's deadline.
+fn is_backlog(found: &Browsed) -> bool {
+    !matches!(
+        found.state,
+        MessageState::InUnit | MessageState::Waiting(Wait::Delay | Wait::Defer, _)
+    )
+}
 
 impl Queues<'_> {
     /// Returns a page of the queues, and their total number.
@@ -47,6 +64,21 @@ impl Queues<'_> {
     /// `unknown-queue`.
     pub async fn get(self, name: QueueName) -> Result<QueueView, ApiError> {
         self.try_ask(|answer| Command::Queue(name, answer)).await
+    }
+
+    /// Returns the age of a queue's oldest message that is ready, leased, retrying, parked or
+    /// blocked by its group, in milliseconds. This reads the store, so it may block.
+    ///
+    /// Returns `None` if the store cannot be read, or if the scan limit is reached before such a
+    /// message is found.
+    #[must_use]
+    pub fn oldest_message_age(self, queue: &QueueName) -> Option<u64> {
+        // The first message usually decides, so the others are read only if it does not.
+        let oldest = [1, AGE_SCAN_MESSAGES].into_iter().find_map(|max| {
+            let earliest = self.shared.store.earliest(queue, max, AGE_SCAN_BYTES);
+            earliest.ok()?.into_iter().find(is_backlog)
+        })?;
+        Some(self.shared.now().since(oldest.message.header.put_time))
     }
 
     /// Explains why a queue does or does not trigger. Only the queues in `seen` are named.

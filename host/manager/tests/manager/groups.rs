@@ -71,6 +71,24 @@ fn a_member_that_waits_to_retry_holds_its_group_only() {
 }
 
 #[test]
+fn the_oldest_message_may_be_retrying_but_not_delayed() {
+    let mut rig = every(false);
+    let delayed = PutOptions {
+        delay: Some(3_600_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("in", "later", delayed);
+    rig.advance(60_000);
+    let queue = rig.queue("in").name;
+    assert_eq!(rig.handle.queues().oldest_message_age(&queue), None);
+    rig.put_with("in", "a1", member("a", 0));
+    rig.run(|_| retry());
+    rig.advance(1);
+    let age = rig.handle.queues().oldest_message_age(&queue);
+    assert!((1..60_000).contains(&age.expect("an age")), "{age:?}");
+}
+
+#[test]
 fn a_task_takes_by_priority_and_then_arrival_or_by_arrival_alone() {
     for (delivery, order) in [
         ("priority", ["high", "low 1", "low 2"]),
