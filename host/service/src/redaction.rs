@@ -30,24 +30,44 @@ pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     }
 }
 
-/// The text that precedes the cause of a quarantine in the reason why a queue starts no task.
-/// Older versions, whose explanations may be forwarded here, use the same words.
-const QUARANTINED: &str = "the component is quarantined";
+/// The phrases after which the reason why a queue starts no task can quote a process definition or
+/// a manifest. Explanations of older versions may be forwarded here, so their phrases are included.
+const CAUSE_MARKERS: [&str; 4] = [
+    "the component is quarantined",
+    "a task could not be started",
+    "the last start failed",
+    "has no access to the secret",
+];
 
-/// Removes the cause of a plugin's quarantine, and the rest of the text, unless the identity may
-/// read plugins. The cause can quote the manifest, including configuration values and other queues.
-fn quarantine_cause(identity: &Identity, text: &mut String) {
-    if !identity.may(Right::Observe)
-        && let Some(start) = text.find(QUARANTINED)
-    {
-        text.truncate(start + QUARANTINED.len());
+/// Removes the cause of a quarantine or a failed start, and the rest of the text, unless the
+/// identity may read plugins. The cause can name configuration values, secrets and other queues.
+fn hold_cause(identity: &Identity, text: &mut String) {
+    if identity.may(Right::Observe) {
+        return;
+    }
+    let ends = CAUSE_MARKERS.map(|marker| Some(text.find(marker)? + marker.len()));
+    if let Some(end) = ends.into_iter().flatten().min() {
+        text.truncate(end);
         text.push_str("; viewing the cause requires the right \"observe\"");
+    }
+}
+
+/// Removes the tasks that follow the number of failed probes in the description of an open circuit.
+/// Queues share a circuit, so those tasks may belong to a queue that the identity may not see.
+fn circuit_tasks(identity: &Identity, text: &mut String) {
+    if !identity.may(Right::Observe)
+        && let Some((_, rest)) = text.split_once(" failed probe")
+        && let Some((_, tasks)) = rest.split_once(';')
+    {
+        let end = text.len() - tasks.len() - 1;
+        text.truncate(end);
     }
 }
 
 /// Redacts text that may contain the reason why a queue does not start a task.
 pub(crate) fn hold_text(identity: &Identity, text: &mut String) {
-    quarantine_cause(identity, text);
+    circuit_tasks(identity, text);
+    hold_cause(identity, text);
     handler_text(identity, text);
 }
 
@@ -67,7 +87,7 @@ pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
         hold_text(identity, text);
     }
     for warning in &mut view.warnings {
-        quarantine_cause(identity, warning);
+        hold_cause(identity, warning);
     }
 }
 
@@ -425,6 +445,22 @@ mod tests {
             text.contains("4711")
         };
         assert!(!shown(&reader()) && shown(&Identity::local()));
+    }
+
+    #[test]
+    fn secrets_and_the_tasks_of_a_circuit_need_observe() {
+        for given in [
+            HoldReason::StartFailed("secret \"k4711\" is not set".to_owned()).to_string(),
+            "w1 uses a token that has no access to the secret \"k4711\"".to_owned(),
+            "t: open for 1s with 2 failed probes so far; task 4711 is probing".to_owned(),
+            "t: open for 1s, 1 failed probe; task 4711 was the last to fail".to_owned(),
+        ] {
+            let mut text = given.clone();
+            hold_text(&Identity::local(), &mut text);
+            assert_eq!(text, given);
+            hold_text(&reader(), &mut text);
+            assert!(!text.contains("4711"), "{text}");
+        }
     }
 
     #[test]
