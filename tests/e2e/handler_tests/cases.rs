@@ -190,7 +190,12 @@ fn a_junit_report_is_well_formed() {
     cases
         .test("echo", &["--junit", report.to_str().unwrap()])
         .is(1, &["1 of 2 cases"]);
-    let text = std::fs::read_to_string(report).expect("a report");
+    let text = std::fs::read_to_string(&report).expect("a report");
+    cases.write("bad/input.json", "{");
+    let junit = ["--junit", report.to_str().expect("a path")];
+    cases.test("echo", &junit).is(2, &[]);
+    let replaced = std::fs::read_to_string(&report).expect("a report");
+    assert!(replaced.contains("<error"), "{replaced}");
     let tags = tags(&text);
     let count = |name: &str| tags.iter().filter(|tag| *tag == name).count();
     // As it is, and four faults for the good one; the bad one fails as it is.

@@ -44,8 +44,12 @@ refused.";
 /// Arguments of `run`.
 #[derive(Args, Debug)]
 #[command(after_long_help = RUN_EXAMPLES)]
+// A local run refuses these two fields. They still parse, so that the error can say why.
+#[command(mut_arg("persistence", |flag| flag.hide(true)))]
+#[command(mut_arg("idempotency_key", |flag| flag.hide(true)))]
 pub struct RunArgs {
-    /// The component (NAME.wasm), or a manifest that names it
+    /// The component (NAME.wasm), a manifest that names it, or a folder with an
+    /// oncue-project.toml
     #[arg(value_name = "PLUGIN")]
     pub plugin: PathBuf,
     /// Read a message body from this file, or from stdin with -; may be repeated
@@ -73,7 +77,7 @@ pub struct RunArgs {
     /// Reply with this text to the handler's next request to that queue; may be repeated
     #[arg(long, value_name = "QUEUE=TEXT", value_parser = reply)]
     pub reply: Vec<(QueueName, String)>,
-    /// The manifest [default: NAME.toml beside the component, if it exists]
+    /// The manifest [default: the project's, or NAME.toml beside the component]
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
     /// The real databases, whose changes are always rolled back.

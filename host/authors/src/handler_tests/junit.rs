@@ -23,6 +23,25 @@ pub(super) fn write(path: &Path, plugin: &str, reports: &[CaseReport]) -> Result
         }
         report.add_test_suite(suite);
     }
+    save(path, &report)
+}
+
+/// Writes a report whose only test is the error that prevented the cases from being run.
+///
+/// # Errors
+/// Fails if the file cannot be written.
+pub(super) fn write_failure(path: &Path, failure: &Failure) -> Result<(), Failure> {
+    let mut status = TestCaseStatus::non_success(NonSuccessKind::Error);
+    status.set_message(escape_text(&failure.message));
+    status.set_description(escape_text(&failure.faults.join("\n")));
+    let mut suite = TestSuite::new("oncue test");
+    suite.add_test_case(TestCase::new("setup", status));
+    let mut report = Report::new("oncue test");
+    report.add_test_suite(suite);
+    save(path, &report)
+}
+
+fn save(path: &Path, report: &Report) -> Result<(), Failure> {
     let xml = report.to_string();
     let xml = xml.map_err(|error| unwritable(path, &error))?;
     std::fs::write(path, xml).map_err(|error| unwritable(path, &error))

@@ -22,8 +22,9 @@ use super::job::Job;
 use super::probe::InjectedFault;
 use super::responses::Mode;
 use super::saved::secret_warnings;
-use super::{live, plugin, profile, report};
+use super::{live, plugin, profile, refusals, report};
 use crate::args::handler_tests::RunArgs;
+use crate::project::Project;
 
 /// The maximum size of a message body that is read from a file or stdin, in bytes.
 const MAX_BODY: u64 = 64 << 20;
@@ -42,8 +43,10 @@ const NEVER: u64 = u64::MAX;
 pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Failure> {
     let input = input(args)?;
     let databases = args.databases.definitions()?;
-    let (manifest, secrets) = (args.manifest.as_deref(), Secrets::new(None));
-    let mut bench = plugin::load(screen, &args.plugin, manifest, network, secrets)?;
+    let mut bench = load(screen, args, network)?;
+    if let Some(warning) = refusals::unserved(&bench.plugin, &input, "--queue") {
+        screen.say(&format!("warning: {warning}"));
+    }
     bench.live = live::databases(databases, &bench.plugin)?;
     bench.profiler = args.profile.then(|| bench.tasks.start_profiling());
     let now = SystemClock.now();
@@ -102,6 +105,18 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
         // The printed results already explain the failure.
         Err(Failure::new(Exit::Failed, ""))
     }
+}
+
+/// Loads the plugin from a component, a manifest or a project's folder.
+fn load(screen: &Screen, args: &RunArgs, network: Network) -> Result<Bench, Failure> {
+    let (manifest, secrets) = (args.manifest.as_deref(), Secrets::new(None));
+    if !args.plugin.is_dir() {
+        return plugin::load(screen, &args.plugin, manifest, network, secrets);
+    }
+    let project = Project::read(&args.plugin)?;
+    plugin::check_built(screen, &project)?;
+    let manifest = manifest.or(project.manifest.as_deref());
+    plugin::load(screen, &project.component, manifest, network, secrets)
 }
 
 fn warn_of_secrets(screen: &Screen, bench: &Bench, input: &Input, expected: &case::Expected) {

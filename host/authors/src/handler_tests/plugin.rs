@@ -12,6 +12,7 @@ use oncue_terminal::render::Screen;
 use oncue_terminal::render::time::format_duration;
 
 use super::bench::Bench;
+use crate::project::Project;
 
 /// The maximum number of WebAssembly instances in the test sandbox. A test runs one task at a time,
 /// but a finished task's instance may linger briefly.
@@ -22,6 +23,23 @@ const CACHE_HOME: &str = "XDG_CACHE_HOME";
 
 /// The folder for compiled components, relative to the user's cache folder.
 const CACHE: &str = "oncue/compiled";
+
+/// Checks that a project's component exists, and warns if it is older than its sources.
+///
+/// # Errors
+/// Fails if the component has not been built.
+pub(super) fn check_built(screen: &Screen, project: &Project) -> Result<(), Failure> {
+    if !project.component.is_file() {
+        let message = format!(
+            "\"{component}\" is not built; in the project's folder run: {build}",
+            component = project.component.display(),
+            build = project.build.as_deref().unwrap_or("your build command")
+        );
+        return Err(Failure::new(Exit::NotFound, message));
+    }
+    project.warn_if_stale(screen);
+    Ok(())
+}
 
 /// Loads and compiles the plugin, and returns a test bench for it.
 ///

@@ -9,7 +9,7 @@ use oncue_core::definition::nearest;
 use oncue_manager::contract::task_record::SOCKET_IN_TEST;
 use oncue_runtime::plugin::SinglePlugin;
 
-use super::case::{Case, EXPECTED};
+use super::case::{Case, EXPECTED, Input};
 use super::observed::Observed;
 
 /// The error code for an invalid queue name. Tests search for it in the handler's failure reason.
@@ -74,14 +74,14 @@ fn hint(plugin: &SinglePlugin, what: &str) -> String {
 
 /// Returns a warning if the test case's queue is not among the queues in the plugin's manifest. The
 /// test runs the handler on that queue anyway, but a host would not.
-pub(super) fn unserved(plugin: &SinglePlugin, case: &Case) -> Option<String> {
-    let queue = case.input.queue.as_ref()?.as_str();
+pub(super) fn unserved(plugin: &SinglePlugin, input: &Input, source: &str) -> Option<String> {
+    let queue = input.queue.as_ref()?.as_str();
     let served = plugin.definitions.queues.iter();
     let served: Vec<&str> = served.map(|(name, _)| name.as_str()).collect();
     (!served.contains(&queue)).then(|| {
         format!(
             "the manifest binds the plugin to the queues {served:?}, not \"{queue}\"; correct the \
-             queue name in the manifest or the test case"
+             queue name in the manifest or {source}"
         )
     })
 }

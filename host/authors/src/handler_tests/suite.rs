@@ -47,17 +47,7 @@ impl Subject {
                 cases,
             });
         };
-        if !project.component.is_file() {
-            let build = project
-                .build
-                .unwrap_or_else(|| "your build command".to_owned());
-            let message = format!(
-                "\"{component}\" is not built; in the project's folder run: {build}",
-                component = project.component.display()
-            );
-            return Err(Failure::new(Exit::NotFound, message));
-        }
-        project.warn_if_stale(screen);
+        plugin::check_built(screen, &project)?;
         Ok(Self {
             plugin: project.component,
             manifest: args.manifest.clone().or(project.manifest),
@@ -71,6 +61,34 @@ impl Subject {
 /// # Errors
 /// Fails if the plugin is refused, a case is invalid, or a case does not pass.
 pub fn test(screen: &Screen, args: &TestArgs, network: Network) -> Result<(), Failure> {
+    let (name, reports) = run_cases(screen, args, network).inspect_err(|failure| {
+        // A CI system would otherwise publish the report of an earlier run.
+        if let Some(path) = &args.junit
+            && let Err(unwritten) = junit::write_failure(path, failure)
+        {
+            screen.say(&format!("warning: {}", unwritten.message));
+        }
+    })?;
+    if let Some(path) = &args.junit {
+        junit::write(path, &name, &reports)?;
+    }
+    let failed = reports.iter().filter(|report| !report.passed()).count();
+    let of = reports.len();
+    if failed == 0 {
+        let cases = number_of(of as u64, "case");
+        screen.say(&format!("plugin \"{name}\": {cases} passed"));
+        return Ok(());
+    }
+    let message = format!("plugin \"{name}\": {failed} of {of} cases did not pass");
+    Err(Failure::new(Exit::Failed, message))
+}
+
+/// Runs every test case and prints its result. Returns the plugin's name and the results.
+fn run_cases(
+    screen: &Screen,
+    args: &TestArgs,
+    network: Network,
+) -> Result<(String, Vec<CaseReport>), Failure> {
     let subject = Subject::find(screen, args)?;
     let cases = case::find(&subject.cases)?;
     let (manifest, network) = (subject.manifest.as_deref(), network.without_sockets());
@@ -87,7 +105,8 @@ pub fn test(screen: &Screen, args: &TestArgs, network: Network) -> Result<(), Fa
     for case in &cases {
         screen.progress(|| format!("case \"{}\" ...", case.name));
         let begun = Instant::now();
-        let mut warnings = Vec::from_iter(refusals::unserved(&bench.plugin, case));
+        let unserved = refusals::unserved(&bench.plugin, &case.input, "the test case");
+        let mut warnings = Vec::from_iter(unserved);
         let (trials, blessed) = run_case(&bench, case, args, &mut warnings)?;
         let report = CaseReport {
             name: case.name.clone(),
@@ -108,18 +127,7 @@ pub fn test(screen: &Screen, args: &TestArgs, network: Network) -> Result<(), Fa
     if screen.is_json() {
         screen.json(&report::suite_json(name, &reports))?;
     }
-    if let Some(path) = &args.junit {
-        junit::write(path, name, &reports)?;
-    }
-    let failed = reports.iter().filter(|report| !report.passed()).count();
-    let of = reports.len();
-    if failed == 0 {
-        let cases = number_of(of as u64, "case");
-        screen.say(&format!("plugin \"{name}\": {cases} passed"));
-        return Ok(());
-    }
-    let message = format!("plugin \"{name}\": {failed} of {of} cases did not pass");
-    Err(Failure::new(Exit::Failed, message))
+    Ok((name.to_owned(), reports))
 }
 
 /// Validates the input of all test cases before any is run. The error lists every problem.
