@@ -92,11 +92,11 @@ pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
     {
         return complete::run(words);
     }
-    let is_check = arguments.first().is_some_and(|first| first == "check");
+    let is_check = || args::tips::is_check(&arguments);
     let cli = match Cli::read(line) {
         Ok(cli) => cli,
         // Monitoring systems would read the usual usage exit code, 2, as critical.
-        Err(answer) if is_check && answer.use_stderr() => {
+        Err(answer) if answer.use_stderr() && is_check() => {
             let _ = answer.print();
             return ExitCode::from(commands::check::UNKNOWN);
         }
@@ -106,7 +106,7 @@ pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
         Ok(()) => Exit::Done.into(),
         Err(failure) => {
             failure.report(io::stderr());
-            if is_check && !failure.message.is_empty() {
+            if !failure.message.is_empty() && is_check() {
                 return ExitCode::from(commands::check::UNKNOWN);
             }
             failure.exit.into()

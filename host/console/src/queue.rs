@@ -113,10 +113,14 @@ fn label(name: &str) -> String {
 ///
 /// An empty queue and a queue without a trigger are both normal, so they get a neutral sentence
 /// instead of the usual explanation of why no task starts.
-fn sentence_of(explained: &Explanation) -> String {
+fn sentence_of(explained: &Explanation, is_get_enabled: bool) -> String {
     let queue = &explained.queue;
     match explained.reason {
         Some("empty") => format!("Queue \"{queue}\" is idle because it has no messages."),
+        Some(NO_TRIGGER) if !is_get_enabled => format!(
+            "Queue \"{queue}\" has no trigger. Get is disabled, so applications cannot get its \
+             messages."
+        ),
         Some(NO_TRIGGER) => {
             format!("Queue \"{queue}\" has no trigger. Applications get its messages directly.")
         }
@@ -292,7 +296,8 @@ fn about(
     explained: Explanation,
 ) -> QueuePage {
     let bytes = u64::try_from(view.counts.bytes).unwrap_or(0);
-    let (now, reason, sentence) = (explained.now, explained.reason, sentence_of(&explained));
+    let sentence = sentence_of(&explained, view.attributes.get);
+    let (now, reason) = (explained.now, explained.reason);
     let conditions = explained.conditions.into_iter();
     QueuePage {
         frame,

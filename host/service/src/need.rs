@@ -76,7 +76,11 @@ impl Need {
             (_, Scope::Queue(queue)) => format!("queue \"{queue}\""),
             (_, Scope::Invalid(name)) => format!("queue \"{}\"", printable(name)),
         };
-        ApiError::new(Code::NotPermitted, missing_right(identity, right, &place))
+        let mut detail = missing_right(identity, right, &place);
+        if matches!((self, scope), (Self::SeesQueue, Scope::Queue(_))) {
+            detail.push_str(", or any other right on that queue");
+        }
+        ApiError::new(Code::NotPermitted, detail)
     }
 }
 

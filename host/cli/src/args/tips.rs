@@ -49,6 +49,12 @@ pub(super) fn has_unknown_argument(program: &Command, words: &[&str]) -> bool {
     })
 }
 
+/// Returns whether the command is `check`, even if global options precede it.
+pub(crate) fn is_check(arguments: &[String]) -> bool {
+    let words = after_options(&Cli::command(), arguments);
+    words.first().is_some_and(|first| first == "check")
+}
+
 /// Returns the arguments without the global options that precede the command.
 fn after_options<'a>(program: &Command, mut arguments: &'a [String]) -> &'a [String] {
     while let Some(first) = arguments.first().filter(|first| first.starts_with('-')) {
@@ -142,6 +148,13 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
+
+    #[test]
+    fn a_check_is_recognised_after_global_options() {
+        let check = |line: &str| is_check(&Vec::from_iter(line.split(' ').map(str::to_owned)));
+        assert!(check("check queue") && check("--url u -q check") && check("--url=u check"));
+        assert!(!check("plugin check") && !check("--url check status"));
+    }
 
     #[test]
     fn other_orders_of_words_are_understood() {

@@ -42,7 +42,8 @@ pub(super) fn find(
         }
         None => context.screen.warn_incomplete(
             "backout queues are left out, because the host does not list them for this token; \
-             name one with --queue, or use a token with the right \"observe\"",
+             use a token with the right \"observe\", or name one with --queue (for \"dlq list\", \
+             also add --messages)",
         ),
     }
     Ok(holders)
