@@ -72,8 +72,8 @@ fn hint(plugin: &SinglePlugin, what: &str) -> String {
     }
 }
 
-/// Returns a warning if the test case's queue is not among the queues in the plugin's manifest. The
-/// test runs the handler on that queue anyway, but a host would not.
+/// Returns a warning if the input's queue is not among the queues in the plugin's manifest. The
+/// handler runs on that queue anyway, but a host would not run it. `source` names the input.
 pub(super) fn unserved(plugin: &SinglePlugin, input: &Input, source: &str) -> Option<String> {
     let queue = input.queue.as_ref()?.as_str();
     let served = plugin.definitions.queues.iter();

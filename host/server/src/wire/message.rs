@@ -97,7 +97,10 @@ pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> Message
         properties: properties(header),
         amqp: header.amqp.clone().map(|it| it.without_bcc().to_text()),
         put_time: header.put_time.0,
-        expires: header.expires.filter(|end| !end.is_never()).map(|end| end.0),
+        expires: header
+            .expires
+            .filter(|end| !end.is_never())
+            .map(|end| end.0),
         backout_count: attempts.backout_count,
         interrupted_count: attempts.interrupted_count,
         hop_count: header.hop_count,
