@@ -24,6 +24,7 @@ use crate::contract::put::{is_refused_by, property_bytes, valid_key};
 use crate::contract::reply::{self, NO_REQUEST, REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
+use crate::queues::declared::OWN_EXPIRY;
 use crate::queues::route::Route;
 
 /// The queue that receives a handler's output, and its size limit.
@@ -359,6 +360,11 @@ impl Task {
         let now = message.skew.to_wall(self.shared.now());
         // The copy gets a new id, but the waiting request is matched by the original's id.
         let is_awaited = header.reply_to.as_ref().is_some_and(is_reply_queue);
+        let mut properties = header.properties.clone();
+        if header.expires.is_some() {
+            // The host added this property, so it could take the copy over the property limits.
+            properties.retain(|(name, _)| name != OWN_EXPIRY);
+        }
         let options = PutOptions {
             correlation_id: match is_awaited {
                 true => Some(correlation(header)),
@@ -370,7 +376,7 @@ impl Task {
             priority: Some(header.priority),
             persistent: Some(header.persistent),
             content_type: header.content_type.clone(),
-            properties: header.properties.clone(),
+            properties,
             delay: None,
             expiry: (self.shared.inherited_expiry(&message.queue, header))
                 .filter(|at| !is_reply_lifetime(message, *at))

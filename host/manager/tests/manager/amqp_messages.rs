@@ -10,6 +10,7 @@ use oncue_manager::ApiError;
 use oncue_manager::api::{Edit, ExportedLetter};
 use oncue_manager::contract::amqp::{options_of, restore};
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
+use oncue_manager::contract::put::MAX_PROPERTIES;
 use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::task::Delivered;
 use oncue_manager::tasks::TaskSession;
@@ -217,8 +218,10 @@ fn a_forwarded_copy_inherits_its_own_expiry_but_not_the_ttl_of_its_queue() {
         };
         options(&properties).expect("valid properties")
     };
+    let property = |number: usize| (format!("p{number}"), String::new());
     let long = PutOptions {
         expiry: Some(90_000),
+        properties: (0..MAX_PROPERTIES).map(property).collect(),
         ..PutOptions::default()
     };
     let of_another_message = format!("{} 90000", "1".repeat(24));
@@ -247,6 +250,7 @@ fn a_forwarded_copy_inherits_its_own_expiry_but_not_the_ttl_of_its_queue() {
         forwarded.expect("the put is granted");
         let copy = only_header(&rig, "next");
         assert_eq!(copy.expires.map(|at| at.since(copy.put_time)), wanted);
+        assert!(copy.properties.iter().all(|it| it.0 != "oncue-own-expiry"));
     }
 }
 

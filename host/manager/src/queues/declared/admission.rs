@@ -28,7 +28,7 @@ const PERSISTENT: u8 = 2;
 
 /// The property that keeps a lifetime which `x-message-ttl` has shortened. Its value is the
 /// message's id and the lifetime in milliseconds. The id invalidates the property on any copy.
-const OWN_EXPIRY: &str = "oncue-own-expiry";
+pub(crate) const OWN_EXPIRY: &str = "oncue-own-expiry";
 
 /// Whether a queue takes its copy of a published message.
 #[derive(Debug)]

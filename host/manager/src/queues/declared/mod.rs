@@ -29,7 +29,7 @@ use oncue_store::count::Count;
 use oncue_store::{Due, DueWhat};
 use parking_lot::Mutex;
 
-pub(crate) use admission::Admission;
+pub(crate) use admission::{Admission, OWN_EXPIRY};
 use length::Limit;
 pub(crate) use length::Reservations;
 use losses::Losses;
