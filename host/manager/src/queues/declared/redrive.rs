@@ -35,16 +35,27 @@ impl RedriveRoom {
         length.messages = length.messages.max(ready.messages);
         length.bytes = length.bytes.max(ready.bytes);
         *length = length.with(header.size);
-        let arguments = &declared.declaration.arguments;
-        let fits = arguments.excess(*length, 0) == 0;
-        // A dead-letter exchange keeps a message that is pushed out, or reports its loss.
-        if fits
-            && arguments.dead_letter_exchange.is_none()
-            && let Some(limit) = &declared.limit
-        {
-            limit.note_redriven(header.id.sequence);
+        let fits = declared.declaration.arguments.excess(*length, 0) == 0;
+        if fits {
+            watch_for_drop(queue, header);
         }
         fits
+    }
+}
+
+/// Arranges for an alarm if `drop-head` pushes a redriven message out of `queue`.
+fn watch_for_drop(queue: &QueueState, header: &Header) {
+    // A dead-letter exchange keeps a message that is pushed out, or reports its loss.
+    if let Some(declared) = &queue.declared
+        && let Some(limit) = &declared.limit
+        && !declared.declaration.arguments.rejects_publishes()
+        && declared
+            .declaration
+            .arguments
+            .dead_letter_exchange
+            .is_none()
+    {
+        limit.note_redriven(header.id.sequence);
     }
 }
 
@@ -85,6 +96,7 @@ impl ManagerState {
             return Ok(None);
         }
         put.header.priority = priority;
+        watch_for_drop(queue, &put.header);
         self.apply_lifetime(queue, self.now(), &mut put);
         Ok(Some(put))
     }

@@ -80,3 +80,17 @@ fn a_redriven_message_gets_its_priority_on_the_scale_of_a_queue_that_it_never_re
     assert_eq!(redrive(&mut rig), (1, 0));
     assert_eq!(rig.browse("q")[0].message.header.priority, 1);
 }
+
+#[test]
+fn a_redriven_message_with_a_new_id_raises_an_alarm_when_it_is_pushed_out() {
+    let (mut rig, scale) = (Rig::new(), ("x-max-priority", Integer(255)));
+    declare(&mut rig, "q", &[scale, ("x-max-length", Integer(1))]);
+    make_undeliverable(&mut rig, "q", &["a"]);
+    assert_eq!(redrive(&mut rig), (1, 0));
+    let lowest = PutOptions {
+        priority: Some(0),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", "b", lowest);
+    assert!(loss(&mut rig).expect("an alarm").contains("redriven"));
+}
