@@ -260,11 +260,11 @@ fn endpoint(
     if host.is_none_or(|host| host.is_empty() || host.starts_with(['/', ':'])) {
         return Err(refused("which is not a valid collector URL"));
     }
-    if !add_path {
-        return Ok(Some(address));
-    }
-    let base = address.trim_end_matches('/');
-    Ok(Some(format!("{base}{PATH}")))
+    // The specification keeps the trailing slash of a full URL. Releases have always removed it,
+    // and a collector that serves "/v1/traces" may respond to "/v1/traces/" with 404.
+    let address = address.trim_end_matches('/');
+    let path = if add_path { PATH } else { "" };
+    Ok(Some(format!("{address}{path}")))
 }
 
 fn exporter(
@@ -440,7 +440,7 @@ mod tests {
             &[(base, "http://x:1"), (whole, "http://y:2/t")],
             Some("http://y:2/t"),
         );
-        check(OFF, &[(whole, "http://y:2/t/")], Some("http://y:2/t/"));
+        check(OFF, &[(whole, "http://y:2/t/")], Some("http://y:2/t"));
         check(
             OFF,
             &[(base, "http://x:1/"), (whole, "")],
