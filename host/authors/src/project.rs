@@ -93,6 +93,16 @@ impl Project {
             Failure::coded(Code::InvalidConfiguration, message).with_faults(faults)
         })
     }
+
+    /// Returns the manifest that the project names. If it names none, returns the manifest beside
+    /// the component if that exists, as `oncue test` and a host would use it.
+    #[must_use]
+    pub fn find_manifest(&self) -> Option<PathBuf> {
+        self.manifest.clone().or_else(|| {
+            let beside = self.component.with_extension("toml");
+            beside.is_file().then_some(beside)
+        })
+    }
 }
 
 /// Reads values from the `[project]` table and collects the problems that it finds.

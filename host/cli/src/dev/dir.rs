@@ -118,9 +118,8 @@ impl DevDir {
         let plugins = self.plugins();
         let component = read(&project.component, "component")?;
         let manifest = project
-            .manifest
-            .as_ref()
-            .map(|path| read(path, "manifest"))
+            .find_manifest()
+            .map(|path| read(&path, "manifest"))
             .transpose()?;
         let plugin = &project.plugin;
         let named = manifest.as_deref().and_then(component_of);
@@ -223,6 +222,25 @@ mod tests {
             Installed::Changed
         );
         assert_eq!(names(&place), ["other.wasm", "p.toml"]);
+    }
+
+    #[test]
+    fn a_manifest_beside_the_component_is_installed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let place = DevDir::take(folder.path(), false).expect("a place");
+        fs::create_dir(place.plugins()).expect("a folder");
+        let text = "[project]\nname = \"p\"\ncomponent = \"p.wasm\"\n";
+        let file = folder.path().join(oncue_authors::project::PROJECT_FILE);
+        fs::write(file, text).expect("written");
+        fs::write(folder.path().join("p.wasm"), "one").expect("written");
+        let files = Project::read(folder.path()).expect("a project");
+        let installed = place.plugins().join("p.toml");
+        place.install_plugin(&files).expect("installed");
+        assert!(!installed.exists());
+
+        fs::write(folder.path().join("p.toml"), "[process]\n").expect("written");
+        place.install_plugin(&files).expect("installed");
+        assert!(installed.is_file());
     }
 
     #[test]

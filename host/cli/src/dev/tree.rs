@@ -106,7 +106,7 @@ impl Tree {
             project.watch.clone()
         };
         roots.push(project.folder.join(PROJECT_FILE));
-        roots.extend(project.manifest.clone());
+        roots.extend(project.find_manifest());
         if with_cases {
             roots.extend(project.cases.clone());
         }
