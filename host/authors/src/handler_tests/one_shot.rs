@@ -20,7 +20,7 @@ use super::body::InputBody;
 use super::case::{self, CaseMessage, Fields, Input, Reply};
 use super::job::Job;
 use super::probe::InjectedFault;
-use super::responses::Mode;
+use super::responses::{Mode, Responses};
 use super::saved::secret_warnings;
 use super::{live, plugin, profile, refusals, report};
 use crate::args::handler_tests::RunArgs;
@@ -93,7 +93,7 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
         let (replaces, expected) = (case::is_case(folder), observed.expected());
         case::write_case(folder, &input, &expected)?;
         warn_of_secrets(screen, &bench, &input, &expected);
-        case::write_responses(folder, &running.outside.responses())?;
+        save_responses(screen, folder, &running.outside.responses())?;
         screen.say(&format!("saved the test case in \"{}\"", folder.display()));
         if replaces {
             screen.say("warning: this replaced the test case that was already in that folder");
@@ -117,6 +117,18 @@ fn load(screen: &Screen, args: &RunArgs, network: Network) -> Result<Bench, Fail
     plugin::check_built(screen, &project)?;
     let manifest = manifest.or(project.manifest.as_deref());
     plugin::load(screen, &project.component, manifest, network, secrets)
+}
+
+/// Saves the recorded responses, and warns if they differ from those that the handler received.
+fn save_responses(screen: &Screen, folder: &Path, responses: &Responses) -> Result<(), Failure> {
+    case::write_responses(folder, responses)?;
+    if responses.has_redacted_body() {
+        screen.say(
+            "warning: a value is redacted in responses.json, but expected.json may contain the \
+             real value; run \"oncue test --bless\" on this case before you commit it",
+        );
+    }
+    Ok(())
 }
 
 fn warn_of_secrets(screen: &Screen, bench: &Bench, input: &Input, expected: &case::Expected) {

@@ -40,6 +40,13 @@ pub(super) struct HttpExchange {
     error: Option<String>,
 }
 
+impl HttpExchange {
+    /// Returns whether a value in the response's body is redacted.
+    pub(super) fn has_redacted_body(&self) -> bool {
+        serde_json::to_string(&self.body).is_ok_and(|body| body.contains(REDACTED))
+    }
+}
+
 impl Exchange for HttpExchange {
     const HOW_TO_RECORD: &'static str = "oncue test --record";
 

@@ -34,6 +34,13 @@ pub(crate) struct Responses {
     sql: Vec<SqlExchange>,
 }
 
+impl Responses {
+    /// Returns whether a value in the body of any HTTP response is redacted.
+    pub(super) fn has_redacted_body(&self) -> bool {
+        self.http.iter().any(HttpExchange::has_redacted_body)
+    }
+}
+
 /// Says where the responses of a test run come from.
 #[derive(Clone, Debug)]
 pub(crate) struct Sources {
@@ -106,5 +113,24 @@ impl Outside {
             problems = [self.http.unused(), self.sql.unused()].concat();
         }
         problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn redaction_is_found_only_in_a_response_body() {
+        let found = |exchange: Value| {
+            let responses = serde_json::from_value::<Responses>(json!({"http": [exchange]}));
+            responses.expect("valid responses").has_redacted_body()
+        };
+        let in_body = json!({"request": "GET /", "json": {"token": "redacted"}});
+        let in_request = json!({"request": "GET /?token=redacted", "text": "ok"});
+        assert!(found(in_body));
+        assert!(!found(in_request));
     }
 }
