@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
-use oncue_core::definition::{Layered, Origin, PROCESS_ATTRIBUTES, Patch, QUEUE_ATTRIBUTES, Style};
+use oncue_core::definition::{
+    Layered, Origin, PROCESS_ATTRIBUTES, Patch, QUEUE_ATTRIBUTES, Rearm, Style,
+};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::outcome::Outcome;
 use oncue_core::process_table::{ComponentState, ProcessEntry};
@@ -11,7 +13,7 @@ use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::Schedule;
 use oncue_core::time::Timestamp;
-use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
+use oncue_core::trigger::{self, ConditionSource, Control, HoldReason, Verdict};
 
 use super::catalog::Catalog;
 use super::context::Context;
@@ -421,7 +423,32 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry) -> Vec<String> {
     let schedule = entry.attributes.schedule.as_deref();
     let step = schedule.and_then(Schedule::step_warning);
     let unserved = unserved_warning(catalog, entry);
-    unserved.into_iter().chain(step).collect()
+    let control = control_warning(entry);
+    unserved.into_iter().chain(step).chain(control).collect()
+}
+
+/// Returns a warning if the queue sets `trigger-control` but its trigger is in the other state.
+///
+/// Only a change of the attribute switches the trigger. Without the warning, setting the same value
+/// again would appear to succeed.
+fn control_warning(entry: &QueueEntry) -> Option<String> {
+    let is_on = match entry.gate.control() {
+        Control::On => true,
+        Control::OffByOperator => false,
+        // With automatic rearming, the trigger is off only until its task ends.
+        Control::OffByDepth => entry.attributes.rearm == Rearm::Auto,
+    };
+    if is_on == entry.attributes.trigger_control
+        || entry.definition.origin("trigger-control") == Origin::Default
+    {
+        return None;
+    }
+    let (actual, wanted) = if is_on { ("on", "off") } else { ("off", "on") };
+    let queue = &entry.name;
+    Some(format!(
+        "the trigger of queue \"{queue}\" is {actual} although trigger-control is {wanted}; to \
+         turn it {wanted}, run \"oncue trigger {wanted} {queue}\""
+    ))
 }
 
 /// Returns whether a queue sorts after the pagination cursor `after`.

@@ -83,6 +83,22 @@ fn an_answered_change_of_trigger_control_survives_a_kill() {
 }
 
 #[test]
+fn repeating_trigger_control_warns_that_the_trigger_was_not_switched() {
+    for (value, is_on) in [("off", false), ("on", true)] {
+        let mut rig = Rig::new();
+        rig.define("q", &[("trigger-control", value)]);
+        rig.trigger("q", !is_on);
+        let (handle, same) = (rig.handle.clone(), [("trigger-control", value)]);
+        let altered = rig.ask(handle.queues().alter(name("q"), queue_patch(&same)));
+        let warnings = altered.unwrap().warnings.join("; ");
+        let fix = format!("oncue trigger {value} q");
+        assert!(warnings.contains(&fix), "{warnings}");
+        rig.trigger("q", is_on);
+        assert!(rig.queue("q").warnings.is_empty());
+    }
+}
+
+#[test]
 fn a_schedule_that_is_being_replaced_puts_nothing() {
     let (mut rig, store) = Rig::faulty();
     rig.define("q", &[("schedule", "* * * * *")]);
