@@ -47,7 +47,7 @@ impl Stalls {
             facts: cx.catalog.facts(entry),
             has_failed,
             // People get single replies and dead letters without meaning to consume the rest.
-            has_consumers: entry.last_input_closed.is_some()
+            has_consumers: (entry.waiting_inputs > 0 || entry.last_input_closed.is_some())
                 && !queue.is_reserved()
                 && !dead_letters.is_holder(queue),
             is_explained: EXPLANATIONS.iter().any(|alarm| entry.watch.has(*alarm)),

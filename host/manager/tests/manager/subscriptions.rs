@@ -470,3 +470,17 @@ fn a_get_takes_nothing_from_a_paused_queue() {
         assert_eq!(got.is_none(), is_paused);
     }
 }
+
+#[test]
+fn a_paused_queue_whose_subscriber_has_received_nothing_raises_an_alarm() {
+    let mut rig = defined(&[("alarm-oldest", "10s")]);
+    let handle = rig.handle.clone();
+    rig.ask(handle.queues().pause(name("in"), true)).unwrap();
+    let mut receiver = subscribed(&mut rig, request(1));
+    put(&mut rig, "waits");
+    assert_eq!(received(&mut rig, &mut receiver), "");
+    for _ in 0..12 {
+        rig.advance(5_000);
+    }
+    assert!(rig.alarm("no-progress").is_some());
+}
