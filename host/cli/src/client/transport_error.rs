@@ -44,6 +44,13 @@ impl RequestTarget<'_> {
                 }
             };
         }
+        if let ureq::Error::ConnectProxyFailed(reason) = error {
+            let message = format!(
+                "host \"{base}\" cannot be reached through the proxy ({reason}); check ALL_PROXY, \
+                 HTTPS_PROXY and HTTP_PROXY, or list the host in NO_PROXY"
+            );
+            return Failure::coded(Code::Unreachable, message);
+        }
         let fact = match error {
             _ if !may_have_arrived(error) => {
                 let message = format!(
@@ -167,6 +174,18 @@ mod tests {
                 "{failure}"
             );
         }
+    }
+
+    #[test]
+    fn a_refusal_by_a_proxy_names_the_proxy_variables() {
+        let target = super::RequestTarget {
+            base: "https://queues.example.com:7373",
+            ca_file: None,
+            when_unknown: Some("the message may have been put"),
+        };
+        let failure = target.failure(&ureq::Error::ConnectProxyFailed("403".to_owned()));
+        assert_eq!(failure.exit, Exit::Unreachable);
+        assert!(failure.message.contains("NO_PROXY"), "{failure}");
     }
 
     #[test]
