@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
+use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::quantity::format_bytes;
 use oncue_manager::contract::task::Delivered;
@@ -161,10 +162,9 @@ impl Capture {
             return;
         }
         let shown = &bytes[bytes.len().saturating_sub(SHOWN)..];
-        let OutputRoom { queue, .. } = &*self.room;
         log.line(&format!(
-            "[standard output, {} bytes, was not put to \"{queue}\"; it ends with:]\n{}",
-            bytes.len(),
+            "{}\n{}",
+            heading(&self.room.queue, bytes.len()),
             String::from_utf8_lossy(shown)
         ));
     }
@@ -241,5 +241,26 @@ impl AsyncWrite for Capture {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
+    }
+}
+
+/// Returns the log line that precedes output that was not put to `queue`. The name is written as
+/// `queue "NAME"`, so that it can be hidden from readers who may not see that queue.
+fn heading(queue: &QueueName, size: usize) -> String {
+    format!("[standard output, {size} bytes, was not put to queue \"{queue}\"; it ends with:]")
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_core::names::QueueName;
+    use oncue_core::redact;
+
+    use super::heading;
+
+    #[test]
+    fn the_output_queue_can_be_hidden_in_the_log() {
+        let text = heading(&QueueName::new("payroll").expect("a name"), 2);
+        assert!(text.contains("payroll"), "{text}");
+        assert!(!redact::queues(&text, |_| false).contains("payroll"));
     }
 }
