@@ -32,11 +32,14 @@ pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
 
 /// The phrases after which the reason why a queue starts no task can quote a process definition or
 /// a manifest. Explanations of older versions may be forwarded here, so their phrases are included.
-const CAUSE_MARKERS: [&str; 4] = [
+const CAUSE_MARKERS: [&str; 7] = [
     "the component is quarantined",
     "a task could not be started",
     "the last start failed",
+    "failed to start the process",
+    "failed to start it",
     "has no access to the secret",
+    "has a token without the secret",
 ];
 
 /// Removes the cause of a quarantine or a failed start, and the rest of the text, unless the
@@ -452,6 +455,9 @@ mod tests {
         for given in [
             HoldReason::StartFailed("secret \"k4711\" is not set".to_owned()).to_string(),
             "w1 uses a token that has no access to the secret \"k4711\"".to_owned(),
+            "w1 has a token without the secret \"k4711\"".to_owned(),
+            "w1 failed to start the process (secret \"k4711\" is not set)".to_owned(),
+            "w1 failed to start it (secret \"k4711\" is not set)".to_owned(),
             "t: open for 1s with 2 failed probes so far; task 4711 is probing".to_owned(),
             "t: open for 1s, 1 failed probe; task 4711 was the last to fail".to_owned(),
         ] {
