@@ -2,7 +2,8 @@
 //!
 //! If such a store returned, for example because its volume is mounted again, it would hide every
 //! message that was put in the meantime. A file in the data directory therefore lists the id of the
-//! current store, followed by the ids of the stores that were given up.
+//! current store, followed by the ids of the earlier stores. The return of a store that was
+//! replaced in another way, such as a restore, is only logged, because a restore may be undone.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -18,8 +19,11 @@ const FILE: &str = "store-ids";
 /// The maximum number of ids in the file. The oldest ids are dropped first.
 const MAX_IDS: usize = 256;
 
-/// Records `id` as the current store of the data directory. If `accepts_loss` is set, the previous
-/// store is recorded as given up.
+/// The suffix of the id of a store that was replaced without `--accept-loss`.
+const REPLACED: &str = " replaced";
+
+/// Records `id` as the current store of the data directory. The previous store is recorded as given
+/// up if `accepts_loss` is set, and as replaced otherwise.
 ///
 /// # Errors
 /// Fails if the store `id` was given up earlier.
@@ -45,9 +49,22 @@ pub(crate) fn admit(data: &Path, id: u32, accepts_loss: bool) -> Result<(), Fail
         }
         _ => {}
     }
+    let is_own = |line: &str| line.strip_suffix(REPLACED) == Some(id.as_str());
+    if text.lines().any(is_own) {
+        tracing::warn!(
+            "\"{store}\" holds an earlier store that a restore or a repair had replaced. It lacks \
+             the messages that were put since then, and messages that were handled since then are \
+             handled again. If a volume was mounted over the newer store by mistake, stop the \
+             host and unmount it",
+            store = data.join(STORE).display()
+        );
+    }
+    let suffix = if accepts_loss { "" } else { REPLACED };
+    let mut earlier = text.lines().filter(|line| !is_own(line));
+    let previous = earlier.next().map(|line| format!("{line}{suffix}"));
     let mut ids = vec![id.as_str()];
-    let given_up = text.lines().skip(usize::from(!accepts_loss));
-    ids.extend(given_up.take(MAX_IDS - 1));
+    ids.extend(previous.as_deref());
+    ids.extend(earlier.take(MAX_IDS - 2));
     // A host must be able to start on a full disk, and the next start tries again.
     if let Err(error) = write(data, &ids) {
         tracing::warn!(%error, "\"{}\" cannot be written", path.display());
@@ -78,5 +95,17 @@ mod tests {
         // A restore replaces the store without the flag, and can be undone.
         assert!(starts(4, false) && starts(3, false));
         assert!(!starts(1, false));
+    }
+
+    #[test]
+    fn a_replaced_store_is_remembered_until_it_returns() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let ids_after = |id| {
+            admit(folder.path(), id, false).expect("admitted");
+            fs::read_to_string(folder.path().join(FILE)).expect("readable")
+        };
+        assert_eq!(ids_after(1), "00000001\n");
+        assert_eq!(ids_after(2), "00000002\n00000001 replaced\n");
+        assert_eq!(ids_after(1), "00000001\n00000002 replaced\n");
     }
 }
