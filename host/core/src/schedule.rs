@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use chrono::{DateTime, TimeZone};
-use chrono_tz::Tz;
+use chrono_tz::{GapInfo, Tz};
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 
@@ -347,8 +347,28 @@ impl Timetable {
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let after = self.local(after)?;
-        let next = self.cron.find_next_occurrence(&after, false).ok()?;
+        let is_hourly = (0..24).all(|hour| matches!(self.cron.pattern.hour_match(hour), Ok(true)));
+        let next = if self.has_fixed_times && !is_hourly {
+            self.next_fixed_time(after)?
+        } else {
+            self.cron.find_next_occurrence(&after, false).ok()?
+        };
         u64::try_from(next.timestamp_millis()).ok().map(Timestamp)
+    }
+
+    /// Returns the next run of a schedule with fixed times of day. croner adjusts for daylight
+    /// saving only if there is a single time of day, so the search uses local time without a zone.
+    fn next_fixed_time(&self, after: DateTime<Tz>) -> Option<DateTime<Tz>> {
+        let mut candidate = after.naive_local().and_utc();
+        loop {
+            candidate = self.cron.find_next_occurrence(&candidate, false).ok()?;
+            let local = candidate.naive_utc();
+            let first = self.zone.from_local_datetime(&local).earliest();
+            let at = first.or_else(|| GapInfo::new(&local, &self.zone)?.end)?;
+            if at > after {
+                return Some(at);
+            }
+        }
     }
 
     /// Returns the run that is due at `now`, given that the previous run was at `last`. It takes

@@ -92,6 +92,25 @@ fn the_night_that_the_clock_is_turned_back() {
 }
 
 #[test]
+fn several_fixed_times_are_neither_skipped_nor_repeated() {
+    check(
+        "30 2,14 * * * Europe/Berlin",
+        "2026-03-28T15:00:00+01:00",
+        &["2026-03-29T03:00:00+02:00", "2026-03-29T14:30:00+02:00"],
+    );
+    check(
+        "30 2,14 * * * Europe/Berlin",
+        "2026-10-24T15:00:00+02:00",
+        &["2026-10-25T02:30:00+02:00", "2026-10-25T14:30:00+01:00"],
+    );
+    check(
+        "30 0-23 * * * Europe/Berlin",
+        "2026-10-25T02:00:00+02:00",
+        &["2026-10-25T02:30:00+02:00", "2026-10-25T02:30:00+01:00"],
+    );
+}
+
+#[test]
 fn a_day_field_that_begins_with_a_star_narrows_the_other() {
     let days = |schedule: &str, wanted: [&str; 2]| {
         let [first, second] = wanted.map(|day| format!("2026-{day}T09:00:00+00:00"));
