@@ -39,10 +39,6 @@ const DATE_FIELDS: usize = 3;
 /// every combination of date and weekday.
 const YEARS: &str = "2000-2099";
 
-/// How far back from now to search for a schedule's most recent run, longest window first. This is
-/// used when there are too many missed runs to step through them all.
-const LOOK_BACK: [Millis; 3] = [86_400_000, 3_600_000, 600_000];
-
 /// The policy for runs that were missed while the host was down or paused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Missed {
@@ -376,31 +372,34 @@ impl Timetable {
     #[must_use]
     pub fn due(&self, last: Timestamp, now: Timestamp) -> Option<DueTime> {
         let first = self.next(last).filter(|first| *first <= now)?;
-        if let Some(due) = self.count(first, now) {
-            return Some(due);
+        Some(self.count(first, now).unwrap_or_else(|| DueTime {
+            at: self.latest(first, now),
+            missed: MAX_MISSED,
+        }))
+    }
+
+    /// Finds the latest scheduled time up to `now` by binary search. `first` is a scheduled time
+    /// that has passed.
+    fn latest(&self, first: Timestamp, now: Timestamp) -> Timestamp {
+        let (mut latest, mut end) = (first, now);
+        while latest < end {
+            let middle = Timestamp(latest.0 + (end.0 - latest.0) / 2);
+            match self.next(middle).filter(|next| *next <= now) {
+                // `max` guarantees progress, whatever the search returns.
+                Some(next) => latest = next.max(Timestamp(middle.0 + 1)),
+                None => end = middle,
+            }
         }
-        let starts = LOOK_BACK
-            .iter()
-            .map(|back| Timestamp(now.0.saturating_sub(*back)));
-        starts
-            .filter(|start| *start > first)
-            .find_map(|start| self.count(self.next(start)?, now))
-            .map(|due| DueTime {
-                missed: MAX_MISSED,
-                ..due
-            })
+        latest
     }
 
     /// Finds the latest scheduled time up to `now`, and counts the earlier runs since `first` as
-    /// missed. Returns `None` if `first` is in the future, or if the count reaches [`MAX_MISSED`].
+    /// missed. Returns `None` if the count reaches [`MAX_MISSED`].
     fn count(&self, first: Timestamp, now: Timestamp) -> Option<DueTime> {
         let mut due = DueTime {
             at: first,
             missed: 0,
         };
-        if first > now {
-            return None;
-        }
         while due.missed < MAX_MISSED {
             match self.next(due.at).filter(|next| *next <= now) {
                 Some(next) => due.at = next,

@@ -1,3 +1,7 @@
+use proptest::prelude::any;
+use proptest::sample::{select, subsequence};
+use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+
 use super::*;
 
 /// A time as the zone's clock shows it, in milliseconds.
@@ -236,4 +240,97 @@ fn a_step_longer_than_its_field_is_valid_but_gets_a_warning() {
     for text in ["*/60 */24 * * *", "*/15 * * * *", "0 9 1-7 * */7", "@daily"] {
         assert_eq!(warning(text), None, "{text}");
     }
+}
+
+#[test]
+fn many_missed_runs_are_due_even_if_none_of_them_is_recent() {
+    let schedule = Schedule::parse("* 9-17 * * MON-FRI").expect("a schedule");
+    let (monday, sunday) = (at("2026-01-05T09:00:00Z"), at("2026-01-11T12:00:00Z"));
+    let wanted = DueTime {
+        at: at("2026-01-09T17:59:00Z"),
+        missed: MAX_MISSED,
+    };
+    assert_eq!(schedule.timetable().due(monday, sunday), Some(wanted));
+}
+
+const MINUTE: u64 = 60_000;
+
+/// The number of minutes that are compared with the reference, centred on a clock change.
+const WINDOW: u64 = 600;
+
+/// Clock changes, including half-hour changes, half-hour zones and changes at midnight.
+const CHANGES: [(&str, &str); 10] = [
+    ("Europe/Berlin", "2026-03-29T01:00:00Z"),
+    ("Europe/Berlin", "2026-10-25T01:00:00Z"),
+    ("Australia/Lord_Howe", "2026-04-04T15:00:00Z"),
+    ("Australia/Lord_Howe", "2026-10-03T15:30:00Z"),
+    ("America/Santiago", "2026-04-05T03:00:00Z"),
+    ("America/Santiago", "2026-09-06T04:00:00Z"),
+    ("America/Havana", "2026-11-01T05:00:00Z"),
+    ("America/Nuuk", "2026-03-29T01:00:00Z"),
+    ("America/St_Johns", "2026-03-08T05:30:00Z"),
+    ("America/St_Johns", "2026-11-01T04:30:00Z"),
+];
+
+/// Lists the runs after `start` by reading the clock every minute. A fixed time runs when the
+/// clock first reaches or passes it. If `hours` is `None`, the schedule runs whenever the clock
+/// shows one of the `minutes`.
+fn reference(zone: Tz, start: Timestamp, minutes: &[i64], hours: Option<&[i64]>) -> Vec<Timestamp> {
+    let clock = |at: Timestamp| {
+        let utc = zone.timestamp_millis_opt(at.0.cast_signed()).single();
+        utc.expect("a time").naive_local().and_utc().timestamp() / 60
+    };
+    let (mut highest, mut runs) = (clock(start), Vec::new());
+    for step in 1..=WINDOW {
+        let now = Timestamp(start.0 + step * MINUTE);
+        let shown = clock(now);
+        let is_run = match hours {
+            Some(hours) => (highest + 1..=shown)
+                .any(|it| minutes.contains(&(it % 60)) && hours.contains(&(it / 60 % 24))),
+            None => minutes.contains(&(shown % 60)),
+        };
+        highest = highest.max(shown);
+        runs.extend(is_run.then_some(now));
+    }
+    runs
+}
+
+#[test]
+fn runs_around_clock_changes_match_a_minute_by_minute_reference() {
+    let cases = (
+        select(CHANGES.to_vec()),
+        subsequence(vec![0_i64, 15, 30, 59], 1..4_usize),
+        subsequence(vec![0_i64, 1, 2, 3, 23], 1..5_usize),
+        any::<bool>(),
+        0..WINDOW,
+    );
+    let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
+    let mut runner = TestRunner::new_with_rng(Config::with_cases(128), rng);
+    let list = |values: &[i64]| {
+        let values: Vec<String> = values.iter().map(i64::to_string).collect();
+        values.join(",")
+    };
+    let result = runner.run(&cases, |((name, change), minutes, hours, is_fixed, skip)| {
+        let hours = is_fixed.then_some(hours.as_slice());
+        let field = hours.map_or_else(|| "*".to_owned(), list);
+        let text = format!("{} {field} * * * {name}", list(&minutes));
+        let schedule = Schedule::parse(&text).expect("a schedule");
+        let timetable = schedule.timetable();
+        let start = Timestamp(at(change).0 - WINDOW / 2 * MINUTE);
+        let end = Timestamp(start.0 + WINDOW * MINUTE);
+        let mut wanted = reference(schedule.zone, start, &minutes, hours);
+        let runs = std::iter::successors(timetable.next(start), |last| timetable.next(*last));
+        let runs: Vec<Timestamp> = runs.take_while(|run| *run <= end).collect();
+        assert_eq!(runs, wanted, "{text}");
+
+        let last = Timestamp(start.0 + skip * MINUTE);
+        wanted.retain(|run| *run > last);
+        let due = timetable.due(last, end).map(|due| (due.at, due.missed + 1));
+        let latest = wanted.last().copied();
+        assert_eq!(due, latest.map(|run| (run, wanted.len() as u64)), "{text}");
+        let searched = wanted.first().map(|first| timetable.latest(*first, end));
+        assert_eq!(searched, latest, "{text}");
+        Ok(())
+    });
+    result.expect("the timetable matches the reference");
 }
