@@ -291,11 +291,13 @@ impl Watch {
         };
         let counted = seen.facts.counted();
         (counted > 0).then(|| {
+            // The cause may already end with the error code.
+            let (text, code) = (reason.to_string(), format!(" [{}]", reason.as_str()));
             format!(
-                "queue \"{queue}\": {waiting} and no task can be started: {reason} [{code}]",
+                "queue \"{queue}\": {waiting} and no task can be started: {why}{code}",
                 queue = seen.queue,
                 waiting = waiting(counted),
-                code = reason.as_str()
+                why = text.strip_suffix(code.as_str()).unwrap_or(&text)
             )
         })
     }

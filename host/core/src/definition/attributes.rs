@@ -89,7 +89,10 @@ fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str
             cut_text(part)
         );
     }
-    let meant = nearest(name, table.iter().map(|info| info.name));
+    let names = table.iter().map(|info| info.name);
+    let groups = names.clone().filter_map(|it| it.split_once('.'));
+    let groups = groups.map(|(group, _)| group).filter(|_| !name.contains('.'));
+    let meant = nearest(name, names.chain(groups));
     let cure = meant.map_or_else(
         || "remove it".to_owned(),
         |meant| format!("did you mean \"{meant}\"?"),

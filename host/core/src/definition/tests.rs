@@ -53,6 +53,13 @@ fn every_fault_is_named_at_once() {
 }
 
 #[test]
+fn a_misspelled_table_gets_a_suggestion() {
+    let faults = ProcessPatch::parse(&raw(r#"{"grant": {"put": ["a"]}}"#)).expect_err("refused");
+    let text = faults[0].to_string();
+    assert!(text.ends_with("did you mean \"grants\"?"), "{text}");
+}
+
+#[test]
 fn wrong_types_and_ranges_are_refused() {
     check_queue(
         "[]",
