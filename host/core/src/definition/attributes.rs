@@ -91,7 +91,9 @@ fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str
     }
     let names = table.iter().map(|info| info.name);
     let groups = names.clone().filter_map(|it| it.split_once('.'));
-    let groups = groups.map(|(group, _)| group).filter(|_| !name.contains('.'));
+    let groups = groups
+        .map(|(group, _)| group)
+        .filter(|_| !name.contains('.'));
     let meant = nearest(name, names.chain(groups));
     let cure = meant.map_or_else(
         || "remove it".to_owned(),

@@ -310,27 +310,30 @@ fn runs_around_clock_changes_match_a_minute_by_minute_reference() {
         let values: Vec<String> = values.iter().map(i64::to_string).collect();
         values.join(",")
     };
-    let result = runner.run(&cases, |((name, change), minutes, hours, is_fixed, skip)| {
-        let hours = is_fixed.then_some(hours.as_slice());
-        let field = hours.map_or_else(|| "*".to_owned(), list);
-        let text = format!("{} {field} * * * {name}", list(&minutes));
-        let schedule = Schedule::parse(&text).expect("a schedule");
-        let timetable = schedule.timetable();
-        let start = Timestamp(at(change).0 - WINDOW / 2 * MINUTE);
-        let end = Timestamp(start.0 + WINDOW * MINUTE);
-        let mut wanted = reference(schedule.zone, start, &minutes, hours);
-        let runs = std::iter::successors(timetable.next(start), |last| timetable.next(*last));
-        let runs: Vec<Timestamp> = runs.take_while(|run| *run <= end).collect();
-        assert_eq!(runs, wanted, "{text}");
+    let result = runner.run(
+        &cases,
+        |((name, change), minutes, hours, is_fixed, skip)| {
+            let hours = is_fixed.then_some(hours.as_slice());
+            let field = hours.map_or_else(|| "*".to_owned(), list);
+            let text = format!("{} {field} * * * {name}", list(&minutes));
+            let schedule = Schedule::parse(&text).expect("a schedule");
+            let timetable = schedule.timetable();
+            let start = Timestamp(at(change).0 - WINDOW / 2 * MINUTE);
+            let end = Timestamp(start.0 + WINDOW * MINUTE);
+            let mut wanted = reference(schedule.zone, start, &minutes, hours);
+            let runs = std::iter::successors(timetable.next(start), |last| timetable.next(*last));
+            let runs: Vec<Timestamp> = runs.take_while(|run| *run <= end).collect();
+            assert_eq!(runs, wanted, "{text}");
 
-        let last = Timestamp(start.0 + skip * MINUTE);
-        wanted.retain(|run| *run > last);
-        let due = timetable.due(last, end).map(|due| (due.at, due.missed + 1));
-        let latest = wanted.last().copied();
-        assert_eq!(due, latest.map(|run| (run, wanted.len() as u64)), "{text}");
-        let searched = wanted.first().map(|first| timetable.latest(*first, end));
-        assert_eq!(searched, latest, "{text}");
-        Ok(())
-    });
+            let last = Timestamp(start.0 + skip * MINUTE);
+            wanted.retain(|run| *run > last);
+            let due = timetable.due(last, end).map(|due| (due.at, due.missed + 1));
+            let latest = wanted.last().copied();
+            assert_eq!(due, latest.map(|run| (run, wanted.len() as u64)), "{text}");
+            let searched = wanted.first().map(|first| timetable.latest(*first, end));
+            assert_eq!(searched, latest, "{text}");
+            Ok(())
+        },
+    );
     result.expect("the timetable matches the reference");
 }

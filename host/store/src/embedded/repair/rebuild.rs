@@ -184,14 +184,15 @@ impl Rebuild<'_> {
         let (mut changes, mut undefined) = (Vec::new(), Vec::new());
         for (number, row) in &self.queues {
             let (name, depth) = (&row.name, row.counts.depth());
+            let noun = if depth == 1 { "message" } else { "messages" };
             match depths.get(number) {
                 Some(counted) if *counted == depth => {}
                 Some(counted) => changes.push(format!(
-                    "queue \"{name}\" has {depth} messages after the repair; before the damage it \
+                    "queue \"{name}\" has {depth} {noun} after the repair; before the damage it \
                      had {counted}"
                 )),
                 None => changes.push(format!(
-                    "queue \"{name}\" has {depth} messages after the repair; its depth before the \
+                    "queue \"{name}\" has {depth} {noun} after the repair; its depth before the \
                      damage is unknown"
                 )),
             }

@@ -12,8 +12,8 @@ use crate::StoreError;
 use crate::embedded::EmbeddedStore;
 use crate::embedded::directory::{DataDir, FORMAT, Marker, TABLES_FOLDER};
 use crate::embedded::engine::Engine;
-use crate::embedded::format::codec::has_valid_checksum;
-use crate::embedded::format::layout::{PAST_ALL_KEYS, QueueNo, Space};
+use crate::embedded::format::codec::{FormatRow, has_valid_checksum};
+use crate::embedded::format::layout::{FORMAT_KEY, PAST_ALL_KEYS, QueueNo, Space};
 use crate::embedded::legacy;
 use crate::embedded::open::recovery;
 use crate::embedded::open::trees;
@@ -43,6 +43,9 @@ pub struct Verdict {
     /// The number of messages that were read completely.
     pub messages: u64,
     pub rows: u64,
+    /// The store's id, if it could be read.
+    #[serde(skip)]
+    pub origin: Option<u32>,
 }
 
 impl EmbeddedStore {
@@ -130,6 +133,8 @@ impl Verdict {
         let (engine, findings, _) = recovery::replay(dir, Arc::new(tables), options)?;
         self.faults.extend(findings.losses);
         self.remarks.extend(findings.remarks);
+        let format: Option<FormatRow> = recovery::stored(dir, engine.tables.as_ref(), FORMAT_KEY)?;
+        self.origin = format.map(|row| row.origin);
         self.check_rows(&engine)
             .and_then(|()| self.check_messages(&engine))
             .map_err(|error| dir.store_error(error))
