@@ -38,6 +38,6 @@ mod security;
 pub mod serve;
 mod shared;
 pub mod signals;
-mod store_ids;
+pub mod store_ids;
 mod store_settings;
 pub mod worker;

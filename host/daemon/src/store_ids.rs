@@ -37,16 +37,7 @@ pub(crate) fn admit(data: &Path, id: u32, accepts_loss: bool) -> Result<(), Fail
     });
     match text.lines().position(|line| line == id) {
         Some(0) => return Ok(()),
-        Some(_) if !accepts_loss => {
-            let message = format!(
-                "\"{store}\" holds a store that was given up with --accept-loss, so it lacks the \
-                 messages that were put since then; put the newer store back, or delete \
-                 \"{file}\" to continue without those messages",
-                store = data.join(STORE).display(),
-                file = path.display()
-            );
-            return Err(Failure::coded(Code::StoreCorrupt, message));
-        }
+        Some(_) if !accepts_loss => return Err(given_up(data)),
         _ => {}
     }
     let is_own = |line: &str| line.strip_suffix(REPLACED) == Some(id.as_str());
@@ -72,6 +63,25 @@ pub(crate) fn admit(data: &Path, id: u32, accepts_loss: bool) -> Result<(), Fail
     Ok(())
 }
 
+/// Returns the error with which a host would refuse the store `id`, if that store was given up.
+#[must_use]
+pub fn refusal(data: &Path, id: u32) -> Option<Failure> {
+    let (text, id) = (fs::read_to_string(data.join(FILE)).ok()?, format!("{id:08x}"));
+    let position = text.lines().position(|line| line == id)?;
+    (position > 0).then(|| given_up(data))
+}
+
+fn given_up(data: &Path) -> Failure {
+    let message = format!(
+        "\"{store}\" holds a store that was given up with --accept-loss, so it lacks the messages \
+         that were put since then; put the newer store back, or delete \"{file}\" to continue \
+         without those messages",
+        store = data.join(STORE).display(),
+        file = data.join(FILE).display()
+    );
+    Failure::coded(Code::StoreCorrupt, message)
+}
+
 fn write(data: &Path, ids: &[&str]) -> io::Result<()> {
     let path = data.join(FILE);
     let partial = path.with_extension("new");
@@ -92,6 +102,7 @@ mod tests {
         let starts = |id, accepts_loss| admit(folder.path(), id, accepts_loss).is_ok();
         assert!(starts(1, false) && starts(2, true) && starts(3, true));
         assert!(!starts(1, false) && !starts(2, false) && starts(3, false));
+        assert!(refusal(folder.path(), 1).is_some() && refusal(folder.path(), 3).is_none());
         // A restore replaces the store without the flag, and can be undone.
         assert!(starts(4, false) && starts(3, false));
         assert!(!starts(1, false));

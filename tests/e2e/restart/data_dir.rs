@@ -54,6 +54,7 @@ fn a_store_that_returns_after_its_loss_was_accepted_is_refused() {
     fs::rename(&old, &store).unwrap();
     let log = home.try_start(&[], &[]).err().unwrap();
     assert!(log.contains("given up with --accept-loss"), "{log}");
+    expect(&home, "verify --data-dir data", 1, "was given up");
     fs::remove_file(home.data().join("store-ids")).unwrap();
     assert_eq!(home.start().bodies("q"), ["first"]);
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
 use oncue_daemon::home::{WITNESS, check_user, refuse_copy, store_path};
+use oncue_daemon::store_ids;
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, Verdict};
 use oncue_terminal::exit::{Exit, Failure};
@@ -124,10 +125,16 @@ fn refused(error: OpenError) -> Failure {
 fn report(
     context: &Context,
     store: &Path,
-    verdict: Verdict,
+    mut verdict: Verdict,
     losses: &[String],
     cure: &str,
 ) -> Result<(), Failure> {
+    let found = store.parent().zip(verdict.origin);
+    let refusal = found.and_then(|(data, id)| store_ids::refusal(data, id));
+    if refusal.is_some() {
+        let fault = "the store was given up with --accept-loss";
+        verdict.faults.push(fault.to_owned());
+    }
     let (screen, store) = (&context.screen, store.display());
     if screen.is_json() {
         let mut answer = json!(verdict);
@@ -137,6 +144,9 @@ fn report(
         for line in &verdict.remarks {
             screen.line(line)?;
         }
+    }
+    if let Some(failure) = refusal {
+        return Err(failure.with_faults(verdict.faults));
     }
     if !verdict.faults.is_empty() {
         let message = format!("\"{store}\" is damaged; {cure} [store-corrupt]");
