@@ -52,8 +52,11 @@ fn a_store_that_returns_after_its_loss_was_accepted_is_refused() {
     assert_eq!(home.start_with(&["--accept-loss"], &[]).stop(), 0);
     fs::rename(&store, &new).unwrap();
     fs::rename(&old, &store).unwrap();
+    let high_water = || fs::read(home.data().join("store-high-water")).expect("readable");
+    let before = high_water();
     let log = home.try_start(&[], &[]).err().unwrap();
     assert!(log.contains("given up with --accept-loss"), "{log}");
+    assert_eq!(high_water(), before);
     expect(&home, "verify --data-dir data", 1, "was given up");
     fs::remove_file(home.data().join("store-ids")).unwrap();
     assert_eq!(home.start().bodies("q"), ["first"]);
