@@ -12,7 +12,7 @@ use oncue_manager::contract::random::Random;
 use oncue_postgres::Postgres;
 use oncue_store::cluster::{Member, origin_of_copy};
 use oncue_store::embedded::{EmbeddedOptions, Follower, OpenError, Step};
-use oncue_terminal::exit::Failure;
+use oncue_terminal::exit::{Exit, Failure};
 use tokio::task::block_in_place;
 
 use super::joining::RETRY;
@@ -27,8 +27,8 @@ const DIVERGED: &str = "diverged";
 /// The number of steps without progress after which the comparison is abandoned.
 const MAX_IDLE_STEPS: u32 = 20;
 
-/// Returns whether the local copy has commits that the database lacks, or could not be compared
-/// with the database.
+/// Returns whether the local copy has commits that the database lacks. Fails if the copy could not
+/// be compared with the database.
 pub(super) fn is_copy_at_risk(
     config: &Config,
     home: &Home,
@@ -65,23 +65,47 @@ fn compare(
         ..store_options(config)
     };
     let mut follower = Follower::open(copy, Arc::clone(&probe), options).map_err(open_failure)?;
-    let has_caught_up = catch_up(&mut follower, &probe).map_err(open_failure)?;
+    let comparison = catch_up(&mut follower, &probe).map_err(open_failure)?;
+    let trouble = probe.report().trouble;
     // A follower that is already told to stop only flushes and closes its copy.
     follower.run(&AtomicBool::new(true)).map_err(open_failure)?;
-    Ok(!has_caught_up)
+    match comparison {
+        Comparison::CaughtUp => Ok(false),
+        Comparison::Diverged => Ok(true),
+        // The follower found a loss, but could not record it in the database.
+        Comparison::Stalled if copy.join(DIVERGED).exists() => Ok(true),
+        Comparison::Stalled => {
+            let message = format!(
+                "the local copy \"{copy}\" could not be compared with the database ({why}), so it \
+                 was left in place; check the database, and start the host again",
+                copy = copy.display(),
+                why = trouble.as_deref().unwrap_or("no progress")
+            );
+            Err(Failure::new(Exit::Failed, message))
+        }
+    }
 }
 
-/// Applies the database's log to the copy. Returns `false` if the copy cannot catch up.
-fn catch_up(follower: &mut Follower, probe: &Member) -> Result<bool, OpenError> {
+/// The result of applying the database's log to the copy.
+enum Comparison {
+    CaughtUp,
+    /// The copy has commits that the database lacks.
+    Diverged,
+    /// The follower made no progress, for example because the database is unavailable.
+    Stalled,
+}
+
+/// Applies the database's log to the copy.
+fn catch_up(follower: &mut Follower, probe: &Member) -> Result<Comparison, OpenError> {
     let mut idle_steps = 0;
     while idle_steps < MAX_IDLE_STEPS {
         notify::waiting("comparing the local copy with the database");
         let lag = probe.report().lag;
         match follower.step() {
-            Err(OpenError::Diverged { .. }) => break,
+            Err(OpenError::Diverged { .. }) => return Ok(Comparison::Diverged),
             Err(error) => return Err(error),
             // The lag shrinks only when the copy has caught up.
-            Ok(_) if probe.report().lag < lag => return Ok(true),
+            Ok(_) if probe.report().lag < lag => return Ok(Comparison::CaughtUp),
             Ok(Step::Busy) => {}
             Ok(_) => {
                 idle_steps += 1;
@@ -89,5 +113,5 @@ fn catch_up(follower: &mut Follower, probe: &Member) -> Result<bool, OpenError> 
             }
         }
     }
-    Ok(false)
+    Ok(Comparison::Stalled)
 }
