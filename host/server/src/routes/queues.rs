@@ -181,7 +181,7 @@ async fn show_queue(
     QueuePath(queue): QueuePath,
     _: NoQuery,
 ) -> RouteResult<Json<Value>> {
-    json(&session.queues().show(&queue).await?)
+    json(&session.queues().show_with_age(&queue).await?)
 }
 
 /// Alters a queue.

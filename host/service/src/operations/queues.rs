@@ -66,15 +66,22 @@ impl Queues<'_> {
             self.handle().queues().get(queue.clone()).await
         };
         let mut view = self.perform(ShowQueue, OnQueue(queue), work).await?;
+        redaction::queue(self.identity(), &mut view);
+        redaction::reveal_cause(self.identity(), view.failures.as_mut());
+        Ok(view)
+    }
+
+    /// Returns one queue, with the age of its oldest message. Unlike [`Self::show`], this may read
+    /// the store. If that read fails, the age covers only ready messages.
+    pub async fn show_with_age(self, queue: &QueueName) -> Result<QueueView> {
+        let mut view = self.show(queue).await?;
         view.oldest_message_age = view.oldest_age;
         let counts = view.counts;
         if counts.leased + counts.retrying + counts.group_held + counts.parked > 0 {
             let name = queue.clone();
-            let read = self.blocking(move |it| Ok(it.queues().oldest_message_age(&name)));
+            let read = self.scanning(move |it| Ok(it.queues().oldest_message_age(&name)));
             view.oldest_message_age = view.oldest_age.max(read.await.ok().flatten());
         }
-        redaction::queue(self.identity(), &mut view);
-        redaction::reveal_cause(self.identity(), view.failures.as_mut());
         Ok(view)
     }
 
