@@ -269,7 +269,7 @@ fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
     done(
         context,
         &answer,
-        &format!("queue \"{name}\": {count} removed"),
+        &format!("queue \"{name}\": {count} removed; any that are leased or in a task are kept"),
     )
 }
 

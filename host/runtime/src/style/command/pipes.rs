@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use bytes::{Bytes, BytesMut};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
-use oncue_core::quantity::format_bytes;
+use oncue_core::quantity::{format_bytes, number_of};
 use oncue_manager::contract::task::Delivered;
 use oncue_manager::tasks::TaskSession;
 use oncue_manager::tasks::puts::OutputRoom;
@@ -174,7 +174,10 @@ impl Capture {
         let OutputRoom { queue, most } = &*self.room;
         let size = (kept.len() + bytes.len()) as u64;
         if size > *most {
-            let most = format_bytes(*most);
+            let most = match format_bytes(*most) {
+                with_unit if with_unit.contains(' ') => with_unit,
+                _ => number_of(*most, "byte"),
+            };
             return Err(Stop::limit(
                 Outcome::OutputLimit,
                 format!(
