@@ -115,13 +115,15 @@ fn label(name: &str) -> String {
 /// instead of the usual explanation of why no task starts.
 fn sentence_of(explained: &Explanation, is_get_enabled: bool) -> String {
     let queue = &explained.queue;
+    let mut conditions = explained.conditions.iter();
+    let is_paused = conditions.any(|it| it.name == "not-paused" && !it.holds);
     match explained.reason {
         Some("empty") => format!("Queue \"{queue}\" is idle because it has no messages."),
         Some(NO_TRIGGER) if !is_get_enabled => format!(
             "Queue \"{queue}\" has no trigger. Get is disabled, so applications cannot get its \
              messages."
         ),
-        Some(NO_TRIGGER) => {
+        Some(NO_TRIGGER) if !is_paused => {
             format!("Queue \"{queue}\" has no trigger. Applications get its messages directly.")
         }
         _ => explained.sentence.clone(),

@@ -66,7 +66,10 @@ pub(crate) fn admit(data: &Path, id: u32, accepts_loss: bool) -> Result<(), Fail
 /// Returns the error with which a host would refuse the store `id`, if that store was given up.
 #[must_use]
 pub fn refusal(data: &Path, id: u32) -> Option<Failure> {
-    let (text, id) = (fs::read_to_string(data.join(FILE)).ok()?, format!("{id:08x}"));
+    let (text, id) = (
+        fs::read_to_string(data.join(FILE)).ok()?,
+        format!("{id:08x}"),
+    );
     let position = text.lines().position(|line| line == id)?;
     (position > 0).then(|| given_up(data))
 }

@@ -215,6 +215,15 @@ impl Manager {
             now: self.shared.to_wall(now),
         };
         explain_declared(&self.cx.catalog, entry, &mut view);
+        // The reason code stays the same, because it is the reason why no task starts.
+        let has_no_trigger = view.reason == Some(HoldReason::TriggerTypeNone.as_str());
+        if has_no_trigger && (entry.paused || self.cx.catalog.host.paused) {
+            let what = if entry.paused { "queue" } else { "host" };
+            view.sentence = format!(
+                "queue \"{name}\" is held: it has no trigger, and the {what} is paused, so AMQP \
+                 consumers receive no messages; gets over HTTP are not paused"
+            );
+        }
         Ok(view)
     }
 

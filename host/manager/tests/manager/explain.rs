@@ -167,6 +167,15 @@ fn paused(level: u8) -> Rig {
     rig
 }
 
+#[test]
+fn the_pause_of_a_queue_without_a_trigger_is_explained() {
+    let mut rig = paused(0);
+    rig.define("q", &[("trigger", "none")]);
+    let explained = rig.explain("q");
+    assert_eq!(explained.reason, Some("trigger-type-none"));
+    assert!(explained.sentence.contains("the queue is paused"));
+}
+
 /// A dead-letter queue whose own handler fails: the one place from which a message can go nowhere.
 fn parked() -> Rig {
     let mut rig = Rig::new();
