@@ -37,6 +37,9 @@ pub struct Home {
     /// Whether puts to the queue are disabled on this manager. A put is then forwarded only to find
     /// out whether it is a retry of a put that the remote queue manager has already stored.
     pub is_repeat_only: bool,
+    /// Whether the caller may read why forwarding failed. The cause can quote the channel's
+    /// addresses and the name of its secret.
+    pub shows_cause: bool,
 }
 
 /// Forwards a put to the queue manager that stores the queue's messages.
@@ -176,6 +179,7 @@ impl Session {
             channel: handle.homes().channel_to(&manager),
             manager,
             is_repeat_only: false,
+            shows_cause: self.identity().may(Right::Observe),
         })
     }
 }

@@ -37,5 +37,6 @@ pub use hosts::view as hosts_view;
 pub use limits::{Bounds, Limits};
 pub use need::Need;
 pub use operation::{Admission, AnsweredBy, Effect, Operation};
+pub use redaction::NEEDS_OBSERVE;
 pub use service::{Backend, Config, Service};
 pub use session::{Session, Waiter};

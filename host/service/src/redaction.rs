@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_access::identity::{Identity, Right};
-use oncue_api_types::BuildView;
+use oncue_api_types::{BuildView, HomeView};
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::exchange::ExchangeName;
@@ -13,14 +13,20 @@ use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::redact::{self, HIDDEN};
 use oncue_core::time::Timestamp;
-use oncue_manager::contract::channel::ChannelView;
+use oncue_manager::contract::channel::{ChannelView, PingView};
 use oncue_manager::contract::error::{Advice, ApiError, Suggestion};
 use oncue_manager::contract::failures::{FailuresView, LastFailure};
 use oncue_manager::contract::status::{
     DeadLettersView, Explanation, HostEvent, ProcessView, QueueView, StatusView,
 };
+use oncue_manager::contract::target::TargetView;
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
+
+pub(crate) mod holds;
+
+/// The text that replaces details which only a caller with the right `observe` may read.
+pub const NEEDS_OBSERVE: &str = "viewing the details requires the right \"observe\"";
 
 /// Masks the names of queues that the identity may not see in a handler's error message or in the
 /// reason why a queue's processing is suspended.
@@ -55,21 +61,8 @@ fn hold_cause(identity: &Identity, text: &mut String) {
     }
 }
 
-/// Removes the tasks that follow the number of failed probes in the description of an open circuit.
-/// Queues share a circuit, so those tasks may belong to a queue that the identity may not see.
-fn circuit_tasks(identity: &Identity, text: &mut String) {
-    if !identity.may(Right::Observe)
-        && let Some((_, rest)) = text.split_once(" failed probe")
-        && let Some((_, tasks)) = rest.split_once(';')
-    {
-        let end = text.len() - tasks.len() - 1;
-        text.truncate(end);
-    }
-}
-
 /// Redacts text that may contain the reason why a queue does not start a task.
-pub(crate) fn hold_text(identity: &Identity, text: &mut String) {
-    circuit_tasks(identity, text);
+fn hold_text(identity: &Identity, text: &mut String) {
     hold_cause(identity, text);
     handler_text(identity, text);
 }
@@ -87,7 +80,7 @@ pub(crate) fn database_error(identity: &Identity, error: ApiError) -> ApiError {
 /// Redacts the reason why a queue does not start a task.
 pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
     if let Some(text) = &mut view.reason_text {
-        hold_text(identity, text);
+        holds::reason(identity, view.reason.unwrap_or_default(), text);
     }
     for warning in &mut view.warnings {
         hold_cause(identity, warning);
@@ -97,8 +90,15 @@ pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
 /// Redacts an event. An alarm about one queue can name others, such as those that hold its dead
 /// letters.
 pub(crate) fn event(identity: &Identity, event: &mut HostEvent) {
-    if let HostEvent::Alarm { detail, .. } = event {
-        hold_text(identity, detail);
+    if let HostEvent::Alarm {
+        alarm,
+        queue,
+        detail,
+        ..
+    } = event
+    {
+        let queue = queue.as_ref().map_or("", |it| it.as_str());
+        holds::alarm(identity, queue, alarm, detail);
     }
 }
 
@@ -164,6 +164,52 @@ pub(crate) fn channel(identity: &Identity, mut view: ChannelView) -> ChannelView
     if !identity.may(Right::Observe) {
         view.attributes = ChannelAttributes::default();
         view.origins.clear();
+        view.detail = view.detail.map(|_| NEEDS_OBSERVE.to_owned());
+    }
+    view
+}
+
+/// Redacts the result of a channel ping, whose errors can quote the channel's addresses and the
+/// name of its secret.
+pub(crate) fn ping(
+    identity: &Identity,
+    result: Result<PingView, ApiError>,
+) -> Result<PingView, ApiError> {
+    if identity.may(Right::Observe) {
+        return result;
+    }
+    match result {
+        Ok(mut view) => {
+            let text = format!("an address of the channel failed; {NEEDS_OBSERVE}");
+            view.failing.fill(text);
+            Ok(view)
+        }
+        Err(error) if error.code == Code::ChannelFailed => {
+            let text = format!("the channel cannot be used; {NEEDS_OBSERVE}");
+            Err(ApiError::new(Code::ChannelFailed, text))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Redacts the cause that holds up a queue's move, which can quote a channel's error or name the
+/// task of another queue.
+pub(crate) fn home(identity: &Identity, mut view: HomeView) -> HomeView {
+    if !identity.may(Right::Observe)
+        && let Some(cause) = view.moving.as_mut().and_then(|it| it.hindrance.as_mut())
+    {
+        view.sentence = view.sentence.replace(cause.as_str(), NEEDS_OBSERVE);
+        NEEDS_OBSERVE.clone_into(cause);
+    }
+    view
+}
+
+/// Redacts a target in the response to a probe or close request. The description of an open circuit
+/// names tasks, which may belong to a queue that the identity may not see.
+pub(crate) fn target(identity: &Identity, mut view: TargetView) -> TargetView {
+    view.queues.retain(|queue| identity.sees(queue));
+    if view.is_open() && !identity.may(Right::Observe) {
+        view.detail = Some(NEEDS_OBSERVE.to_owned());
     }
     view
 }
@@ -193,6 +239,7 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
     for text in of_messages
         .chain(&mut record.detail)
         .chain([&mut record.cost.log_tail])
+        .chain(&mut record.cost.notes)
     {
         handler_text(identity, text);
     }
@@ -268,10 +315,12 @@ pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explana
         view.reveal_cause();
     }
     view.cause = None;
-    // The reason for a failed start or a stopped channel can quote another error.
-    hold_text(identity, &mut view.sentence);
-    for condition in &mut view.conditions {
-        hold_text(identity, &mut condition.value);
+    let has_workers = view.conditions.iter().any(|it| it.name == "machine-fits");
+    let (queue, reason) = (view.queue.as_str(), view.reason);
+    holds::sentence(identity, queue, reason, has_workers, &mut view.sentence);
+    for it in &mut view.conditions {
+        let reason = reason.filter(|_| it.decides);
+        holds::condition(identity, &it.name, it.holds, reason, &mut it.value);
     }
     view
 }
@@ -292,7 +341,7 @@ pub(crate) fn remote_explanation(
     {
         *sentence = format!("queue \"{queue}\" is held: {reason}");
     }
-    hold_text(identity, sentence);
+    holds::sentence(identity, queue.as_str(), reason, true, sentence);
 }
 
 /// Redacts task records, dropping those whose queue the identity may not see.
@@ -451,15 +500,13 @@ mod tests {
     }
 
     #[test]
-    fn secrets_and_the_tasks_of_a_circuit_need_observe() {
+    fn the_name_of_a_secret_needs_observe() {
         for given in [
             HoldReason::StartFailed("secret \"k4711\" is not set".to_owned()).to_string(),
             "w1 uses a token that has no access to the secret \"k4711\"".to_owned(),
             "w1 has a token without the secret \"k4711\"".to_owned(),
             "w1 failed to start the process (secret \"k4711\" is not set)".to_owned(),
             "w1 failed to start it (secret \"k4711\" is not set)".to_owned(),
-            "t: open for 1s with 2 failed probes so far; task 4711 is probing".to_owned(),
-            "t: open for 1s, 1 failed probe; task 4711 was the last to fail".to_owned(),
         ] {
             let mut text = given.clone();
             hold_text(&Identity::local(), &mut text);

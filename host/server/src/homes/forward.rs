@@ -21,7 +21,7 @@ use oncue_manager::api::SWITCH_WAIT;
 use oncue_manager::contract::link::LinkError;
 use oncue_manager::contract::port::PutRequest;
 use oncue_net::client::{Peer, Peers};
-use oncue_service::{Home, HomeLink};
+use oncue_service::{Home, HomeLink, NEEDS_OBSERVE};
 use serde::Deserialize;
 
 use crate::error::Problem;
@@ -288,6 +288,7 @@ impl<'a> Forward<'a> {
                 ))
             }
             Code::StoreMoved | Code::Draining | Code::Starting => self.not_done(detail),
+            Code::HomeUnreachable if !self.to.shows_cause => self.not_done(detail),
             Code::TooManyRequests | Code::RateLimited | Code::BodyTooLarge => Problem::new(
                 code,
                 format!("home queue manager \"{home}\" rejected the forwarded request: {detail}"),
@@ -309,7 +310,16 @@ impl<'a> Forward<'a> {
         })
     }
 
+    /// Returns the cause of a failure, or a fixed text if the caller may not read it.
+    fn cause(&self, why: impl Display) -> String {
+        match self.to.shows_cause {
+            true => why.to_string(),
+            false => NEEDS_OBSERVE.to_owned(),
+        }
+    }
+
     fn not_done(&self, why: impl Display) -> Problem {
+        let why = self.cause(why);
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(
             "queue \"{queue}\": its home queue manager \"{home}\" did not carry out the \
@@ -322,6 +332,7 @@ impl<'a> Forward<'a> {
         if self.parts.method != Method::POST {
             return self.not_done(why);
         }
+        let why = self.cause(why);
         let (queue, home) = (&self.to.queue, &self.to.manager);
         let detail = format!(
             "queue \"{queue}\": it is unknown whether its home queue manager \"{home}\" carried \

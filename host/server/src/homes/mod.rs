@@ -224,8 +224,13 @@ pub(crate) async fn explain(
         (theirs.get_mut("conditions"), own.conditions.first_mut())
     {
         for condition in conditions.iter_mut() {
+            let name = condition["name"].as_str().unwrap_or_default().to_owned();
+            let is_met = condition["holds"] == true;
+            let reason = reason.as_deref().filter(|_| condition["decides"] == true);
             if let Some(Value::String(value)) = condition.get_mut("value") {
-                session.queues().redact_condition(value);
+                session
+                    .queues()
+                    .redact_condition(&name, is_met, reason, value);
             }
         }
         (way.name, way.holds, way.decides) = ("home-answers".to_owned(), true, false);

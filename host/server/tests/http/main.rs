@@ -15,6 +15,7 @@ mod databases;
 mod dead_letters;
 mod definition_sets;
 mod definitions;
+mod disclosure;
 mod document;
 mod events;
 mod examples;

@@ -134,11 +134,10 @@ impl Host<'_> {
             .handle()
             .targets()
             .operate_circuit(name.clone(), action);
-        let mut view = self
+        let view = self
             .perform(operation, OnObject(name.as_str()), work)
             .await?;
-        view.queues.retain(|queue| self.identity().sees(queue));
-        Ok(view)
+        Ok(redaction::target(self.identity(), view))
     }
 
     /// Lists the hosts that share the store. If `refresh` is set, the list is read from the

@@ -140,9 +140,15 @@ impl Queues<'_> {
     }
 
     /// Removes what the caller may not see from the value of a condition in another queue manager's
-    /// explanation.
-    pub fn redact_condition(self, value: &mut String) {
-        redaction::hold_text(self.identity(), value);
+    /// explanation. `reason` is the explanation's reason code if this condition decides.
+    pub fn redact_condition(
+        self,
+        name: &str,
+        is_met: bool,
+        reason: Option<&str>,
+        value: &mut String,
+    ) {
+        redaction::holds::condition(self.identity(), name, is_met, reason, value);
     }
 
     /// Removes a queue's messages, and returns how many there were.
@@ -182,7 +188,8 @@ impl Queues<'_> {
     /// Returns which queue manager stores a queue's messages.
     pub async fn home(self, queue: &QueueName) -> Result<HomeView> {
         let work = async { self.handle().homes().get(queue) };
-        self.perform(ShowHome, OnQueue(queue), work).await
+        let view = self.perform(ShowHome, OnQueue(queue), work).await?;
+        Ok(redaction::home(self.identity(), view))
     }
 
     /// Returns the managers to which the caller could move a queue.
@@ -197,8 +204,10 @@ impl Queues<'_> {
         let destination = format!("{queue}@{}", order.to);
         let work = self.handle().homes().move_queue(queue.clone(), order);
         let describe = |_: &HomeView, entry: &mut Entry| entry.object = destination;
-        self.perform_with(MoveQueue, OnQueue(queue), work, describe)
-            .await
+        let view = self
+            .perform_with(MoveQueue, OnQueue(queue), work, describe)
+            .await?;
+        Ok(redaction::home(self.identity(), view))
     }
 }
 

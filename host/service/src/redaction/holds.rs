@@ -1,0 +1,269 @@
+//! Redacts the texts that say why a queue does not start a task.
+//!
+//! Such a text can quote a manifest, a secret's name, a channel's address or a worker's error. A
+//! caller without the right `observe` therefore gets the text only if its reason code, condition
+//! or alarm is listed here. Every other text, including that of a newer version, is replaced.
+
+use oncue_access::identity::{Identity, Right};
+
+use super::{NEEDS_OBSERVE, hold_text};
+
+/// The reasons whose text describes only the queue itself, its process, its target or its database.
+const OPEN_REASONS: &[&str] = &[
+    "empty",
+    "below-trigger-priority",
+    "delayed",
+    "leased",
+    "in-open-unit",
+    "trigger-pending",
+    "trigger-off-by-operator",
+    "trigger-off-by-depth",
+    "trigger-type-none",
+    "paused",
+    "get-disabled",
+    "consumer-open",
+    "at-max-tasks",
+    "already-in-process",
+    "no-process",
+    "component-missing",
+    "component-compiling",
+    "backing-off",
+    "waiting-for-depth",
+    "group-busy",
+    "retry-delay",
+    "parked-message",
+    "no-channel",
+    "store-stopped",
+    "draining",
+    "target-busy",
+    "rate-limited",
+    "circuit-open",
+    "database-busy",
+    "database-unavailable",
+    "home-elsewhere",
+    "queue-moving",
+];
+
+/// The reasons whose text is open, but which an explanation follows with the state of each worker.
+const SHORTAGES: &[&str] = &["insufficient-memory", "insufficient-fuel", "no-task-slot"];
+
+/// The conditions whose value is open in every state. The value of `process-serves` can end with
+/// the cause of a quarantine, which [`hold_text`] removes.
+const OPEN_CONDITIONS: &[&str] = &[
+    "store-writes",
+    "host-runs",
+    "trigger-type",
+    "trigger-control",
+    "not-paused",
+    "get-enabled",
+    "messages-count",
+    "not-backing-off",
+    "no-start-under-way",
+    "no-consumer-open",
+    "starts-owed",
+    "depth-reached",
+    "below-max-tasks",
+    "not-in-process-elsewhere",
+    "target-has-room",
+    "within-rate",
+    "database-connection",
+    "channel-sends",
+    "process-serves",
+];
+
+/// The alarms about a queue whose description is open. That of `schedule-unserved` can end with the
+/// cause of a quarantine, which [`hold_text`] removes.
+const OPEN_ALARMS: &[&str] = &[
+    "oldest-waiting",
+    "service-interval",
+    "depth-high",
+    "depth-low",
+    "queue-full",
+    "parked-message",
+    "dead-letter",
+    "queue-dead-letters",
+    "queue-failing",
+    "no-progress",
+    "alarms-undelivered",
+    "schedule-refused",
+    "schedule-unserved",
+    "schedule-stopped",
+    "channel-dead-letters",
+    "home-disputed",
+    "share-full",
+    "repeated-returns",
+    "messages-dropped",
+];
+
+fn is_open(reason: &str) -> bool {
+    OPEN_REASONS.contains(&reason) || SHORTAGES.contains(&reason)
+}
+
+/// Returns the fixed text for the code of a reason or an alarm.
+fn summary(code: &str) -> String {
+    let fact = match code {
+        "component-quarantined" => "the component is quarantined",
+        "start-failed" => "a task could not be started",
+        "held-by-error" => "an error prevents tasks from starting",
+        "no-worker" => "no machine can run a task for this queue",
+        "channel-stopped" => "the channel is stopped",
+        "channel-retrying" => "the channel is retrying",
+        "move-stalled" => "the move to another queue manager is stalled",
+        "home-disputed" => "the home of this queue, or of one that its handler uses, is in doubt",
+        _ if SHORTAGES.contains(&code) => "no machine has enough free resources for a task",
+        _ => code,
+    };
+    format!("{fact}; {NEEDS_OBSERVE}")
+}
+
+/// Redacts the text of the reason with the given code.
+pub(crate) fn reason(identity: &Identity, code: &str, text: &mut String) {
+    if identity.may(Right::Observe) || is_open(code) {
+        hold_text(identity, text);
+    } else {
+        *text = summary(code);
+    }
+}
+
+/// Redacts the sentence of an explanation. Set `has_workers` if the sentence may describe workers.
+pub(crate) fn sentence(
+    identity: &Identity,
+    queue: &str,
+    reason: Option<&str>,
+    has_workers: bool,
+    text: &mut String,
+) {
+    let is_closed = |code: &&str| !is_open(code) || (has_workers && SHORTAGES.contains(code));
+    match reason.filter(is_closed) {
+        Some(code) if !identity.may(Right::Observe) => {
+            *text = format!("queue \"{queue}\" is held: {}", summary(code));
+        }
+        _ => hold_text(identity, text),
+    }
+}
+
+/// Redacts the value of a condition. `reason` is the explanation's reason code if this condition
+/// decides, and otherwise `None`.
+pub(crate) fn condition(
+    identity: &Identity,
+    name: &str,
+    is_met: bool,
+    reason: Option<&str>,
+    value: &mut String,
+) {
+    let is_shown = match name {
+        "start-not-held" | "resources" => is_met || reason.is_some_and(is_open),
+        "at-home" => is_met || reason == Some("home-elsewhere"),
+        // An open circuit names tasks, which may belong to other queues.
+        "circuit-closed" => is_met,
+        _ => OPEN_CONDITIONS.contains(&name),
+    };
+    if is_shown || identity.may(Right::Observe) {
+        hold_text(identity, value);
+    } else {
+        let state = if is_met { "met" } else { "not met" };
+        *value = format!("{state}; {NEEDS_OBSERVE}");
+    }
+}
+
+/// Redacts the description of the alarm with the given name.
+pub(crate) fn alarm(identity: &Identity, queue: &str, name: &str, detail: &mut String) {
+    // The description of `held-by-error` ends with the reason's code in brackets.
+    let code = detail.strip_suffix(']').and_then(|it| it.rsplit_once('['));
+    let has_open_reason = name == "held-by-error" && code.is_some_and(|(_, code)| is_open(code));
+    if identity.may(Right::Observe) || OPEN_ALARMS.contains(&name) || has_open_reason {
+        hold_text(identity, detail);
+    } else {
+        *detail = format!("queue \"{queue}\": {}", summary(name));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_access::identity::Role;
+    use oncue_core::alarm::Alarm;
+    use oncue_core::trigger::hold::ALL_NAMES;
+
+    use super::*;
+
+    const MARKER: &str = "k4711";
+
+    /// Returns whether an application sees the marker. An administrator must always see it.
+    fn is_shown(redact: &dyn Fn(&Identity, &mut String)) -> bool {
+        let application = Identity {
+            role: Role::Application,
+            ..Identity::local()
+        };
+        let (mut whole, mut narrow) = (MARKER.to_owned(), MARKER.to_owned());
+        redact(&Identity::local(), &mut whole);
+        redact(&application, &mut narrow);
+        assert_eq!(whole, MARKER);
+        narrow.contains(MARKER)
+    }
+
+    #[test]
+    fn every_listed_code_exists() {
+        for code in OPEN_REASONS.iter().chain(SHORTAGES) {
+            assert!(ALL_NAMES.contains(code), "{code}");
+        }
+        for name in OPEN_ALARMS {
+            assert!(Alarm::ALL.iter().any(|it| it.as_str() == *name), "{name}");
+        }
+    }
+
+    #[test]
+    fn only_the_text_of_a_listed_reason_is_shown_whatever_the_wording() {
+        for (code, wanted) in [
+            ("at-max-tasks", true),
+            ("no-process", true),
+            ("component-quarantined", false),
+            ("start-failed", false),
+            ("no-worker", false),
+            ("channel-stopped", false),
+            ("channel-retrying", false),
+            ("home-disputed", false),
+            ("of-a-newer-version", false),
+        ] {
+            let shown = [
+                is_shown(&|who, text| reason(who, code, text)),
+                is_shown(&|who, text| sentence(who, "a", Some(code), true, text)),
+                is_shown(&|who, text| condition(who, "start-not-held", false, Some(code), text)),
+            ];
+            assert_eq!(shown, [wanted; 3], "{code}");
+        }
+        for has_workers in [false, true] {
+            let code = Some("no-task-slot");
+            let shown = is_shown(&|who, text| sentence(who, "a", code, has_workers, text));
+            assert_eq!(shown, !has_workers);
+        }
+    }
+
+    #[test]
+    fn only_listed_conditions_and_alarms_are_shown_whatever_the_wording() {
+        for (name, is_met, wanted) in [
+            ("messages-count", false, true),
+            ("circuit-closed", true, true),
+            ("circuit-closed", false, false),
+            ("resources", false, false),
+            ("at-home", false, false),
+            ("machine-fits", true, false),
+            ("host-owns-store", true, false),
+            ("of-a-newer-version", true, false),
+        ] {
+            let shown = is_shown(&|who, text| condition(who, name, is_met, None, text));
+            assert_eq!(shown, wanted, "{name}");
+        }
+        for name in [
+            "held-by-error",
+            "no-worker",
+            "channel-retrying",
+            "move-stalled",
+        ] {
+            assert!(
+                !is_shown(&|who, text| alarm(who, "a", name, text)),
+                "{name}"
+            );
+        }
+        assert!(is_shown(&|who, text| alarm(who, "a", "queue-full", text)));
+    }
+}
