@@ -158,8 +158,9 @@ fn accept_loss_keeps_only_a_copy_with_lost_commits_even_if_the_loss_was_not_yet_
     assert!(!home.data().join("previous").exists());
     leave_behind(&primary, &standby);
     host.put("orders", b"lost");
-    assert_eq!(host.stop(), 0);
+    // A host writes its newest commits to its copy only if it stops without the database.
     fail_over(&primary, &standby);
+    host.stop();
 
     let host = join(&home, &standby.url(), "a", &["--accept-loss"]);
     owner([&host]);
