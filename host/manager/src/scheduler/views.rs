@@ -217,7 +217,8 @@ impl Manager {
         explain_declared(&self.cx.catalog, entry, &mut view);
         // The reason code stays the same, because it is the reason why no task starts.
         let has_no_trigger = view.reason == Some(HoldReason::TriggerTypeNone.as_str());
-        if has_no_trigger && (entry.paused || self.cx.catalog.host.paused) {
+        // If get is disabled, gets over HTTP fail too, so the sentence below would mislead.
+        if has_no_trigger && entry.attributes.get && (entry.paused || self.cx.catalog.host.paused) {
             let what = if entry.paused { "queue" } else { "host" };
             view.sentence = format!(
                 "queue \"{name}\" is held: it has no trigger, and the {what} is paused, so AMQP \

@@ -174,6 +174,8 @@ fn the_pause_of_a_queue_without_a_trigger_is_explained() {
     let explained = rig.explain("q");
     assert_eq!(explained.reason, Some("trigger-type-none"));
     assert!(explained.sentence.contains("the queue is paused"));
+    rig.define("q", &[("trigger", "none"), ("get", "disabled")]);
+    assert!(!rig.explain("q").sentence.contains("gets over HTTP"));
 }
 
 /// A dead-letter queue whose own handler fails: the one place from which a message can go nowhere.
