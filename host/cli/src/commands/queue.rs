@@ -219,8 +219,14 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
         "already existed and now has the given attributes"
     };
     let view = answer.json()?;
-    patch.warn(context, &decode::<QueueView>(&view)?.warnings);
-    done(context, &view, &format!("queue \"{name}\" {what}"))
+    let queue: QueueView = decode(&view)?;
+    patch.warn(context, &queue.warnings);
+    let note = if queue.declaration.is_some() {
+        "; a client declared it, and that declaration still decides when it deletes messages"
+    } else {
+        ""
+    };
+    done(context, &view, &format!("queue \"{name}\" {what}{note}"))
 }
 
 fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {

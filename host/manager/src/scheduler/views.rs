@@ -17,6 +17,7 @@ use oncue_core::trigger::{self, ConditionSource, Control, HoldReason, Verdict};
 
 use super::catalog::Catalog;
 use super::context::Context;
+use super::declared::warnings::declaration_warnings;
 use super::definitions::databases::{database_view, database_views};
 use super::failure_views::{Urgency, queue_failures, urgency, with_failures};
 use super::homes::holds::explain_home;
@@ -434,7 +435,13 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry) -> Vec<String> {
     let step = schedule.and_then(Schedule::step_warning);
     let unserved = unserved_warning(catalog, entry);
     let control = control_warning(entry);
-    unserved.into_iter().chain(step).chain(control).collect()
+    let mut warnings: Vec<String> = unserved.into_iter().chain(step).chain(control).collect();
+    if let Some(state) = catalog.shared.queue_state(&entry.name)
+        && let Some(declared) = &state.declared
+    {
+        warnings.extend(declaration_warnings(entry, &declared.declaration));
+    }
+    warnings
 }
 
 /// Returns a warning if the queue sets `trigger-control` but its trigger is in the other state.

@@ -6,6 +6,7 @@
 mod creation;
 mod deletion;
 mod discarding;
+pub(super) mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

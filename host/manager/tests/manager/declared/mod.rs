@@ -6,6 +6,7 @@ mod handlers;
 mod lifetime;
 mod limits;
 mod redrives;
+mod warnings;
 
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{self, Text};

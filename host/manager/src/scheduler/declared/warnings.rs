@@ -1,0 +1,54 @@
+//! Warns about attributes of a declared queue that appear to keep messages but do not, because the
+//! client's declaration still applies.
+
+use oncue_core::declared::Declaration;
+use oncue_core::definition::{Origin, Patch, QUEUE_ATTRIBUTES};
+use oncue_core::queue_table::QueueEntry;
+
+/// Returns the warnings for a queue that a client declared. A queue that has only the attributes
+/// that its declaration implies gets none.
+pub(crate) fn declaration_warnings(entry: &QueueEntry, declaration: &Declaration) -> Vec<String> {
+    let (queue, attributes, arguments) = (&entry.name, &entry.attributes, &declaration.arguments);
+    let is_set = |name: &str| entry.definition.origin(name) != Origin::Default;
+    let has_own_depth = is_set("max-depth") && attributes.max_depth != declaration.max_depth();
+    let mut warnings = Vec::new();
+    let mut warn = |problem: String, fix: &str| {
+        warnings.push(format!(
+            "a client declared queue \"{queue}\" {problem}; to change that, drain and delete the \
+             queue, and declare it {fix}"
+        ));
+    };
+    if let Some(ttl) = arguments.message_ttl
+        && is_set("default-expiry")
+        && attributes.default_expiry.is_none_or(|it| it > ttl.max(1))
+    {
+        let problem = format!("with x-message-ttl={ttl}, which default-expiry does not raise");
+        warn(problem, "with a higher x-message-ttl");
+    }
+    if let Some(length) = arguments.max_length
+        && has_own_depth
+        && attributes.max_depth > length
+    {
+        let problem = format!("with x-max-length={length}, which max-depth does not raise");
+        warn(problem, "with a higher x-max-length");
+    }
+    // The backout queue does receive the messages that a handler fails.
+    if attributes.backout_queue.is_some()
+        && attributes.process.is_none()
+        && arguments.dead_letter_exchange.is_none()
+    {
+        let problem = "without a dead-letter exchange, so a message that an AMQP consumer rejects \
+                       is discarded instead of moving to the backout queue";
+        warn(problem.to_owned(), "with x-dead-letter-exchange");
+    }
+    if declaration.is_temporary() {
+        let implied = declaration.attributes();
+        let mut names = QUEUE_ATTRIBUTES.iter().map(|it| it.name);
+        if has_own_depth || names.any(|name| is_set(name) && !implied.sets(name)) {
+            let problem = "as temporary, so it will be deleted with its messages and attributes";
+            let fix = "as durable, without exclusive, auto-delete or x-expires";
+            warn(problem.to_owned(), fix);
+        }
+    }
+    warnings
+}
