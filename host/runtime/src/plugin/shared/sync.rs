@@ -35,6 +35,7 @@ pub(super) struct Synchronizer {
     revision: String,
     /// The latest revision of the shared file list for which this host has downloaded the files.
     fetched: Option<String>,
+    /// The result of the last comparison of each file. A default value records a removal.
     seen: BTreeMap<String, Seen>,
     /// The sequence number of this host's current period as the store's owner, or `None` if it is
     /// not the owner. When the number changes, the local archive of plugin versions is reloaded
@@ -255,6 +256,17 @@ impl Synchronizer {
                 self.local.faults.insert(name, why);
             }
         }
+        // A restored store does not list removed files. Without these entries, a host that was down
+        // during a removal would deploy its old file again.
+        for (name, _) in verdicts {
+            if self.seen.get(&name) == Some(&Seen::default())
+                && !listing.files.contains_key(&name)
+                && listing.files.len() < MAX_FILES
+                && listing.set(&name, None)
+            {
+                changed.push(name);
+            }
+        }
         (listing, changed)
     }
 
@@ -373,9 +385,11 @@ impl Synchronizer {
             self.local.found.remove(&name);
             let local = self.local.files.get(&name).cloned();
             let seen = Seen { local, shared };
-            is_changed |= self.seen.remove(&name).unwrap_or_default() != seen;
-            if seen != Seen::default() {
+            if seen != Seen::default() || self.listing.files.contains_key(&name) {
+                is_changed |= self.seen.get(&name) != Some(&seen);
                 self.seen.insert(name, seen);
+            } else {
+                is_changed |= self.seen.remove(&name).is_some();
             }
         }
         if is_changed && let Err(error) = self.save_seen() {

@@ -252,6 +252,19 @@ fn another_store_gets_the_files_and_takes_none_away() {
 }
 
 #[test]
+fn a_host_that_missed_a_removal_does_not_undo_it_in_a_restored_store() {
+    let (store, mut a, mut b) = pair(WRITABLE);
+    a.set(FILE, "").run(&store);
+    let restored = Memory::default();
+    a.stop().run(&restored);
+    assert_eq!(b.stop().run(&restored).texts(), ["1"]);
+    assert!(!b.path(FILE).exists(), "the file is only kept aside");
+    assert_eq!(restored.text(FILE), None);
+    b.set(FILE, "1").run(&restored);
+    assert_eq!(a.run(&restored).texts(), ["1"]);
+}
+
+#[test]
 fn a_component_does_not_travel_without_its_oversized_manifest() {
     let (store, mut a, _) = pair(WRITABLE);
     a.set(FILE, "2")
