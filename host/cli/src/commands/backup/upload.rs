@@ -47,7 +47,8 @@ pub(super) fn run(
     BackupInfo::of(reader).report(context, &format!("restored to {database}"))?;
     context.screen.say(
         "backups do not include plugins, tokens or settings; the first host that you start should \
-         be one that still has those files, so that it uploads its plugins and tokens to the store",
+         be one that still has those files and was running most recently, so that it uploads the \
+         current plugins and tokens to the store",
     );
     super::note_databases(&context.screen, reader);
     Ok(())
