@@ -70,7 +70,7 @@ typedef struct oncue_handler_types_metadata_t {
   message_handler_option_string_t   content_type;
   // The sender's own name and value pairs, in the order in which they were given.
   message_handler_list_tuple2_string_string_t   properties;
-  // The time at which the put was committed.
+  // The time of the put. For a handler's put, this can be earlier than the commit.
   oncue_handler_types_timestamp_t   put_time;
   // The time at which the message expires, or none if it never does. An expired message is not
   // delivered.
