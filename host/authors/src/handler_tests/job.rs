@@ -319,6 +319,7 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         expiry: fields.expiry,
         idempotency_key: None,
         restarts_hops: false,
+        inherits_expiry: false,
         is_repeat_only: false,
         allows_copy_key: false,
         amqp,

@@ -78,6 +78,10 @@ pub struct PutOptions {
     /// Whether a handler's put starts a new hop count, as an application's put does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restarts_hops: bool,
+    /// Whether the put is a forwarded copy that expires when its original does. Other puts by a
+    /// handler count their expiry from the commit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherits_expiry: bool,
     /// Whether the put is accepted only as a retry of an earlier put with the same idempotency key.
     /// The flag is set when the put was forwarded by a queue manager on which puts are disabled.
     #[serde(skip)]

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use oncue_core::canary::canary;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{
     Disposition, OwnerId, Put, Revision, Settle, StateRead, StateWrite, Unit,
 };
@@ -57,6 +58,8 @@ pub(crate) struct OpenUnit {
     pub(crate) owner: OwnerId,
     pub(crate) taken: Vec<TakenMessage>,
     pub(crate) puts: Vec<Put>,
+    /// The ids of the puts that keep their expiry time, because they are forwarded copies.
+    pub(crate) fixed_expiries: Vec<MessageId>,
     /// The total size of the bodies and properties in `puts` and of the entries in `writes`, in
     /// bytes.
     pub(crate) output_bytes: u64,
@@ -97,6 +100,7 @@ impl OpenUnit {
             owner,
             taken: Vec::new(),
             puts: Vec::new(),
+            fixed_expiries: Vec::new(),
             output_bytes: 0,
             input_bytes: 0,
             reads: BTreeMap::new(),
@@ -179,6 +183,30 @@ impl OpenUnit {
         }
         self.output_bytes += put.body.len() as u64 + put.header.property_bytes();
         self.puts.push(put);
+    }
+
+    /// Makes the delays and expiries of the puts count from the commit, as the handler contract
+    /// promises. Otherwise a slow handler could commit a message that has already expired.
+    #[inline]
+    pub(crate) fn start_timers(&mut self, now: impl FnOnce() -> Timestamp) {
+        if self.puts.iter().any(has_timer) {
+            self.move_timers_to(now());
+        }
+    }
+
+    #[cold]
+    fn move_timers_to(&mut self, now: Timestamp) {
+        self.fixed_expiries.sort_unstable();
+        for put in &mut self.puts {
+            if !has_timer(put) || self.fixed_expiries.binary_search(&put.header.id).is_ok() {
+                continue;
+            }
+            // The put time moves too, because a message's lifetime is measured from it.
+            let elapsed = now.since(put.header.put_time);
+            put.header.put_time = put.header.put_time.after(elapsed);
+            put.header.expires = put.header.expires.map(|time| time.after(elapsed));
+            put.due = put.due.map(|time| time.after(elapsed));
+        }
     }
 
     /// Adds the reply to a request that was put to `asked`.
@@ -308,4 +336,10 @@ impl OpenUnit {
             refuse_when_busy: false,
         }
     }
+}
+
+/// Returns whether a put has a delay or an expiry.
+#[inline]
+fn has_timer(put: &Put) -> bool {
+    put.due.is_some() || put.header.expires.is_some()
 }

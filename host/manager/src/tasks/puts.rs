@@ -149,6 +149,7 @@ impl Task {
             self.shared.refused_for_room(&queue_state.name);
             return Err(queue_full(&queue_state.name, depth, own, attributes.max_depth).into());
         }
+        let inherits_expiry = request.options.inherits_expiry;
         let (mut put, sending) = self.build_put(&unit, route, request, false, next_id)?;
         if put.queue == queue_state.name {
             // The depth above lacks the puts of submitted units, so the store checks it again. A
@@ -167,6 +168,9 @@ impl Task {
         let id = put.header.id;
         if let Some(trace) = &mut unit.trace {
             trace.sent(sending, &put, self.shared.trace_time());
+        }
+        if inherits_expiry {
+            unit.fixed_expiries.push(id);
         }
         unit.put(put);
         Ok(id)
@@ -383,6 +387,7 @@ impl Task {
                 .map(|at| at.since(now)),
             idempotency_key: None,
             restarts_hops: false,
+            inherits_expiry: header.expires.is_some(),
             is_repeat_only: false,
             allows_copy_key: false,
             amqp: header.amqp.as_ref().map(crate::contract::amqp::forwarded),

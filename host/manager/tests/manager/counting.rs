@@ -1,10 +1,10 @@
 //! Which messages count: priority, expiry, delay, units that are open, and what a person decided.
 
 use oncue_core::outcome::{CallEnd, Failure};
-use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::port::{Got, PutOptions};
 
 use crate::rig::Rig;
-use crate::values::{Pairs, plain, trapped};
+use crate::values::{Pairs, name, plain, request, trapped};
 
 fn echo(attributes: Pairs<'_>) -> Rig {
     let mut rig = Rig::new();
@@ -76,6 +76,40 @@ fn a_delayed_message_does_not_count_until_it_is_due() {
     assert_eq!(rig.waiting(), 0);
     rig.advance(1);
     assert_eq!(rig.run_all(), ["later"]);
+}
+
+#[test]
+fn a_handlers_delay_and_expiry_count_from_the_commit_but_a_forward_keeps_its_expiry() {
+    let mut rig = Rig::new();
+    rig.define("out", &[]);
+    rig.plugin("echo", &[], &[("later", &[])]);
+    rig.trigger_plugin("p", &[("grants.put", "*")], &[("in", &[])]);
+    let timed = |delay, expiry| PutOptions {
+        delay,
+        expiry,
+        ..PutOptions::default()
+    };
+    rig.put_with("in", "x", timed(None, Some(60_000)));
+    let task = rig.task_of("in");
+    let Got::Message(input) = rig.get(&task) else {
+        panic!("a message is there");
+    };
+    let short = request("out", "short", timed(None, Some(1_000)));
+    task.put(short).expect("a put");
+    task.forward(&input, &name("out")).expect("a forward");
+    let delayed = request("later", "delayed", timed(Some(1_000), None));
+    task.put(delayed).expect("a put");
+    rig.advance(2_000);
+    rig.end(&task, CallEnd::Ok);
+
+    assert_eq!(rig.bodies("out"), ["short", "x"]);
+    let forwarded = rig.browse("out").remove(1).message.header;
+    assert_eq!(forwarded.expires, input.message.header.expires);
+    rig.advance(999);
+    assert_eq!((rig.depth("out"), rig.waiting()), (2, 0));
+    rig.advance(1);
+    assert_eq!(rig.bodies("out"), ["x"]);
+    assert_eq!(rig.run_all(), ["delayed"]);
 }
 
 #[test]

@@ -231,6 +231,7 @@ fn put_options(options: PutOptions) -> Result<port::PutOptions, CallError> {
         expiry: options.expiry,
         idempotency_key: options.idempotency_key,
         restarts_hops: false,
+        inherits_expiry: false,
         is_repeat_only: false,
         allows_copy_key: false,
         amqp: None,

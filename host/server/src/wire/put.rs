@@ -294,6 +294,7 @@ mod tests {
             expiry: Some(NEVER),
             idempotency_key: text(),
             restarts_hops: false,
+            inherits_expiry: false,
             is_repeat_only: false,
             allows_copy_key: false,
             amqp: None,

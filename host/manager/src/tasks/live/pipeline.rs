@@ -221,6 +221,10 @@ impl Pipeline {
     ) {
         let (owner, chain) = self.owner_and_chain();
         let mut done = std::mem::replace(&mut *task.unit.lock(), OpenUnit::new(owner));
+        // The puts of a committed database transaction must stay identical to their inbox rows.
+        if doubts.is_none() {
+            done.start_timers(|| task.shared.now());
+        }
         let puts = count_puts(&done.puts);
         let put = done.puts.len() as u64;
         let dead = done.puts.iter().filter(|put| put.dead_letter.is_some());

@@ -245,7 +245,8 @@ impl LiveSession {
         let inbox = inbox.ok_or(PortError::Stopping)?;
         let (database, keep_for) = (inbox.open.database.clone(), inbox.keep_for);
         let (puts, owner) = {
-            let unit = self.unit.lock();
+            let mut unit = self.unit.lock();
+            unit.start_timers(|| self.shared.now());
             let puts = puts_by_row(&unit.puts, &state.transactions.calls, keys);
             (puts, unit.owner)
         };
