@@ -18,16 +18,23 @@ const LABEL: &str = "queue ";
 #[must_use]
 pub fn queues(text: &str, is_visible: impl Fn(&QueueName) -> bool) -> String {
     let is_hidden = |name: &str| QueueName::new(name).is_ok_and(|queue| !is_visible(&queue));
-    let opening = format!("{LABEL}\"");
-    let mut parts = text.split(&opening);
+    let mut parts = text.split(LABEL);
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        match part.split_once('"') {
+        match split_quoted(part) {
             Some((name, rest)) if is_hidden(name) => shown.extend([LABEL, HIDDEN, rest]),
-            _ => shown.extend([opening.as_str(), part]),
+            _ => shown.extend([LABEL, part]),
         }
     }
     shown
+}
+
+/// Returns the quoted name at the start of `text`, and the text after it. The quotes may be
+/// escaped, because a handler often prints an error with Rust's `Debug` or as a JSON string.
+fn split_quoted(text: &str) -> Option<(&str, &str)> {
+    let text = text.trim_start_matches('\\').strip_prefix('"')?;
+    let (name, rest) = text.split_once('"')?;
+    Some((name.trim_end_matches('\\'), rest))
 }
 
 #[cfg(test)]
@@ -40,6 +47,15 @@ mod tests {
         assert_eq!(
             queues(text, |queue| queue.as_str() == "a"),
             r#"queue "a" and queue (hidden) hold {"b": 1}; queue "no name" queue "b"#
+        );
+    }
+
+    #[test]
+    fn a_name_in_escaped_quotes_is_hidden() {
+        let text = r#"Other("queue \"a\", queue \"b\" and queue \\\"b\\\" are full")"#;
+        assert_eq!(
+            queues(text, |queue| queue.as_str() == "a"),
+            r#"Other("queue \"a\", queue (hidden) and queue (hidden) are full")"#
         );
     }
 }
