@@ -12,15 +12,17 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use chrono::{DateTime, TimeZone};
-use chrono_tz::{GapInfo, Tz};
+use chrono_tz::Tz;
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 
 use crate::time::{Millis, Timestamp};
 
 mod position;
+mod zone_rules;
 
 pub use position::Position;
+use zone_rules::ZoneRules;
 
 /// The number at which counting missed runs of a schedule stops. Any larger number is reported as
 /// this value.
@@ -159,7 +161,7 @@ impl Schedule {
         let mut time_of_day = self.cron.split_whitespace().rev().skip(DATE_FIELDS);
         Timetable {
             cron,
-            zone: self.zone,
+            zone: ZoneRules::of(self.zone),
             has_fixed_times: !self.cron.eq_ignore_ascii_case("@hourly")
                 && time_of_day.all(|field| !field.starts_with('*')),
         }
@@ -333,7 +335,7 @@ pub struct DueTime {
 #[derive(Clone, Debug)]
 pub struct Timetable {
     cron: Cron,
-    zone: Tz,
+    zone: ZoneRules,
     /// Whether the schedule names fixed times of day, meaning that no time field begins with `*`.
     has_fixed_times: bool,
 }
@@ -354,13 +356,11 @@ impl Timetable {
 
     /// Returns the next run of a schedule with fixed times of day. croner adjusts for daylight
     /// saving only if there is a single time of day, so the search uses local time without a zone.
-    fn next_fixed_time(&self, after: DateTime<Tz>) -> Option<DateTime<Tz>> {
+    fn next_fixed_time(&self, after: DateTime<ZoneRules>) -> Option<DateTime<ZoneRules>> {
         let mut candidate = after.naive_local().and_utc();
         loop {
             candidate = self.cron.find_next_occurrence(&candidate, false).ok()?;
-            let local = candidate.naive_utc();
-            let first = self.zone.from_local_datetime(&local).earliest();
-            let at = first.or_else(|| GapInfo::new(&local, &self.zone)?.end)?;
+            let at = self.zone.first_reached(&candidate.naive_utc())?;
             if at > after {
                 return Some(at);
             }
@@ -416,7 +416,7 @@ impl Timetable {
         self.local(at).map(|at| at.to_rfc3339()).unwrap_or_default()
     }
 
-    fn local(&self, at: Timestamp) -> Option<DateTime<Tz>> {
+    fn local(&self, at: Timestamp) -> Option<DateTime<ZoneRules>> {
         let millis = i64::try_from(at.0).ok()?;
         self.zone.timestamp_millis_opt(millis).single()
     }
@@ -425,7 +425,7 @@ impl Timetable {
 /// Formats a time in the given zone, such as `Mon 2026-02-02 06:00:00 CET`.
 #[must_use]
 pub fn on_clocks_of(zone: Tz, at: Timestamp) -> Option<String> {
-    let local = zone
+    let local = ZoneRules::of(zone)
         .timestamp_millis_opt(i64::try_from(at.0).ok()?)
         .single()?;
     Some(local.format("%a %Y-%m-%d %H:%M:%S %Z").to_string())

@@ -276,6 +276,7 @@ const CHANGES: [(&str, &str); 10] = [
 /// clock first reaches or passes it. If `hours` is `None`, the schedule runs whenever the clock
 /// shows one of the `minutes`.
 fn reference(zone: Tz, start: Timestamp, minutes: &[i64], hours: Option<&[i64]>) -> Vec<Timestamp> {
+    let zone = ZoneRules::of(zone);
     let clock = |at: Timestamp| {
         let utc = zone.timestamp_millis_opt(at.0.cast_signed()).single();
         utc.expect("a time").naive_local().and_utc().timestamp() / 60
@@ -336,4 +337,16 @@ fn runs_around_clock_changes_match_a_minute_by_minute_reference() {
         },
     );
     result.expect("the timetable matches the reference");
+}
+
+#[test]
+fn every_zone_has_current_rules() {
+    for zone in chrono_tz::TZ_VARIANTS {
+        assert!(on_clocks_of(zone, Timestamp(0)).is_some(), "{zone}");
+    }
+    check(
+        "0 6 * * * America/Vancouver",
+        "2026-12-27T00:00:00-07:00",
+        &["2026-12-27T06:00:00-07:00"],
+    );
 }
