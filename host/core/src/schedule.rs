@@ -181,10 +181,44 @@ impl Schedule {
             && parse_with(&self.cron, Days::Both).is_ok()
     }
 
-    /// Returns a warning if a step is longer than its field's whole cycle, such as `*/90` in the
-    /// minutes. Such an expression stays valid, because stored definitions may contain it.
+    /// Returns a warning if the cron expression probably does not mean what its author intended.
+    /// Such an expression stays valid, because stored definitions may contain it.
     #[must_use]
-    pub fn step_warning(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<String> {
+        self.name_warning().or_else(|| self.step_warning())
+    }
+
+    /// Returns a warning if a month or weekday name is in the wrong field or is joined to other
+    /// text. The parser replaces each name with its number wherever the name appears.
+    fn name_warning(&self) -> Option<String> {
+        if self.cron.starts_with('@') {
+            return None;
+        }
+        let cron = self.cron.to_ascii_uppercase();
+        let mut fields = cron.split_whitespace().rev().zip(FIELDS.iter().rev());
+        fields.find_map(|(text, (field, range))| {
+            let is_misread = |value: &&str| {
+                let is_valid = match *field {
+                    "month" => MONTHS.contains(value),
+                    "day of week" => WEEKDAYS.contains(&value.trim_end_matches('L')),
+                    _ => false,
+                };
+                let mut names = MONTHS.iter().chain(&WEEKDAYS);
+                !is_valid && names.any(|name| value.contains(*name))
+            };
+            let value = text.split([',', '-', '/', '#', '+']).find(is_misread)?;
+            Some(format!(
+                "schedule \"{}\" may run at unintended times, because \"{value}\" is not a valid \
+                 name in the {field} field and is read as a number; use {range}, and separate \
+                 values with commas",
+                self.cron
+            ))
+        })
+    }
+
+    /// Returns a warning if a step is longer than its field's whole cycle, such as `*/90` in the
+    /// minutes.
+    fn step_warning(&self) -> Option<String> {
         let cycles = FIELDS.iter().zip(CYCLES).rev();
         let mut fields = self.cron.split_whitespace().rev().zip(cycles);
         fields.find_map(|(field, ((name, _), cycle))| {
@@ -238,6 +272,14 @@ const FIELDS: [(&str, &str); MAX_FIELDS] = [
     ("month", "1 to 12, or JAN to DEC"),
     ("day of week", "0 to 7, or SUN to SAT"),
 ];
+
+/// The names that the month field accepts.
+const MONTHS: [&str; 12] = [
+    "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
+];
+
+/// The names that the day-of-week field accepts.
+const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
 /// The number of distinct values of each field in [`FIELDS`].
 const CYCLES: [u32; MAX_FIELDS] = [60, 60, 24, 31, 12, 7];

@@ -227,6 +227,18 @@ fn every_nickname_that_an_error_names_is_one() {
 }
 
 #[test]
+fn a_misplaced_name_is_valid_but_gets_a_warning() {
+    let warning = |text: &str| Schedule::parse(text).expect(text).warning();
+    for (text, value) in [("0 0 1 MON *", "\"MON\""), ("0 0 1 janfeb *", "\"JANFEB\"")] {
+        let warning = warning(text).expect(text);
+        assert!(warning.contains(value), "{warning}");
+    }
+    for text in ["@monthly", "0 0 * jan,JUL MON-FRI", "0 0 * * FRI#2"] {
+        assert_eq!(warning(text), None, "{text}");
+    }
+}
+
+#[test]
 fn a_step_longer_than_its_field_is_valid_but_gets_a_warning() {
     let warning = |text: &str| Schedule::parse(text).expect(text).step_warning();
     for (text, field) in [

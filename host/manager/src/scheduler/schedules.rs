@@ -153,7 +153,7 @@ impl Schedules {
         now: Timestamp,
     ) {
         self.forget(queue);
-        if let Some(warning) = schedule.step_warning() {
+        if let Some(warning) = schedule.warning() {
             tracing::warn!(%queue, "{warning}");
         }
         let timetable = schedule.timetable();

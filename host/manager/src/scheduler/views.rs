@@ -432,10 +432,10 @@ pub(super) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessVi
 /// Returns the warnings about a queue definition that is valid but probably unintended.
 fn queue_warnings(catalog: &Catalog, entry: &QueueEntry) -> Vec<String> {
     let schedule = entry.attributes.schedule.as_deref();
-    let step = schedule.and_then(Schedule::step_warning);
+    let cron = schedule.and_then(Schedule::warning);
     let unserved = unserved_warning(catalog, entry);
     let control = control_warning(entry);
-    let mut warnings: Vec<String> = unserved.into_iter().chain(step).chain(control).collect();
+    let mut warnings: Vec<String> = unserved.into_iter().chain(cron).chain(control).collect();
     if let Some(state) = catalog.shared.queue_state(&entry.name)
         && let Some(declared) = &state.declared
     {

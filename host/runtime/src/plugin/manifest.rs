@@ -156,7 +156,7 @@ pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
     let process = ProcessDefinition::from_manifest(definitions.process.clone());
     let steps = definitions.queues.iter().filter_map(|(queue, patch)| {
         let attributes = QueueDefinition::from_manifest(patch.clone()).resolve();
-        let warning = attributes.schedule.as_ref()?.step_warning()?;
+        let warning = attributes.schedule.as_ref()?.warning()?;
         Some(format!("queue \"{queue}\": {warning}"))
     });
     process
