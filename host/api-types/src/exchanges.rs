@@ -28,7 +28,8 @@ api_types! {
         pub subscribers: Vec<String>,
         /// The number of bindings from the exchange.
         pub bindings: u64,
-        /// The number of messages published to the exchange since the host started.
+        /// The number of messages published to the exchange since the host started. For the default
+        /// exchange, this and `unroutable` are 0 unless the caller has the right `observe`.
         pub published: u64,
         /// The number of published messages that reached no queue.
         pub unroutable: u64,

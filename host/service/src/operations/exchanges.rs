@@ -29,14 +29,25 @@ impl Exchanges<'_> {
         self.authorize(ListExchanges, OnHost)?;
         let is_visible = |name: &ExchangeName| self.identity().sees_exchange(name);
         let exchanges = self.handle().exchanges();
-        Ok(exchanges.list(after, max.min(MAX_PAGE), &is_visible))
+        let views = exchanges.list(after, max.min(MAX_PAGE), &is_visible);
+        Ok(views.into_iter().map(|it| self.hide_counts(it)).collect())
     }
 
     /// Returns one exchange. The caller needs any right on it.
     pub fn show(self, name: &ExchangeName) -> Result<ExchangeView> {
         self.authorize(ShowExchange, OnHost)?;
         self.require_sight(name)?;
-        self.handle().exchanges().get(name)
+        Ok(self.hide_counts(self.handle().exchanges().get(name)?))
+    }
+
+    /// Zeroes the default exchange's counts for a caller without `observe`. Every caller sees that
+    /// exchange, and its counts cover the traffic of all queues.
+    fn hide_counts(self, mut view: ExchangeView) -> ExchangeView {
+        if view.name.is_default() && !self.identity().may(Right::Observe) {
+            view.published = 0;
+            view.unroutable = 0;
+        }
+        view
     }
 
     /// Checks that an exchange exists. The built-in ones need no right, because clients check them
