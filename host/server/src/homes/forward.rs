@@ -3,6 +3,7 @@
 
 use std::fmt::Display;
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -11,6 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
+use oncue_access::throttle::Throttle;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::quantity::format_millis;
@@ -68,6 +70,9 @@ pub(super) const VIA: HeaderName = HeaderName::from_static("x-oncue-via");
 const MAX_HOPS: usize = 8;
 
 const MAX_PROBLEM_BYTES: usize = 256 << 10;
+
+/// Limits the log lines about failures whose cause the caller may not read.
+static HIDDEN_CAUSES: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
 /// The request headers that are forwarded in addition to the message's fields. A client's token and
 /// cookies are never forwarded.
@@ -289,10 +294,16 @@ impl<'a> Forward<'a> {
             }
             Code::StoreMoved | Code::Draining | Code::Starting => self.not_done(detail),
             Code::HomeUnreachable if !self.to.shows_cause => self.not_done(detail),
-            Code::TooManyRequests | Code::RateLimited | Code::BodyTooLarge => Problem::new(
-                code,
-                format!("home queue manager \"{home}\" rejected the forwarded request: {detail}"),
-            ),
+            Code::TooManyRequests | Code::RateLimited | Code::BodyTooLarge => {
+                // A rate limit's message names the channel's token.
+                let why = match code {
+                    Code::RateLimited => self.cause(detail),
+                    _ => detail,
+                };
+                let detail =
+                    format!("home queue manager \"{home}\" rejected the forwarded request: {why}");
+                Problem::new(code, detail)
+            }
             Code::UnknownQueue => Problem::new(
                 Code::HomeDisputed,
                 format!(
@@ -310,12 +321,18 @@ impl<'a> Forward<'a> {
         })
     }
 
-    /// Returns the cause of a failure, or a fixed text if the caller may not read it.
+    /// Returns the cause of a failure, or a fixed text if the caller may not read it. A hidden
+    /// cause is logged, so that an operator can still find it.
     fn cause(&self, why: impl Display) -> String {
-        match self.to.shows_cause {
-            true => why.to_string(),
-            false => NEEDS_OBSERVE.to_owned(),
+        let cause = why.to_string();
+        if self.to.shows_cause {
+            return cause;
         }
+        if HIDDEN_CAUSES.is_due() {
+            let (queue, home) = (&self.to.queue, &self.to.manager);
+            tracing::warn!(%queue, %home, ?cause, "a request to a queue's home failed");
+        }
+        NEEDS_OBSERVE.to_owned()
     }
 
     fn not_done(&self, why: impl Display) -> Problem {
