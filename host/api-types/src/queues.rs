@@ -46,6 +46,10 @@ api_types! {
         /// group, in milliseconds. It is present only when a single queue is read.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub oldest_message_age: Option<u64>,
+        /// True if the oldest message could not be read, so that `oldest-message-age` covers only
+        /// ready messages. Absent otherwise.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub oldest_message_unread: Option<bool>,
         /// How long the queue has had messages to process without finishing any, in milliseconds.
         pub stalled_for: Option<u64>,
         /// The names of the queue's active alarms.

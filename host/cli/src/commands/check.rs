@@ -346,7 +346,19 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
         data,
     };
     add_troubles(&mut verdict, view);
+    if view.oldest_message_unread == Some(true) && args.warn_age.or(args.crit_age).is_some() {
+        add_unknown_age(&mut verdict);
+    }
     verdict
+}
+
+/// Reports that the age limits could not be checked. A known problem keeps its own state.
+fn add_unknown_age(verdict: &mut Verdict) {
+    let note = ", age unknown (the host is busy or could not read the oldest message)";
+    verdict.text.push_str(note);
+    if verdict.state == CheckState::Ok {
+        verdict.state = CheckState::Unknown;
+    }
 }
 
 #[cfg(test)]
@@ -450,6 +462,15 @@ mod tests {
         let verdict = judge(&sample(view), &args([None, None, None, Some(2_000)]));
         assert_eq!(verdict.state, CheckState::Critical);
         assert!(verdict.text.contains(", oldest 3"), "{verdict:?}");
+    }
+
+    #[test]
+    fn an_age_that_could_not_be_read_is_not_ok() {
+        let view = json!({ "name": "q", "depth": 5, "oldest-message-unread": true });
+        let state = |bounds| judge(&sample(view.clone()), &args(bounds)).state;
+        assert_eq!(state([None, None, Some(1), None]), CheckState::Unknown);
+        assert_eq!(state([None, Some(5), Some(1), None]), CheckState::Critical);
+        assert_eq!(state([None; 4]), CheckState::Ok);
     }
 
     #[test]

@@ -69,16 +69,20 @@ impl Queues<'_> {
     /// Returns the age of a queue's oldest message that is ready, leased, retrying, parked or
     /// blocked by its group, in milliseconds. This reads the store, so it may block.
     ///
-    /// Returns `None` if the store cannot be read, or if the scan limit is reached before such a
-    /// message is found.
-    #[must_use]
-    pub fn oldest_message_age(self, queue: &QueueName) -> Option<u64> {
+    /// Returns `None` if the scan limit is reached before such a message is found.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    pub fn oldest_message_age(self, queue: &QueueName) -> Result<Option<u64>, ApiError> {
         // The first message usually decides, so the others are read only if it does not.
-        let oldest = [1, AGE_SCAN_MESSAGES].into_iter().find_map(|max| {
-            let earliest = self.shared.store.earliest(queue, max, AGE_SCAN_BYTES);
-            earliest.ok()?.into_iter().find(is_backlog)
-        })?;
-        Some(self.shared.now().since(oldest.message.header.put_time))
+        for max in [1, AGE_SCAN_MESSAGES] {
+            let earliest = self.shared.store.earliest(queue, max, AGE_SCAN_BYTES)?;
+            if let Some(oldest) = earliest.into_iter().find(is_backlog) {
+                let put_time = oldest.message.header.put_time;
+                return Ok(Some(self.shared.now().since(put_time)));
+            }
+        }
+        Ok(None)
     }
 
     /// Explains why a queue does or does not trigger. Only the queues in `seen` are named.

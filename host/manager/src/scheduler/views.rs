@@ -166,6 +166,7 @@ impl Manager {
             waiting_inputs: entry.waiting_inputs,
             oldest_age: oldest.map(|oldest| now.since(oldest)),
             oldest_message_age: None,
+            oldest_message_unread: None,
             stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
             alarms: self.cx.alarms.of_queue(&entry.name).collect(),
             next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),

@@ -80,11 +80,13 @@ fn the_oldest_message_may_be_retrying_but_not_delayed() {
     rig.put_with("in", "later", delayed);
     rig.advance(60_000);
     let queue = rig.queue("in").name;
-    assert_eq!(rig.handle.queues().oldest_message_age(&queue), None);
+    let age = rig.handle.queues().oldest_message_age(&queue);
+    assert_eq!(age.expect("a readable store"), None);
     rig.put_with("in", "a1", member("a", 0));
     rig.run(|_| retry());
     rig.advance(1);
     let age = rig.handle.queues().oldest_message_age(&queue);
+    let age = age.expect("a readable store");
     assert!((1..60_000).contains(&age.expect("an age")), "{age:?}");
 }
 

@@ -72,15 +72,18 @@ impl Queues<'_> {
     }
 
     /// Returns one queue, with the age of its oldest message. Unlike [`Self::show`], this may read
-    /// the store. If that read fails, the age covers only ready messages.
+    /// the store. If that read fails, the age covers only ready messages, and the view says so.
     pub async fn show_with_age(self, queue: &QueueName) -> Result<QueueView> {
         let mut view = self.show(queue).await?;
         view.oldest_message_age = view.oldest_age;
         let counts = view.counts;
         if counts.leased + counts.retrying + counts.group_held + counts.parked > 0 {
             let name = queue.clone();
-            let read = self.scanning(move |it| Ok(it.queues().oldest_message_age(&name)));
-            view.oldest_message_age = view.oldest_age.max(read.await.ok().flatten());
+            let read = self.scanning(move |it| it.queues().oldest_message_age(&name));
+            match read.await {
+                Ok(age) => view.oldest_message_age = view.oldest_age.max(age),
+                Err(_) => view.oldest_message_unread = Some(true),
+            }
         }
         Ok(view)
     }
