@@ -161,7 +161,12 @@ fn declared(name: &str, declaration: &DeclarationView) -> Table {
 }
 
 fn headline(view: &QueueView) -> String {
+    // The host reports only the first reason, which may hide the pause.
+    let hides_pause = view.paused && view.reason.as_deref() != Some("paused");
     match &view.reason_text {
+        Some(reason) if hides_pause => {
+            format!("queue \"{}\" is paused, and also held: {reason}", view.name)
+        }
         Some(reason) => format!("queue \"{}\" is held: {reason}", view.name),
         None => format!("queue \"{}\": {}", view.name, view.verdict),
     }
@@ -312,6 +317,14 @@ mod tests {
         let view = json!({ "name": "q", "reason": "trigger-type-none", "paused": true });
         let text = table(&[sample(view)]).render(None, false);
         assert!(text.contains("paused, trigger-type-none"), "{text}");
+    }
+
+    #[test]
+    fn the_headline_shows_the_pause_of_a_queue_without_a_trigger() {
+        let view = json!({ "name": "q", "reason": "trigger-type-none", "reason-text": "no trigger",
+            "paused": true });
+        let text = headline(&sample(view));
+        assert_eq!(text, "queue \"q\" is paused, and also held: no trigger");
     }
 
     #[test]

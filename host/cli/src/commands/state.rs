@@ -109,6 +109,13 @@ fn set(context: &Context, args: &SetArgs) -> Result<(), Failure> {
     let place = &args.change.place;
     let answer = context.client.ask(Request::put(&path(place), &body))?;
     let revision = decode::<StateEntry>(&answer)?.revision;
-    let sentence = format!("{} is set; its revision is {revision}", named(place));
+    let key = named(place);
+    let sentence = match args.ttl {
+        Some(0) => format!(
+            "warning: {key} expired at once and has no value now, because --ttl is 0; omit --ttl \
+             to keep the value"
+        ),
+        _ => format!("{key} is set; its revision is {revision}"),
+    };
     done(context, &answer, &sentence)
 }

@@ -3,12 +3,15 @@
 use oncue_api_types::TriggerRequest;
 use oncue_api_types::client::QueueView;
 use oncue_terminal::exit::Failure;
-use oncue_terminal::render::values::plain;
+use oncue_terminal::render::values::{items, plain};
 use serde_json::Value;
 
 use super::{Context, done};
 use crate::args::operations::{OnOff, PauseArgs, TriggerArgs};
 use crate::client::{Request, decode};
+
+/// The maximum number of a resumed process's queues that are checked for a pause of their own.
+const MAX_CHECKED_QUEUES: usize = 20;
 
 /// Turns a trigger on or off.
 pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> {
@@ -44,11 +47,46 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     let note = args.queue.as_ref().map(|_| only_here(&answer));
     let note = note.transpose()?.unwrap_or_default();
     let state = if verb == "pause" {
-        "is paused: running tasks finish, but new tasks and AMQP deliveries wait"
+        "is paused: running tasks finish, but new tasks and AMQP deliveries wait".to_owned()
+    } else if args.queue.is_none() && args.process.is_none() {
+        "is resumed; any queue or process that was paused separately stays paused".to_owned()
     } else {
-        "is resumed"
+        let is_paused = |path: &[&str]| {
+            let view = context.client.ask(Request::get(path));
+            view.is_ok_and(|view| view["paused"].as_bool() == Some(true))
+        };
+        match other_pause(&answer, &is_paused) {
+            Some(pause) => format!("is no longer paused itself, but {pause}"),
+            None => "is resumed".to_owned(),
+        }
     };
     done(context, &answer, &format!("{what} {state}{note}"))
+}
+
+/// Describes a pause that still applies to the resumed queue or process in `view`. `is_paused`
+/// returns whether the object at an API path is known to be paused.
+fn other_pause(view: &Value, is_paused: &dyn Fn(&[&str]) -> bool) -> Option<String> {
+    let reason = view["reason"].as_str().unwrap_or_default();
+    if reason == "paused" {
+        return Some(plain(&view["reason-text"]));
+    }
+    // A queue reports only its first reason, and a disabled trigger comes before a pause.
+    let is_process = view["queues"].is_array();
+    if !is_process && !reason.starts_with("trigger-") {
+        return None;
+    }
+    if is_paused(&["status"]) {
+        return Some("the host is paused; resume it".to_owned());
+    }
+    if is_process {
+        let queues = items(&view["queues"]).iter().take(MAX_CHECKED_QUEUES);
+        let mut queues = queues.filter_map(Value::as_str);
+        let queue = queues.find(|&queue| is_paused(&["queues", queue]))?;
+        return Some(format!("queue \"{queue}\" is paused; resume it"));
+    }
+    let process = view["attributes"]["process"].as_str()?;
+    (!process.is_empty() && is_paused(&["processes", process]))
+        .then(|| format!("process \"{process}\" is paused; resume it"))
 }
 
 /// Returns a note for the user if the queue is stored on another queue manager, because the change
@@ -63,4 +101,27 @@ fn only_here(answer: &Value) -> Result<String, Failure> {
         "; this change affects only the local queue manager, but the queue's tasks run at \
          \"{home}\" (its home queue manager), so repeat the command there"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_resume_names_the_pause_that_still_applies() {
+        let check = |view: &Value, paused: &str, wanted: &str| {
+            let pause = other_pause(view, &|path: &[&str]| path.join("/") == paused);
+            assert_eq!(pause.unwrap_or_default(), wanted);
+        };
+        let held = json!({ "reason": "paused", "reason-text": "the host is paused" });
+        check(&held, "", "the host is paused");
+        let queue = json!({ "reason": "trigger-type-none", "attributes": { "process": "p" } });
+        check(&queue, "", "");
+        check(&queue, "status", "the host is paused; resume it");
+        check(&queue, "processes/p", "process \"p\" is paused; resume it");
+        let process = json!({ "queues": ["a", "b"] });
+        check(&process, "queues/b", "queue \"b\" is paused; resume it");
+    }
 }

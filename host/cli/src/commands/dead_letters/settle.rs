@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use oncue_api_types::FilterRequest;
 use oncue_manager::api::MAX_REDRIVE;
-use oncue_terminal::exit::Failure;
+use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::number_of;
 use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::holders;
 use super::selection::body;
 use crate::args::dead_letters::SelectionArgs;
+use crate::client::Request;
 use crate::commands::{Context, messages};
 
 /// Redrives or discards the selected dead letters on each queue in `holders`, and stops once
@@ -63,20 +64,43 @@ pub(super) fn settle_all(
         }
         due = unfinished;
     }
-    warn_of_unmatched_ids(context, selection, &total, settled(&total));
+    let matched = count_matched(&total, settled(&total));
+    warn_of_unmatched_ids(context, selection, matched);
+    if matched == 0 {
+        warn_of_unknown_source(context, selection);
+    }
     match context.screen.is_json() {
         true => context.screen.json(&total),
         false => Ok(()),
     }
 }
 
-/// Warns if fewer dead letters were found than the user gave ids. `total` is the sum of the host's
-/// responses, and `settled` is the number of dead letters that were redriven or discarded.
-fn warn_of_unmatched_ids(context: &Context, args: &SelectionArgs, total: &Value, settled: u64) {
-    let ids: BTreeSet<String> = args.id.iter().map(ToString::to_string).collect();
+/// Returns how many dead letters the selection matched. `total` is the sum of the host's responses,
+/// and `settled` is the number of dead letters that were redriven or discarded.
+fn count_matched(total: &Value, settled: u64) -> u64 {
     let left = ["stayed", "skipped-expired", "skipped-resent"];
     let left = left.map(|name| at(total, name).as_u64().unwrap_or_default());
-    let matched = left.into_iter().fold(settled, u64::saturating_add);
+    left.into_iter().fold(settled, u64::saturating_add)
+}
+
+/// Warns if the queue given with `--from` does not exist. This is not an error, because dead
+/// letters outlive their queue.
+fn warn_of_unknown_source(context: &Context, args: &SelectionArgs) {
+    let Some(from) = &args.filter.from else {
+        return;
+    };
+    let queue = context.client.ask(Request::get(&["queues", from.as_str()]));
+    if queue.is_err_and(|failure| matches!(failure.exit, Exit::NotFound)) {
+        context.screen.say(&format!(
+            "warning: queue \"{from}\" does not exist, and no dead letter from it matched; check \
+             the name with \"oncue dlq list\""
+        ));
+    }
+}
+
+/// Warns if fewer dead letters were found than the user gave ids.
+fn warn_of_unmatched_ids(context: &Context, args: &SelectionArgs, matched: u64) {
+    let ids: BTreeSet<String> = args.id.iter().map(ToString::to_string).collect();
     let limit = args.filter.max.map_or(MAX_REDRIVE as u64, u64::from);
     let given = ids.len() as u64;
     // At the limit, the host did not look for the remaining ids.
