@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::canary::canary;
+use oncue_core::channel::envelope;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -60,6 +61,9 @@ pub(crate) struct OpenUnit {
     pub(crate) puts: Vec<Put>,
     /// The ids of the puts that keep their expiry time, because they are forwarded copies.
     pub(crate) fixed_expiries: Vec<MessageId>,
+    /// Whether a put has asked for a delay. A put to another queue manager has no `due` time,
+    /// because its envelope holds the delay, counted from the put time.
+    pub(crate) has_delays: bool,
     /// The total size of the bodies and properties in `puts` and of the entries in `writes`, in
     /// bytes.
     pub(crate) output_bytes: u64,
@@ -101,6 +105,7 @@ impl OpenUnit {
             taken: Vec::new(),
             puts: Vec::new(),
             fixed_expiries: Vec::new(),
+            has_delays: false,
             output_bytes: 0,
             input_bytes: 0,
             reads: BTreeMap::new(),
@@ -189,7 +194,7 @@ impl OpenUnit {
     /// promises. Otherwise a slow handler could commit a message that has already expired.
     #[inline]
     pub(crate) fn start_timers(&mut self, now: impl FnOnce() -> Timestamp) {
-        if self.puts.iter().any(has_timer) {
+        if self.has_delays || self.puts.iter().any(|put| put.header.expires.is_some()) {
             self.move_timers_to(now());
         }
     }
@@ -338,8 +343,7 @@ impl OpenUnit {
     }
 }
 
-/// Returns whether a put has a delay or an expiry.
-#[inline]
+/// Returns whether a put has a delay, an expiry, or an envelope that may hold a delay.
 fn has_timer(put: &Put) -> bool {
-    put.due.is_some() || put.header.expires.is_some()
+    put.due.is_some() || put.header.expires.is_some() || envelope::target(&put.header).is_some()
 }

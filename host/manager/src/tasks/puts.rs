@@ -150,6 +150,7 @@ impl Task {
             return Err(queue_full(&queue_state.name, depth, own, attributes.max_depth).into());
         }
         let inherits_expiry = request.options.inherits_expiry;
+        unit.has_delays |= request.options.delay.is_some();
         let (mut put, sending) = self.build_put(&unit, route, request, false, next_id)?;
         if put.queue == queue_state.name {
             // The depth above lacks the puts of submitted units, so the store checks it again. A
@@ -369,6 +370,9 @@ impl Task {
             // The host added this property, so it could take the copy over the property limits.
             properties.retain(|(name, _)| name != OWN_EXPIRY);
         }
+        let expiry = (self.shared.inherited_expiry(&message.queue, header))
+            .filter(|at| !is_reply_lifetime(message, *at))
+            .map(|at| at.since(now));
         let options = PutOptions {
             correlation_id: match is_awaited {
                 true => Some(correlation(header)),
@@ -382,12 +386,10 @@ impl Task {
             content_type: header.content_type.clone(),
             properties,
             delay: None,
-            expiry: (self.shared.inherited_expiry(&message.queue, header))
-                .filter(|at| !is_reply_lifetime(message, *at))
-                .map(|at| at.since(now)),
+            expiry,
             idempotency_key: None,
             restarts_hops: false,
-            inherits_expiry: header.expires.is_some(),
+            inherits_expiry: expiry.is_some(),
             is_repeat_only: false,
             allows_copy_key: false,
             amqp: header.amqp.as_ref().map(crate::contract::amqp::forwarded),

@@ -246,6 +246,31 @@ fn the_header_goes_along_with_what_is_left_of_its_times() {
 }
 
 #[test]
+fn a_handlers_delay_for_a_remote_queue_counts_from_the_commit() {
+    let (mut paris, mut berlin) = pair();
+    let grants = [("grants.put", "*@berlin")];
+    paris.rig.trigger_plugin("p", &grants, &[("in", &[])]);
+    paris.rig.put("in", "x");
+    let task = paris.rig.task_of("in");
+    assert!(matches!(paris.rig.get(&task), Got::Message(_)));
+    let options = PutOptions {
+        delay: Some(1000),
+        ..PutOptions::default()
+    };
+    let delayed = request("orders@berlin", "one", options.clone());
+    task.put(delayed).expect("a put");
+    paris.rig.advance(2000);
+    paris.rig.end(&task, CallEnd::Ok);
+    paris.send_to(&mut berlin);
+    berlin.rig.put_with("orders", "two", options);
+    let [first, second] = &berlin.rig.browse("orders")[..] else {
+        panic!("two messages")
+    };
+    assert!(matches!(first.state, MessageState::Waiting(..)));
+    assert_eq!(first.state, second.state);
+}
+
+#[test]
 fn a_group_fills_batches_and_keeps_its_order_whatever_the_priorities() {
     let (mut paris, mut berlin) = pair();
     define(&mut paris.rig, "berlin", &[("batch", "3")]).unwrap();
