@@ -42,6 +42,12 @@ impl DeadLetters<'_> {
         holders
     }
 
+    /// Returns a queue's backout queue, if it has one.
+    #[must_use]
+    pub fn backout_queue(self, queue: &QueueName) -> Option<QueueName> {
+        self.shared.backout_queue(queue)
+    }
+
     /// Returns the backout queues that are not empty.
     #[must_use]
     pub fn backout_queues(self) -> BTreeSet<QueueName> {

@@ -333,6 +333,35 @@ async fn a_backout_queue_widens_no_indirect_right() {
 }
 
 #[tokio::test]
+async fn removing_a_backout_queue_reveals_no_failed_messages() {
+    let definer = |name, browse: &[&str]| {
+        let grants = Grants {
+            define: patterns(&["a"]),
+            browse: patterns(browse),
+            ..Grants::default()
+        };
+        (name, Role::Application, grants)
+    };
+    let tokens = [
+        definer("support", &["oncue.dead-letter"]),
+        definer("owner", &["oncue.dead-letter", "a"]),
+        definer("repairer", &["oncue.dead-letter", "b"]),
+        definer("definer", &[]),
+    ];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    for (token, status) in made.iter().zip([403, 200, 200, 200]) {
+        for none in [json!(""), Value::Null] {
+            let body = json!({"backout-queue": "b"});
+            let answer = guarded.json(&admin, "PATCH", "/v1/queues/a", body).await;
+            answer.is(200);
+            let body = json!({"backout-queue": none});
+            let answer = guarded.json(token, "PATCH", "/v1/queues/a", body).await;
+            answer.is(status);
+        }
+    }
+}
+
+#[tokio::test]
 async fn with_tokens_any_name_of_the_host_will_do_and_no_page_of_another() {
     let (guarded, admin) = Guarded::start().await;
     let bearer = format!("Bearer {admin}");

@@ -321,6 +321,17 @@ impl Definitions<'_> {
         Ok(())
     }
 
+    /// Checks that removing the backout queue of `queue` would not let the caller read its failed
+    /// messages, which then go to the dead-letter queue.
+    fn check_backout_removal(self, queue: &QueueName) -> Result<()> {
+        let current = self.handle().dead_letters().backout_queue(queue);
+        let is_unreadable = current.is_some_and(|backout| !self.may_read(&backout));
+        if is_unreadable && self.may_read(&QueueName::dead_letter()) {
+            self.require_read_to_divert(queue)?;
+        }
+        Ok(())
+    }
+
     /// Checks that the caller has any right besides `define` that is needed to set this queue
     /// attribute. A null `value` resets the attribute.
     fn check_attribute(self, queue: &QueueName, attribute: &str, value: &Raw) -> Result<()> {
@@ -337,6 +348,10 @@ impl Definitions<'_> {
                 && self.handle().declared().declaration(queue).is_some() =>
             {
                 self.require_everywhere(Right::Define)
+            }
+            ("backout-queue", Raw::Null) => self.check_backout_removal(queue),
+            ("backout-queue", Raw::Text(text)) if text.is_empty() => {
+                self.check_backout_removal(queue)
             }
             (_, Raw::Null) => Ok(()),
             (_, Raw::Text(text)) if text.is_empty() => Ok(()),
