@@ -23,7 +23,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use serde_json::Value;
 use ureq::http;
 
-use problem::problem;
+use problem::{hides_outcome, problem};
 use transport_error::RequestTarget;
 
 pub(crate) use decode::decode;
@@ -213,9 +213,15 @@ impl Client {
             .map_err(|error| self.transport_error(&error, when_unknown))?;
         let answer = HttpResponse { status, body };
         if (200..300).contains(&status) {
-            Ok(answer)
-        } else {
-            Err(self.refusal(&answer))
+            return Ok(answer);
+        }
+        let failure = self.refusal(&answer);
+        match when_unknown {
+            Some(unknown) if hides_outcome(&answer) => {
+                let message = format!("{}; {unknown}", failure.message);
+                Err(Failure::coded(Code::CommitUnknown, message))
+            }
+            _ => Err(failure),
         }
     }
 

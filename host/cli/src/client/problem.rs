@@ -50,6 +50,13 @@ pub(super) fn problem(answer: &HttpResponse) -> Failure {
     }
 }
 
+/// Returns whether a response is a server error without an error code. A proxy sends one if it
+/// loses or times out its connection to the host, even if the host has processed the request.
+pub(super) fn hides_outcome(answer: &HttpResponse) -> bool {
+    let json: Value = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
+    answer.status >= 500 && !json.get("code").is_some_and(Value::is_string)
+}
+
 /// Formats one validation error, which is either a string or an object with a path and a message.
 fn fault(fault: &Value) -> String {
     if let Some(text) = fault.as_str() {

@@ -7,7 +7,7 @@ use oncue_core::code::Code;
 use oncue_core::quantity::format_bytes;
 use oncue_daemon::config::tls::{distrusted, tls_error, unfit_certificate};
 use oncue_terminal::exit::{Exit, Failure};
-use tokio_rustls::rustls::CertificateError;
+use tokio_rustls::rustls::{CertificateError, Error as TlsError};
 use ureq::Timeout;
 
 /// The details of a request that are needed to describe a transport error.
@@ -106,17 +106,21 @@ fn may_have_arrived(error: &ureq::Error) -> bool {
     use io::ErrorKind as Kind;
     match error {
         ureq::Error::Timeout(phase) => !matches!(phase, Timeout::Resolve | Timeout::Connect),
-        ureq::Error::Io(error) => {
-            tls_error(error).is_none()
-                && !matches!(
-                    error.kind(),
-                    Kind::ConnectionRefused
-                        | Kind::HostUnreachable
-                        | Kind::NetworkUnreachable
-                        | Kind::AddrNotAvailable
-                )
-        }
-        ureq::Error::Protocol(_) => true,
+        ureq::Error::Io(error) => match tls_error(error) {
+            // ureq reports a failed handshake and a damaged response with the same variant.
+            Some(tls) => matches!(
+                tls,
+                TlsError::DecryptError | TlsError::PeerSentOversizedRecord
+            ),
+            None => !matches!(
+                error.kind(),
+                Kind::ConnectionRefused
+                    | Kind::HostUnreachable
+                    | Kind::NetworkUnreachable
+                    | Kind::AddrNotAvailable
+            ),
+        },
+        ureq::Error::Protocol(_) | ureq::Error::LargeResponseHeader(..) => true,
         _ => false,
     }
 }
@@ -174,6 +178,34 @@ mod tests {
                 "{failure}"
             );
         }
+    }
+
+    #[test]
+    fn a_proxys_server_error_leaves_the_outcome_of_a_put_unknown() {
+        let put = |response: &'static [u8]| {
+            let (url, host) = cut_off(response);
+            let client = Client::new(&url, Duration::from_secs(60)).expect("a client");
+            let request = Request::post(&["units"]).body(b"!".to_vec());
+            let result = client.send(request.when_unknown("check the queue"));
+            host.join().expect("it ends");
+            result.err().expect("an error status")
+        };
+        let failure = put(b"HTTP/1.1 504 Gateway Timeout\r\ncontent-length: 0\r\n\r\n");
+        assert_eq!(failure.exit, Exit::Failed, "{failure}");
+        let ending = "check the queue [commit-unknown]";
+        assert!(failure.message.ends_with(ending), "{failure}");
+        let failure =
+            put(b"HTTP/1.1 503 Busy\r\ncontent-length: 19\r\n\r\n{\"code\":\"draining\"}");
+        assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
+    }
+
+    #[test]
+    fn an_unreadable_response_means_that_the_request_may_have_arrived() {
+        use super::{TlsError, may_have_arrived};
+        let tls = |error: TlsError| ureq::Error::Io(std::io::Error::other(error));
+        assert!(may_have_arrived(&tls(TlsError::DecryptError)));
+        assert!(may_have_arrived(&ureq::Error::LargeResponseHeader(2, 1)));
+        assert!(!may_have_arrived(&tls(TlsError::NoCertificatesPresented)));
     }
 
     #[test]

@@ -21,7 +21,10 @@ pub(super) fn run(context: &Context, command: &ScheduleCommand) -> Result<(), Fa
 }
 
 fn run_now(context: &Context, queue: &str) -> Result<(), Failure> {
-    let request = Request::post(&["schedules", queue, "run"]);
+    let request = Request::post(&["schedules", queue, "run"]).when_unknown(format!(
+        "it is unknown whether the message was put; check queue \"{queue}\" and its tasks before \
+         you run the schedule again"
+    ));
     let answer = context.client.ask(request)?;
     let ManualRun { id } = decode(&answer)?;
     done(
