@@ -59,8 +59,8 @@ pub(crate) struct OpenUnit {
     pub(crate) owner: OwnerId,
     pub(crate) taken: Vec<TakenMessage>,
     pub(crate) puts: Vec<Put>,
-    /// The ids of the puts that keep their expiry time, because they are forwarded copies.
-    pub(crate) fixed_expiries: Vec<MessageId>,
+    /// The id of each forwarded copy that inherits an expiry time, with that time.
+    pub(crate) inherited_expiries: Vec<(MessageId, Timestamp)>,
     /// Whether a put has asked for a delay. A put to another queue manager has no `due` time,
     /// because its envelope holds the delay, counted from the put time.
     pub(crate) has_delays: bool,
@@ -104,7 +104,7 @@ impl OpenUnit {
             owner,
             taken: Vec::new(),
             puts: Vec::new(),
-            fixed_expiries: Vec::new(),
+            inherited_expiries: Vec::new(),
             has_delays: false,
             output_bytes: 0,
             input_bytes: 0,
@@ -201,13 +201,22 @@ impl OpenUnit {
 
     #[cold]
     fn move_timers_to(&mut self, now: Timestamp) {
-        self.fixed_expiries.sort_unstable();
+        self.inherited_expiries.sort_unstable();
+        let inherited = &self.inherited_expiries;
         for put in &mut self.puts {
-            if !has_timer(put) || self.fixed_expiries.binary_search(&put.header.id).is_ok() {
+            if !has_timer(put) {
+                continue;
+            }
+            let elapsed = now.since(put.header.put_time);
+            if let Ok(index) = inherited.binary_search_by_key(&put.header.id, |(id, _)| *id) {
+                // A shorter `x-message-ttl` of the destination counts from the commit, but it must
+                // not make the copy outlive its original.
+                let latest = inherited[index].1;
+                let extended = |time: Timestamp| time.after(elapsed).min(latest).max(time);
+                put.header.expires = put.header.expires.map(extended);
                 continue;
             }
             // The put time moves too, because a message's lifetime is measured from it.
-            let elapsed = now.since(put.header.put_time);
             put.header.put_time = put.header.put_time.after(elapsed);
             put.header.expires = put.header.expires.map(|time| time.after(elapsed));
             put.due = put.due.map(|time| time.after(elapsed));

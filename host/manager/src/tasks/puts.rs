@@ -149,7 +149,7 @@ impl Task {
             self.shared.refused_for_room(&queue_state.name);
             return Err(queue_full(&queue_state.name, depth, own, attributes.max_depth).into());
         }
-        let inherits_expiry = request.options.inherits_expiry;
+        let inherited = (request.options.expiry).filter(|_| request.options.inherits_expiry);
         unit.has_delays |= request.options.delay.is_some();
         let (mut put, sending) = self.build_put(&unit, route, request, false, next_id)?;
         if put.queue == queue_state.name {
@@ -170,8 +170,9 @@ impl Task {
         if let Some(trace) = &mut unit.trace {
             trace.sent(sending, &put, self.shared.trace_time());
         }
-        if inherits_expiry {
-            unit.fixed_expiries.push(id);
+        if let Some(lifetime) = inherited {
+            let latest = put.header.put_time.after(lifetime);
+            unit.inherited_expiries.push((id, latest));
         }
         unit.put(put);
         Ok(id)

@@ -3,13 +3,13 @@
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_manager::contract::declared::Connection;
-use oncue_manager::contract::port::{PortError, PutOptions};
+use oncue_manager::contract::port::{Got, PortError, PutOptions};
 
 use super::{
     TO_DEFAULT, create, dead_letters_to, declare, discarded, exclusive, get_from, new_queue,
 };
 use crate::rig::Rig;
-use crate::values::request;
+use crate::values::{name, request};
 
 #[test]
 fn a_handler_cannot_get_from_an_exclusive_queue() {
@@ -100,5 +100,32 @@ fn a_message_that_a_plugin_fails_goes_to_the_dead_letter_exchange_if_that_takes_
         assert_eq!(rig.bodies(holder), ["a"]);
         assert_eq!(rig.depth("q") + rig.depth("dead") + rig.depth(own), 1);
         assert_eq!(discarded(&mut rig, "q"), (u64::from(holder != own), 0));
+    }
+}
+
+#[test]
+fn the_destinations_time_to_live_of_a_forwarded_copy_counts_from_the_commit() {
+    // The original's own expiry, and the lifetime that its copy has left at the commit.
+    for (expiry, left) in [(None, 1_000), (Some(30_000), 1_000), (Some(2_500), 500)] {
+        let mut rig = Rig::new();
+        declare(&mut rig, "source", &[("x-message-ttl", Integer(60_000))]);
+        declare(&mut rig, "out", &[("x-message-ttl", Integer(1_000))]);
+        rig.trigger_plugin("p", &[("grants.put", "out")], &[("in", &[])]);
+        rig.define("source", &[("process", "p"), ("trigger", "first")]);
+        let options = PutOptions {
+            expiry,
+            ..PutOptions::default()
+        };
+        rig.put_with("source", "x", options);
+        let task = rig.task_of("source");
+        let Got::Message(input) = rig.get(&task) else {
+            panic!("a message is there");
+        };
+        task.forward(&input, &name("out")).expect("a forward");
+        rig.advance(2_000);
+        rig.end(&task, CallEnd::Ok);
+        let copy = rig.browse("out").remove(0).message.header;
+        let committed = input.message.header.put_time.after(2_000);
+        assert_eq!(copy.expires, Some(committed.after(left)));
     }
 }
