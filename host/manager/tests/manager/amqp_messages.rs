@@ -210,6 +210,25 @@ fn a_forwarded_copy_keeps_everything_but_the_user_id() {
 }
 
 #[test]
+fn a_forwarded_copy_that_inherits_no_expiry_counts_the_default_from_the_commit() {
+    let mut rig = Rig::new();
+    let ttl = ("x-message-ttl", ArgumentValue::Integer(60_000));
+    crate::declared::declare(&mut rig, "rpc", &[ttl]);
+    rig.trigger_plugin("p", &[("grants.put", "next")], &[("in", &[])]);
+    rig.define("rpc", &[("process", "p"), ("trigger", "first")]);
+    rig.define("next", &[("default-expiry", "1s")]);
+    rig.put_with("rpc", "m", PutOptions::default());
+    let task = rig.task_of("rpc");
+    let Got::Message(input) = rig.get(&task) else {
+        panic!("a message is there");
+    };
+    task.forward(&input, &name("next")).expect("a forward");
+    rig.advance(2_000);
+    rig.end(&task, CallEnd::Ok);
+    assert_eq!(rig.bodies("next"), ["m"]);
+}
+
+#[test]
 fn a_forwarded_copy_inherits_its_own_expiry_but_not_the_ttl_of_its_queue() {
     let amqp = |expiration: Option<&str>| {
         let properties = Properties {
