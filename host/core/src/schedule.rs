@@ -162,9 +162,22 @@ impl Schedule {
         Timetable {
             cron,
             zone: ZoneRules::of(self.zone),
+            last_day: self.last_day().map(|it| Box::new(it.timetable())),
             has_fixed_times: !self.cron.eq_ignore_ascii_case("@hourly")
                 && time_of_day.all(|field| !field.starts_with('*')),
         }
+    }
+
+    /// Returns this schedule without `LW` if its days of the month list both `L` and `LW`, because
+    /// croner ignores `L` in such a list.
+    fn last_day(&self) -> Option<Self> {
+        let cron = self.cron.to_ascii_uppercase();
+        let days = cron.split_whitespace().rev().nth(DATE_FIELDS - 1)?;
+        let has = |form: &str| days.split(',').any(|day| day == form);
+        if !has("L") || !has("LW") {
+            return None;
+        }
+        Self::new(&cron.replace("LW", "L"), self.zone).ok()
     }
 
     /// Returns whether a day must match both the day-of-month and the day-of-week field of the cron
@@ -378,6 +391,8 @@ pub struct DueTime {
 pub struct Timetable {
     cron: Cron,
     zone: ZoneRules,
+    /// The additional runs on the last day of the month that `cron` omits.
+    last_day: Option<Box<Timetable>>,
     /// Whether the schedule names fixed times of day, meaning that no time field begins with `*`.
     has_fixed_times: bool,
 }
@@ -386,6 +401,11 @@ impl Timetable {
     /// Returns the first scheduled time that is later than `after`, or `None` if there is none.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
+        let last_day = self.last_day.as_ref().and_then(|it| it.next(after));
+        self.next_match(after).into_iter().chain(last_day).min()
+    }
+
+    fn next_match(&self, after: Timestamp) -> Option<Timestamp> {
         let after = self.local(after)?;
         let is_hourly = (0..24).all(|hour| matches!(self.cron.pattern.hour_match(hour), Ok(true)));
         let next = if self.has_fixed_times && !is_hourly {

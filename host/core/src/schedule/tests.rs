@@ -362,3 +362,12 @@ fn every_zone_has_current_rules() {
         &["2026-12-27T06:00:00-07:00"],
     );
 }
+
+#[test]
+fn a_list_of_the_last_day_and_the_last_weekday_runs_on_both() {
+    check(
+        "0 0 L,LW * *",
+        "2027-01-01T00:00:00+00:00",
+        &["2027-01-29T00:00:00+00:00", "2027-01-31T00:00:00+00:00"],
+    );
+}
