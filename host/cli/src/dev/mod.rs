@@ -375,7 +375,11 @@ impl DevLoop<'_> {
     }
 
     fn failed(&self, why: &str) -> Result<(), Failure> {
-        let line = format!("{why}; the previous version keeps serving");
+        let line = if self.reporter.is_serving() {
+            format!("{why}; the previous version keeps serving")
+        } else {
+            why.to_owned()
+        };
         self.reporter
             .say("failed", &line, json!({ "message": why }))
     }

@@ -63,6 +63,11 @@ impl<'a> Reporter<'a> {
         }
     }
 
+    /// Returns whether a version of the plugin was serving when its state was last reported.
+    pub(super) fn is_serving(&self) -> bool {
+        matches!(self.last, Some((_, Some(_))))
+    }
+
     /// Prints an event as the text `line`. With `-o json`, prints a JSON object with `kind` and
     /// `fields` instead.
     pub(super) fn say(&self, kind: &str, line: &str, fields: Value) -> Result<(), Failure> {
