@@ -24,7 +24,7 @@ use serde_json::Value;
 use ureq::http;
 
 use problem::{hides_outcome, problem};
-use transport_error::RequestTarget;
+use transport_error::{RequestTarget, may_have_arrived, with_note};
 
 pub(crate) use decode::decode;
 #[cfg(test)]
@@ -207,10 +207,15 @@ impl Client {
             Some(body) => self.run(builder, body, limit),
             None => self.run(builder, (), limit),
         };
-        let response = sent?.map_err(|error| self.transport_error(&error, when_unknown))?;
+        let when_lost = request.when_lost.as_deref();
+        let failed = |error: &ureq::Error| {
+            let note = when_lost.filter(|_| may_have_arrived(error));
+            with_note(self.transport_error(error, when_unknown), note)
+        };
+        let response = sent?.map_err(|error| failed(&error))?;
         let status = response.status().as_u16();
         let body = limits::read(response.into_body(), request.response_limit)
-            .map_err(|error| self.transport_error(&error, when_unknown))?;
+            .map_err(|error| failed(&error))?;
         let answer = HttpResponse { status, body };
         if (200..300).contains(&status) {
             return Ok(answer);
@@ -221,6 +226,7 @@ impl Client {
                 let message = format!("{}; {unknown}", failure.message);
                 Err(Failure::coded(Code::CommitUnknown, message))
             }
+            None if hides_outcome(&answer) => Err(with_note(failure, when_lost)),
             _ => Err(failure),
         }
     }

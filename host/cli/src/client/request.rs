@@ -22,6 +22,7 @@ pub(crate) struct Request {
     /// The maximum size of the response, in bytes.
     pub(super) response_limit: u64,
     pub(super) when_unknown: Option<String>,
+    pub(super) when_lost: Option<String>,
 }
 
 impl Request {
@@ -40,6 +41,7 @@ impl Request {
             wait: Duration::ZERO,
             response_limit: MAX_DOCUMENT,
             when_unknown: None,
+            when_lost: None,
         }
     }
 
@@ -133,6 +135,13 @@ impl Request {
     /// that the outcome is unknown and how to retry safely.
     pub(crate) fn when_unknown(mut self, text: impl Into<String>) -> Self {
         self.when_unknown = Some(text.into());
+        self
+    }
+
+    /// Sets a note to add to the error if the response is lost. Unlike [`Self::when_unknown`], this
+    /// changes neither the error code nor the exit code.
+    pub(crate) fn when_lost(mut self, note: impl Into<String>) -> Self {
+        self.when_lost = Some(note.into());
         self
     }
 

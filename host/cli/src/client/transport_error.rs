@@ -101,8 +101,19 @@ impl RequestTarget<'_> {
     }
 }
 
+/// Adds a note to a failure's message, before the error code.
+pub(super) fn with_note(mut failure: Failure, note: Option<&str>) -> Failure {
+    if let Some(note) = note {
+        let mark = failure.code.map(|code| format!(" [{code}]"));
+        let mark = mark.unwrap_or_default();
+        let text = failure.message.trim_end_matches(mark.as_str());
+        failure.message = format!("{text}; {note}{mark}");
+    }
+    failure
+}
+
 /// Returns whether the connection was established, so that the host may have received the request.
-fn may_have_arrived(error: &ureq::Error) -> bool {
+pub(super) fn may_have_arrived(error: &ureq::Error) -> bool {
     use io::ErrorKind as Kind;
     match error {
         ureq::Error::Timeout(phase) => !matches!(phase, Timeout::Resolve | Timeout::Connect),
@@ -171,6 +182,10 @@ mod tests {
                     && failure.message.ends_with(": nobody knows [commit-unknown]"),
                 "{failure}"
             );
+            let failure = ask(post().when_lost("messages may have moved"));
+            assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
+            let ending = "; messages may have moved [unreachable]";
+            assert!(failure.message.ends_with(ending), "{failure}");
             let failure = ask(post());
             assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
             assert!(

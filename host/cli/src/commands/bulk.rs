@@ -37,6 +37,10 @@ pub(super) fn ask(
     doing: &str,
     queue: &str,
 ) -> Result<Value, Failure> {
+    let request = request.when_lost(format!(
+        "messages may already have been moved or removed, so check \"oncue queue show {queue}\" \
+         before you repeat the command"
+    ));
     let (sender, answer) = sync_channel(1);
     let client = context.client.waiting(WORK_TIMEOUT);
     std::thread::Builder::new()
