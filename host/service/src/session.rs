@@ -116,11 +116,15 @@ impl Session {
     }
 
     /// Redacts an error for the caller. A "did you mean" suggestion is kept only if the caller may
-    /// see the suggested object.
+    /// see the suggested object. A refused put does not name a queue that the caller may not see,
+    /// such as the transmission queue for `QUEUE@MANAGER`.
     pub(crate) fn redact(&self, mut error: ApiError) -> ApiError {
         if let Some(advice) = error.advice.take() {
             error.message =
                 ApiError::new(error.code, redaction::advice(self.identity(), &advice)).message;
+        }
+        if matches!(error.code, Code::QueueFull | Code::DuplicateKey | Code::UnitTooLarge) {
+            redaction::handler_text(self.identity(), &mut error.message);
         }
         error
     }
