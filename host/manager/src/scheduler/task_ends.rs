@@ -21,6 +21,7 @@ impl Manager {
     pub(super) fn task_ended(&mut self, end: TaskEnd, now: Timestamp) {
         let TaskEnd {
             mut record,
+            failed_version,
             progressed,
             found_none,
             is_out_of_time,
@@ -85,13 +86,14 @@ impl Manager {
             record.trace = Some(trigger.context.trace.to_string());
             emit_trigger_span(&self.shared, trigger, &record, running.kind, running.held);
         }
-        self.keep_record(record, &recordings, outcome, now);
+        self.keep_record(record, failed_version.as_deref(), &recordings, outcome, now);
     }
 
     /// Adds a finished task to the metrics, saves its record and publishes that it has ended.
     fn keep_record(
         &mut self,
         record: TaskRecord,
+        failed_version: Option<&str>,
         recordings: &StoredRecordings,
         outcome: Outcome,
         now: Timestamp,
@@ -101,7 +103,7 @@ impl Manager {
         if outcome.is_failure() {
             tracing::warn!(
                 manager = self.shared.name, queue = %record.queue, process = %record.process,
-                version = record.digest, task = %record.id,
+                version = failed_version.unwrap_or(record.digest.as_str()), task = %record.id,
                 message_id = record.messages.last().map(|last| tracing::field::display(last.id)),
                 trace = record.trace, worker = record.worker.as_ref().map(|it| it.as_str()),
                 outcome = outcome.as_str(), detail = record.detail.as_deref().unwrap_or(""),

@@ -50,6 +50,8 @@ pub(crate) struct Progress {
     pub(crate) recordings: StoredRecordings,
     pub(super) worker: Option<WorkerName>,
     pub(super) detail: Option<String>,
+    /// The digest of a rollout's next version, if that version caused the latest failure.
+    pub(super) failed_version: Option<Box<str>>,
     backtrace: Option<String>,
     messages: Vec<MessageOutcome>,
     /// Notes about messages, which appear in the task record if those messages are later committed.
@@ -127,6 +129,7 @@ impl Progress {
         self.unrecorded = true;
         self.detail = Some(detail);
         self.backtrace = backtrace;
+        self.failed_version = None;
     }
 
     /// Returns the task's record in its current state, without the fields that are set when the
@@ -201,6 +204,7 @@ impl TaskEnd {
             is_out_of_time: ended.since(started) >= spec.attributes.task_deadline,
             trigger: None,
             recordings: progress.recordings,
+            failed_version: progress.failed_version,
         }
     }
 }

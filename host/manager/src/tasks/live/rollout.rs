@@ -124,10 +124,9 @@ impl Rollout {
                 id = delivered.message.header.id,
                 error = detail(&report.end)
             );
-            session
-                .progress
-                .lock()
-                .fail(None, outcome, why, backtrace(&report.end));
+            let mut progress = session.progress.lock();
+            progress.fail(None, outcome, why, backtrace(&report.end));
+            progress.failed_version = Some(self.next.digest.as_str().into());
         }
     }
 
