@@ -123,7 +123,10 @@ impl Session {
             error.message =
                 ApiError::new(error.code, redaction::advice(self.identity(), &advice)).message;
         }
-        if matches!(error.code, Code::QueueFull | Code::DuplicateKey | Code::UnitTooLarge) {
+        if matches!(
+            error.code,
+            Code::QueueFull | Code::DuplicateKey | Code::UnitTooLarge
+        ) {
             redaction::handler_text(self.identity(), &mut error.message);
         }
         error
