@@ -266,18 +266,23 @@ impl<'a> Forward<'a> {
         let body = to_bytes(answer.into_body(), MAX_PROBLEM_BYTES)
             .await
             .unwrap_or_default();
-        let Ok(Refusal {
+        Err(match serde_json::from_slice(&body) {
+            Ok(refusal) => self.translate(refusal),
+            Err(_) => self.unknown(format!(
+                "a proxy or the queue's home manager returned status {status}"
+            )),
+        })
+    }
+
+    /// Converts the home's refusal to the error that this host's client gets.
+    fn translate(&self, refusal: Refusal) -> Problem {
+        let Refusal {
             code,
             detail,
             faults,
-        }) = serde_json::from_slice(&body)
-        else {
-            return Err(self.unknown(format!(
-                "a proxy or the queue's home manager returned status {status}"
-            )));
-        };
+        } = refusal;
         let (queue, home) = (&self.to.queue, &self.to.manager);
-        Err(match code {
+        match code {
             _ if faults.iter().any(|it| it.path == REPEAT_ONLY) => Problem::new(
                 Code::CommitUnknown,
                 format!(
@@ -318,7 +323,7 @@ impl<'a> Forward<'a> {
                     .collect(),
                 ..ApiError::verbatim(code, detail)
             }),
-        })
+        }
     }
 
     /// Returns the cause of a failure, or a fixed text if the caller may not read it. A hidden
