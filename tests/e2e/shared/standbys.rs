@@ -160,7 +160,7 @@ fn accept_loss_keeps_only_a_copy_with_lost_commits_even_if_the_loss_was_not_yet_
     host.put("orders", b"lost");
     // A host writes its newest commits to its copy only if it stops without the database.
     fail_over(&primary, &standby);
-    host.stop();
+    assert_eq!(host.stop(), 0);
 
     let host = join(&home, &standby.url(), "a", &["--accept-loss"]);
     owner([&host]);
