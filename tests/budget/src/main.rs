@@ -1,9 +1,9 @@
 //! `cargo budget`: counts the instructions of named code paths and compares them with the budget.
 //!
 //! Each path runs twice under callgrind, the second time with twice as many operations. The
-//! difference is the cost of the operations without start-up. The profile `counted` is a release
-//! build without link-time optimisation, because a debug build would count the abstractions that
-//! the compiler normally removes.
+//! difference is the cost of the operations without start-up. The profile `counted` optimises the
+//! measured code, without link-time optimisation, because a debug build would count the
+//! abstractions that the compiler normally removes.
 
 #![expect(clippy::print_stdout, reason = "costs are its output")]
 
