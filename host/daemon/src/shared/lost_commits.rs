@@ -11,7 +11,7 @@ use oncue_manager::SystemClock;
 use oncue_manager::contract::random::Random;
 use oncue_postgres::Postgres;
 use oncue_store::cluster::{Member, origin_of_copy};
-use oncue_store::embedded::{EmbeddedOptions, Follower, OpenError, Step};
+use oncue_store::embedded::{EmbeddedOptions, Follower, OpenError, Step, is_diverged_copy};
 use oncue_terminal::exit::{Exit, Failure};
 use tokio::task::block_in_place;
 
@@ -20,9 +20,6 @@ use crate::config::Config;
 use crate::home::{COPY, Home};
 use crate::host::{open_failure, store_options};
 use crate::notify;
-
-/// The file that a follower leaves in its copy when it detects lost commits.
-const DIVERGED: &str = "diverged";
 
 /// The number of steps without progress after which the comparison is abandoned.
 const MAX_IDLE_STEPS: u32 = 20;
@@ -48,7 +45,7 @@ fn compare(
         return Ok(false);
     }
     // The log entries that revealed the loss may have been pruned since.
-    if copy.join(DIVERGED).exists() {
+    if is_diverged_copy(copy) {
         return Ok(true);
     }
     // A member accepts a loss only until it first catches up, so the host's own cannot be used.
@@ -73,7 +70,7 @@ fn compare(
         Comparison::CaughtUp => Ok(false),
         Comparison::Diverged => Ok(true),
         // The follower found a loss, but could not record it in the database.
-        Comparison::Stalled if copy.join(DIVERGED).exists() => Ok(true),
+        Comparison::Stalled if is_diverged_copy(copy) => Ok(true),
         Comparison::Stalled => {
             let message = format!(
                 "the local copy \"{copy}\" could not be compared with the database ({why}), so it \

@@ -58,6 +58,13 @@ pub fn is_store_directory(path: &Path) -> bool {
         || (path.join(HIGH_WATER_FILE).is_file() && path.join(TABLES_FOLDER).is_dir())
 }
 
+/// Returns whether the local copy of a shared store in `path` is marked as having commits that the
+/// database has lost. No file is modified.
+#[must_use]
+pub fn is_diverged_copy(path: &Path) -> bool {
+    path.join(DIVERGED_FILE).exists()
+}
+
 /// An empty file whose presence records a state of the store.
 #[derive(Clone, Copy)]
 pub(crate) enum Marker {
@@ -215,7 +222,7 @@ impl DataDir {
     /// Returns whether this copy of a shared store is marked as having commits that the database
     /// has lost.
     pub(crate) fn has_diverged(&self) -> bool {
-        self.is_real && self.path.join(DIVERGED_FILE).exists()
+        self.is_real && is_diverged_copy(&self.path)
     }
 
     /// Sets or removes the marker which records that this copy has commits that the database has
