@@ -33,7 +33,7 @@ pub(super) const IN_FLIGHT_FILE: &str = "in-hand";
 const HAD_STORE: &str = "store-created";
 
 /// The file in the data directory that records how far the local store's log has been written.
-pub const WITNESS: &str = "store-high-water";
+pub(crate) const WITNESS: &str = "store-high-water";
 
 /// The directory entries that are ignored when deciding whether a store directory is empty.
 const NO_DATA: [&str; 3] = ["lost+found", "lock", "ballast"];

@@ -35,28 +35,11 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         let memory = machine::memory_capacity();
         return Ok(Arc::new(MemoryStore::new(fastrand::u32(..), memory)));
     }
-    let witness = home.data.join(home::WITNESS);
-    let high_water = std::fs::read(&witness);
-    let options = EmbeddedOptions {
-        witness: Some(witness.clone()),
-        ..store_options(config)
-    };
+    let options = store_ids::with_loss_checks(&home.data, store_options(config));
     let opened = EmbeddedStore::open(&home::store_path(&home.data)?, options);
     let store = opened.map_err(open_failure)?;
     let id = store.next_id().origin;
-    if let Err(failure) = store_ids::admit(&home.data, id, config.is_on("accept-loss")) {
-        // A store whose host had crashed must stay marked as unclean for its next start.
-        if !store.take_recovered().unclean {
-            store.close();
-        }
-        // Opening the refused store overwrote the record that protects the newer store.
-        if let Ok(bytes) = high_water
-            && let Err(error) = std::fs::write(&witness, bytes)
-        {
-            tracing::warn!(%error, "\"{}\" cannot be written", witness.display());
-        }
-        return Err(failure);
-    }
+    store_ids::record(&home.data, id, config.is_on("accept-loss"));
     Ok(Arc::new(store))
 }
 

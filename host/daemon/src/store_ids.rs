@@ -9,10 +9,9 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use oncue_core::code::Code;
-use oncue_terminal::exit::Failure;
+use oncue_store::embedded::EmbeddedOptions;
 
-use crate::home::STORE;
+use crate::home::{STORE, WITNESS};
 
 const FILE: &str = "store-ids";
 
@@ -24,21 +23,10 @@ const REPLACED: &str = " replaced";
 
 /// Records `id` as the current store of the data directory. The previous store is recorded as given
 /// up if `accepts_loss` is set, and as replaced otherwise.
-///
-/// # Errors
-/// Fails if the store `id` was given up earlier.
-pub(crate) fn admit(data: &Path, id: u32, accepts_loss: bool) -> Result<(), Failure> {
-    let (path, id) = (data.join(FILE), format!("{id:08x}"));
-    let text = fs::read_to_string(&path).unwrap_or_else(|error| {
-        if error.kind() != io::ErrorKind::NotFound {
-            tracing::warn!(%error, "\"{}\" cannot be read", path.display());
-        }
-        String::new()
-    });
-    match text.lines().position(|line| line == id) {
-        Some(0) => return Ok(()),
-        Some(_) if !accepts_loss => return Err(given_up(data)),
-        _ => {}
+pub(crate) fn record(data: &Path, id: u32, accepts_loss: bool) {
+    let (path, id, text) = (data.join(FILE), format!("{id:08x}"), read(data));
+    if text.lines().next() == Some(id.as_str()) {
+        return;
     }
     let is_own = |line: &str| line.strip_suffix(REPLACED) == Some(id.as_str());
     if text.lines().any(is_own) {
@@ -60,29 +48,29 @@ pub(crate) fn admit(data: &Path, id: u32, accepts_loss: bool) -> Result<(), Fail
     if let Err(error) = write(data, &ids) {
         tracing::warn!(%error, "\"{}\" cannot be written", path.display());
     }
-    Ok(())
 }
 
-/// Returns the error with which a host would refuse the store `id`, if that store was given up.
+/// Adds to `options` what the data directory knows about newer stores and commits, so that the
+/// store in `data` is refused if it lacks them.
 #[must_use]
-pub fn refusal(data: &Path, id: u32) -> Option<Failure> {
-    let (text, id) = (
-        fs::read_to_string(data.join(FILE)).ok()?,
-        format!("{id:08x}"),
-    );
-    let position = text.lines().position(|line| line == id)?;
-    (position > 0).then(|| given_up(data))
+pub fn with_loss_checks(data: &Path, options: EmbeddedOptions) -> EmbeddedOptions {
+    let text = read(data);
+    let parse = |line: &str| u32::from_str_radix(line, 16).ok();
+    EmbeddedOptions {
+        witness: Some(data.join(WITNESS)),
+        superseded: text.lines().skip(1).filter_map(parse).collect(),
+        ..options
+    }
 }
 
-fn given_up(data: &Path) -> Failure {
-    let message = format!(
-        "\"{store}\" holds a store that was given up with --accept-loss, so it lacks the messages \
-         that were put since then; put the newer store back, or delete \"{file}\" to continue \
-         without those messages",
-        store = data.join(STORE).display(),
-        file = data.join(FILE).display()
-    );
-    Failure::coded(Code::StoreCorrupt, message)
+fn read(data: &Path) -> String {
+    let path = data.join(FILE);
+    fs::read_to_string(&path).unwrap_or_else(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(%error, "\"{}\" cannot be read", path.display());
+        }
+        String::new()
+    })
 }
 
 fn write(data: &Path, ids: &[&str]) -> io::Result<()> {
@@ -102,20 +90,18 @@ mod tests {
     #[test]
     fn only_a_store_that_was_given_up_is_refused() {
         let folder = tempfile::tempdir().expect("a directory");
-        let starts = |id, accepts_loss| admit(folder.path(), id, accepts_loss).is_ok();
-        assert!(starts(1, false) && starts(2, true) && starts(3, true));
-        assert!(!starts(1, false) && !starts(2, false) && starts(3, false));
-        assert!(refusal(folder.path(), 1).is_some() && refusal(folder.path(), 3).is_none());
-        // A restore replaces the store without the flag, and can be undone.
-        assert!(starts(4, false) && starts(3, false));
-        assert!(!starts(1, false));
+        for (id, accepts_loss) in [(1, false), (2, true), (3, true), (4, false)] {
+            record(folder.path(), id, accepts_loss);
+        }
+        let options = with_loss_checks(folder.path(), EmbeddedOptions::default());
+        assert_eq!(options.superseded, [2, 1]);
     }
 
     #[test]
     fn a_replaced_store_is_remembered_until_it_returns() {
         let folder = tempfile::tempdir().expect("a directory");
         let ids_after = |id| {
-            admit(folder.path(), id, false).expect("admitted");
+            record(folder.path(), id, false);
             fs::read_to_string(folder.path().join(FILE)).expect("readable")
         };
         assert_eq!(ids_after(1), "00000001\n");

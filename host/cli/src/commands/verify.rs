@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
-use oncue_daemon::home::{WITNESS, check_user, refuse_copy, store_path};
+use oncue_daemon::home::{check_user, refuse_copy, store_path};
 use oncue_daemon::store_ids;
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, Verdict};
@@ -99,10 +99,8 @@ fn find_store(config: &Config) -> Result<PathBuf, Failure> {
 }
 
 fn options_for(store: &Path) -> EmbeddedOptions {
-    EmbeddedOptions {
-        witness: Some(store.with_file_name(WITNESS)),
-        ..EmbeddedOptions::default()
-    }
+    let data = store.parent().unwrap_or(Path::new("."));
+    store_ids::with_loss_checks(data, EmbeddedOptions::default())
 }
 
 fn check(context: &Context, store: &Path) -> Result<Verdict, Failure> {
@@ -125,16 +123,10 @@ fn refused(error: OpenError) -> Failure {
 fn report(
     context: &Context,
     store: &Path,
-    mut verdict: Verdict,
+    verdict: Verdict,
     losses: &[String],
     cure: &str,
 ) -> Result<(), Failure> {
-    let found = store.parent().zip(verdict.origin);
-    let refusal = found.and_then(|(data, id)| store_ids::refusal(data, id));
-    if refusal.is_some() {
-        let fault = "the store was given up with --accept-loss";
-        verdict.faults.push(fault.to_owned());
-    }
     let (screen, store) = (&context.screen, store.display());
     if screen.is_json() {
         let mut answer = json!(verdict);
@@ -144,9 +136,6 @@ fn report(
         for line in &verdict.remarks {
             screen.line(line)?;
         }
-    }
-    if let Some(failure) = refusal {
-        return Err(failure.with_faults(verdict.faults));
     }
     if !verdict.faults.is_empty() {
         let message = format!("\"{store}\" is damaged; {cure} [store-corrupt]");

@@ -18,6 +18,9 @@ pub struct EmbeddedOptions {
     /// A file outside the store's directory that records how far the log has been written. It
     /// reveals that the directory was replaced by an older copy. Only a local store uses it.
     pub witness: Option<PathBuf>,
+    /// The ids of the stores that a newer store has replaced in this location. Opening such a store
+    /// counts as a loss, because it lacks the newer store's commits. Only a local store uses this.
+    pub superseded: Vec<u32>,
     /// The free disk space below which puts are refused, in bytes.
     pub reserve_bytes: u64,
     /// The size of the ballast file, which is deleted when the disk is full so that gets can
@@ -63,6 +66,7 @@ impl Default for EmbeddedOptions {
         Self {
             accept_loss: false,
             witness: None,
+            superseded: Vec::new(),
             reserve_bytes: 256 * 1024 * 1024,
             ballast_bytes: 64 * 1024 * 1024,
             volatile_bytes_max: 256 * 1024 * 1024,

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use oncue_core::code::Code;
-use oncue_daemon::home::{COPY, STORE, WITNESS, check_user, store_path};
+use oncue_daemon::home::{COPY, STORE, check_user, store_path};
+use oncue_daemon::store_ids;
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_store::backup::Backup;
-use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
+use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
 use oncue_store::random::Random;
 use oncue_store::{Store as _, StoreError};
 use oncue_terminal::exit::{Exit, Failure};
@@ -93,6 +94,7 @@ impl<'a> Source<'a> {
         if data.join(COPY).exists() && !data.join(STORE).exists() {
             return Self::copy(data);
         }
+        let checked = store_ids::with_loss_checks(data, store_options());
         let (path, data) = (store_path(data)?, data.display());
         let why_not = match path.read_dir().map(|mut entries| entries.next()) {
             Ok(entry) => entry.is_none().then(|| "it is empty".to_owned()),
@@ -117,9 +119,9 @@ impl<'a> Source<'a> {
         };
         let copy = OlderCopy::of(&path, &store_options()).map_err(refused)?;
         let place = copy.as_ref().map_or(path.as_path(), OlderCopy::path);
-        let options = EmbeddedOptions {
-            witness: copy.is_none().then(|| path.with_file_name(WITNESS)),
-            ..store_options()
+        let options = match copy.is_none() {
+            true => checked,
+            false => store_options(),
         };
         let opened = EmbeddedStore::open(place, options).map_err(|error| {
             // Name the original path, because the temporary copy is deleted before the user sees

@@ -133,6 +133,9 @@ pub(crate) fn replay(
     }
     let suspects = compare_tables(dir, &engine, &flushed, &mut losses).map_err(disk)?;
     findings.losses.extend(losses);
+    findings
+        .losses
+        .extend(find_superseded(dir, &engine, options));
     if let Some(path) = options
         .witness
         .as_ref()
@@ -146,6 +149,20 @@ pub(crate) fn replay(
         findings.losses.extend(loss?);
     }
     Ok((engine, findings, suspects))
+}
+
+/// Describes the missing commits if a newer store has replaced this one.
+fn find_superseded(dir: &DataDir, engine: &Engine, options: &EmbeddedOptions) -> Option<String> {
+    if options.superseded.is_empty() {
+        return None;
+    }
+    // A repair must be able to replace an unreadable row. Other callers fail when they read it.
+    let format: FormatRow = stored(dir, engine.tables.as_ref(), FORMAT_KEY).ok()??;
+    options.superseded.contains(&format.origin).then(|| {
+        "the store was given up with --accept-loss, so it lacks the messages that were put since \
+         then (put the newer store back if you have it)"
+            .to_owned()
+    })
 }
 
 /// Finds the keyspaces whose table files are inconsistent with the rest of the store, and describes

@@ -43,9 +43,6 @@ pub struct Verdict {
     /// The number of messages that were read completely.
     pub messages: u64,
     pub rows: u64,
-    /// The store's id, if it could be read.
-    #[serde(skip)]
-    pub origin: Option<u32>,
 }
 
 impl EmbeddedStore {
@@ -133,8 +130,8 @@ impl Verdict {
         let (engine, findings, _) = recovery::replay(dir, Arc::new(tables), options)?;
         self.faults.extend(findings.losses);
         self.remarks.extend(findings.remarks);
-        let format: Option<FormatRow> = recovery::stored(dir, engine.tables.as_ref(), FORMAT_KEY)?;
-        self.origin = format.map(|row| row.origin);
+        // A host cannot start without this row.
+        recovery::stored::<FormatRow>(dir, engine.tables.as_ref(), FORMAT_KEY)?;
         self.check_rows(&engine)
             .and_then(|()| self.check_messages(&engine))
             .map_err(|error| dir.store_error(error))
