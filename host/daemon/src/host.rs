@@ -38,8 +38,7 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
     let options = store_ids::with_loss_checks(&home.data, store_options(config));
     let opened = EmbeddedStore::open(&home::store_path(&home.data)?, options);
     let store = opened.map_err(open_failure)?;
-    let id = store.next_id().origin;
-    store_ids::record(&home.data, id, config.is_on("accept-loss"));
+    store_ids::record(&home.data, store.next_id().origin);
     Ok(Arc::new(store))
 }
 

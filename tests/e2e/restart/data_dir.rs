@@ -63,6 +63,26 @@ fn a_store_that_returns_after_its_loss_was_accepted_is_refused() {
 }
 
 #[test]
+fn a_store_that_returns_after_a_restore_starts_only_after_a_repair() {
+    let home = Dirs::new();
+    let [store, old, new] = ["data/store", "old", "new"].map(|it| home.path().join(it));
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    expect(&home, "backup b --data-dir data", 0, "");
+    fs::rename(&store, &old).expect("moved");
+    expect(&home, "restore b --data-dir data", 0, "1 message");
+    let host = home.start();
+    host.put("q", b"second");
+    assert_eq!(host.stop(), 0);
+    fs::rename(&store, &new).expect("moved");
+    fs::rename(&old, &store).expect("moved");
+    let (log, loss) = (home.try_start(&[], &[]).err(), "replaced by a restore");
+    assert!(log.expect("a refusal").contains(loss));
+    expect(&home, "repair --data-dir data", 1, loss);
+    expect(&home, "repair --accept-loss --data-dir data", 0, loss);
+    assert_eq!(home.start().bodies("q"), ["first"]);
+}
+
+#[test]
 fn a_replaced_store_stops_its_host_and_both_stores_stay_intact() {
     let (home, other) = (Dirs::new(), Dirs::new());
     assert_eq!(start_with_a_message(&other).stop(), 0);

@@ -159,8 +159,9 @@ fn find_superseded(dir: &DataDir, engine: &Engine, options: &EmbeddedOptions) ->
     // A repair must be able to replace an unreadable row. Other callers fail when they read it.
     let format: FormatRow = stored(dir, engine.tables.as_ref(), FORMAT_KEY).ok()??;
     options.superseded.contains(&format.origin).then(|| {
-        "the store was given up with --accept-loss, so it lacks the messages that were put since \
-         then (put the newer store back if you have it)"
+        "the store was given up with --accept-loss or replaced by a restore or a repair, and a \
+         host has run on the newer store since, so this store lacks that host's puts and removals \
+         (put the newer store back if you have it)"
             .to_owned()
     })
 }
