@@ -265,6 +265,10 @@ pub trait Store: Send + Sync + 'static {
     /// count that disagrees with an index.
     fn damage(&self) -> Option<String>;
 
+    /// Returns how many of a queue's messages have been found to be damaged. They still count
+    /// towards the queue's depth, but [`Store::take`] reports each only once and then skips it.
+    fn damaged_messages(&self, queue: &QueueName) -> u64;
+
     /// Closes the store after finishing all submitted commits. Later commits are refused.
     fn close(&self);
 }

@@ -404,6 +404,10 @@ impl Store for MemoryStore {
         None
     }
 
+    fn damaged_messages(&self, _queue: &QueueName) -> u64 {
+        0
+    }
+
     fn status(&self) -> StoreStatus {
         let inner = self.inner.lock();
         StoreStatus {

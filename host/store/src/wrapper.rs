@@ -213,6 +213,10 @@ impl<W: Wrapper> Store for W {
         self.on_damage()
     }
 
+    fn damaged_messages(&self, queue: &QueueName) -> u64 {
+        self.inner().damaged_messages(queue)
+    }
+
     fn status(&self) -> StoreStatus {
         self.on_status(self.inner().status())
     }

@@ -369,7 +369,7 @@ impl EmbeddedStore {
                     if matches!(error, StoreError::Corrupt(_)) {
                         // Report the damage once. Later takes skip the message, so that it does not
                         // block the queue.
-                        index.damaged.insert(one.sequence);
+                        index.damaged.skip(number, one.sequence);
                     }
                     for sequence in sequences {
                         index.release(engine, sequence);

@@ -352,6 +352,11 @@ impl Store for EmbeddedStore {
         self.shared.engine.read().as_ref()?.damage()
     }
 
+    fn damaged_messages(&self, queue: &QueueName) -> u64 {
+        let index = self.shared.index.lock();
+        index.number(queue).map_or(0, |it| index.damaged.count(it))
+    }
+
     fn status(&self) -> StoreStatus {
         let shared = &self.shared;
         StoreStatus {

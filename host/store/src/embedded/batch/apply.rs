@@ -167,7 +167,7 @@ impl Index {
         let Some(HeldMessage { info, .. }) = self.end_hold(sequence) else {
             return;
         };
-        self.damaged.remove(&sequence);
+        self.damaged.forget(info.queue, sequence);
         self.count(info.queue, &-own_counts(&info, None));
         touch(&info, touched);
         let moved = to.map(|(queue, placement)| {

@@ -215,7 +215,7 @@ impl Index {
                 return Ok(Next::ScanLimit(next));
             }
             rank = Some(next);
-            let found = match self.locate(engine, number, next.1) {
+            let found = match self.locate_listed(engine, number, next.1) {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
                 Err(StoreError::Corrupt(why)) => {

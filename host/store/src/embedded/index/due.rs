@@ -40,7 +40,7 @@ impl Index {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
                 Err(error @ StoreError::Corrupt(_)) => {
-                    self.damaged.insert(sequence);
+                    self.damaged.skip(number, sequence);
                     fault = Some(error);
                     continue;
                 }
@@ -88,7 +88,7 @@ impl Index {
             while let Some(((time, sequence), address)) =
                 self.peek_timed(engine, space, position)?
             {
-                if self.damaged.contains(&sequence) {
+                if self.damaged.is_skipped(sequence) {
                     position = Some((time, sequence));
                     continue;
                 }

@@ -78,6 +78,28 @@ impl Index {
         }))
     }
 
+    /// Finds a message that one of the queue's indexes lists. Unlike [`Self::locate`], this reports
+    /// a missing body as damage, and records any damage against the queue.
+    pub(crate) fn locate_listed(
+        &mut self,
+        engine: &Engine,
+        queue: QueueNo,
+        sequence: u64,
+    ) -> Result<Option<FoundMessage>, StoreError> {
+        let mut found = self.locate(engine, queue, sequence);
+        if matches!(found, Ok(None))
+            && !self.non_persistent.messages.contains_key(&sequence)
+            && read_body_row(engine, &self.view, sequence)?.is_none()
+        {
+            let missing = corrupt(Space::Body, &layout::body(sequence), "is missing");
+            found = Err(engine.note(missing));
+        }
+        if matches!(found, Err(StoreError::Corrupt(_))) {
+            self.damaged.note(queue, sequence);
+        }
+        found
+    }
+
     /// Returns the state that a browse shows for a message.
     pub(crate) fn state_of(
         &mut self,

@@ -7,6 +7,7 @@
 
 pub(super) mod browse;
 pub(super) mod cache;
+mod damaged;
 mod due;
 mod fill;
 pub(super) mod group;
@@ -25,11 +26,12 @@ use bytes::Bytes;
 use oncue_core::message::{DeadLetter, Header, PRIORITIES};
 use oncue_core::names::QueueName;
 use oncue_core::queue::{Counts, SparseCounts};
-use oncue_core::quick_hash::{QuickMap, QuickSet};
+use oncue_core::quick_hash::QuickMap;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use self::cache::MessageCache;
+use self::damaged::DamagedMessages;
 use self::group::Group;
 use self::message::{HeldMessage, MessageInfo, Placement, own_counts};
 use self::queue_numbers::QueueNumbers;
@@ -172,9 +174,7 @@ pub(crate) struct Index {
     /// The recently put sequence numbers, used to detect duplicate ids without a read.
     pub(crate) recent: RecentSequences,
     pub(crate) cached: MessageCache,
-    /// The sequence numbers of messages whose rows cannot be read. They are skipped for delivery,
-    /// and looking one up returns the error.
-    pub(crate) damaged: QuickSet<u64>,
+    pub(crate) damaged: DamagedMessages,
     /// Idempotency keys that expire at or before this time are no longer valid.
     pub(crate) keys_expired_at: Timestamp,
     /// Whether expired idempotency keys are being swept. During a sweep, a batch deletes such keys
@@ -227,7 +227,7 @@ impl Index {
             highest_put: 0,
             recent: RecentSequences::default(),
             cached: MessageCache::default(),
-            damaged: QuickSet::default(),
+            damaged: DamagedMessages::default(),
             keys_expired_at: Timestamp(0),
             sweeps_keys: false,
             expired_hidden: None,

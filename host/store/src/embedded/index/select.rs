@@ -181,7 +181,7 @@ impl Index {
                 }
                 break;
             }
-            if self.damaged.contains(&step.sequence) {
+            if self.damaged.is_skipped(step.sequence) {
                 continue;
             }
             if !step.own

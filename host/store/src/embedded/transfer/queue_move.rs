@@ -31,7 +31,7 @@ impl Index {
         };
         let (mut messages, mut bytes) = (Vec::new(), 0);
         for sequence in self.fronts(engine, number, max)?.into_iter().take(max) {
-            let Some(found) = self.locate(engine, number, sequence)? else {
+            let Some(found) = self.locate_listed(engine, number, sequence)? else {
                 continue;
             };
             bytes += found.message.body.len();

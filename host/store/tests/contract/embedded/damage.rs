@@ -79,6 +79,27 @@ fn a_flipped_byte_in_a_body_is_an_error_about_that_message_alone() {
     // The damage was reported once, and does not block the other messages.
     assert_eq!(ids(&take(&store, &home.q).unwrap()), [put[0], put[2]]);
     assert_eq!(store.recovered().counts[0].1.depth(), 3);
+    assert_eq!(store.damaged_messages(&home.q), 1);
+}
+
+#[test]
+fn a_message_without_its_body_is_reported_by_listings() {
+    let home = closed(options(), |rig, q| {
+        rig.put(q);
+    });
+    tamper(&home.path, Space::Body, |_| Some(None));
+    let store = open(&home.path);
+    let page = store.browse(&Browse {
+        queue: home.q.clone(),
+        cursor: None,
+        max: 1,
+        now: Timestamp(0),
+        ready_only: false,
+    });
+    assert_eq!(page.expect("a page").damaged, 1);
+    assert_eq!(store.damaged_messages(&home.q), 1);
+    let earliest = store.earliest(&home.q, 1, 0);
+    assert!(matches!(earliest, Err(StoreError::Corrupt(_))));
 }
 
 #[test]

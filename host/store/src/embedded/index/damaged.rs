@@ -1,0 +1,49 @@
+//! Remembers the messages that could not be read. The store finds damage only by reading, so it may
+//! have other damaged messages too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::quick_hash::QuickSet;
+
+use crate::embedded::format::layout::QueueNo;
+
+/// The sequence numbers of the messages whose rows were found to be damaged.
+#[derive(Default)]
+pub(crate) struct DamagedMessages {
+    by_queue: BTreeMap<QueueNo, BTreeSet<u64>>,
+    /// The messages that deliveries and timers skip, because they have reported the error once.
+    skipped: QuickSet<u64>,
+}
+
+impl DamagedMessages {
+    /// Records a damaged message.
+    #[cold]
+    pub(crate) fn note(&mut self, queue: QueueNo, sequence: u64) {
+        self.by_queue.entry(queue).or_default().insert(sequence);
+    }
+
+    /// Records a damaged message, and keeps it from blocking deliveries and timers.
+    #[cold]
+    pub(crate) fn skip(&mut self, queue: QueueNo, sequence: u64) {
+        self.note(queue, sequence);
+        self.skipped.insert(sequence);
+    }
+
+    #[inline]
+    pub(crate) fn is_skipped(&self, sequence: u64) -> bool {
+        self.skipped.contains(&sequence)
+    }
+
+    /// Forgets a message that was settled after all, for example from the cache.
+    #[inline]
+    pub(crate) fn forget(&mut self, queue: QueueNo, sequence: u64) {
+        if let Some(sequences) = self.by_queue.get_mut(&queue) {
+            sequences.remove(&sequence);
+            self.skipped.remove(&sequence);
+        }
+    }
+
+    pub(crate) fn count(&self, queue: QueueNo) -> u64 {
+        self.by_queue.get(&queue).map_or(0, |it| it.len() as u64)
+    }
+}
