@@ -186,6 +186,13 @@ pub trait Store: Send + Sync + 'static {
     /// Fails if the store cannot be read.
     fn find(&self, queue: &QueueName, id: MessageId) -> Result<Option<Browsed>, StoreError>;
 
+    /// Returns whether any queue has a committed message with this sequence number. All queues are
+    /// checked at the same moment, so a message that is moving between two of them is found.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    fn has_message(&self, sequence: Sequence) -> Result<bool, StoreError>;
+
     /// Reads up to `length` bytes of a message body, starting at `offset`.
     ///
     /// # Errors

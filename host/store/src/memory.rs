@@ -321,6 +321,10 @@ impl Store for MemoryStore {
         Ok(self.read(|model| model.find(queue, id).map(browsed)))
     }
 
+    fn has_message(&self, sequence: Sequence) -> Result<bool, StoreError> {
+        Ok(self.read(|model| model.body(sequence).is_some()))
+    }
+
     fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, StoreError> {
         let whole = match body {
             Body::Whole(bytes) => Some(bytes.clone()),

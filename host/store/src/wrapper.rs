@@ -158,6 +158,10 @@ impl<W: Wrapper> Store for W {
         readable(self)?.find(queue, id)
     }
 
+    fn has_message(&self, sequence: Sequence) -> Result<bool, StoreError> {
+        readable(self)?.has_message(sequence)
+    }
+
     fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, StoreError> {
         readable(self)?.read_body(body, offset, length)
     }

@@ -221,6 +221,14 @@ impl Store for EmbeddedStore {
         })
     }
 
+    fn has_message(&self, Sequence(sequence): Sequence) -> Result<bool, StoreError> {
+        self.with(|engine, index| {
+            let key = layout::body(sequence);
+            Ok(index.non_persistent.messages.contains_key(&sequence)
+                || engine.get(&index.view, Space::Body, &key)?.is_some())
+        })
+    }
+
     fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, StoreError> {
         let (sequence, size) = match body {
             Body::Whole(bytes) => {

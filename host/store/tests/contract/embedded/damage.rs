@@ -55,6 +55,9 @@ fn a_flipped_byte_in_a_body_is_an_error_about_that_message_alone() {
         Some(Some(row))
     });
     let store = open(&home.path);
+    assert_eq!(store.has_message(put[0].sequence), Ok(true));
+    assert_eq!(store.has_message(store.next_id().sequence), Ok(false));
+    assert_ne!(store.has_message(put[1].sequence), Ok(false));
     // Exactly one page counts the damaged message, wherever the pages end.
     for (max, wanted) in [(1, vec![0, 1]), (2, vec![1])] {
         let mut browse = Browse {
