@@ -15,6 +15,7 @@ use super::import::IMPORTED_FROM;
 use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
 use crate::contract::status::{DeadLetterGroup, DeadLettersView};
+use crate::queues::damage::check_complete;
 use crate::queues::declared::RedriveRoom;
 
 /// The maximum number of dead letters in one redrive or discard.
@@ -289,6 +290,8 @@ impl DeadLetters<'_> {
             let mut cursor = None;
             for _ in 0..MAX_BULK_PAGES {
                 let page = self.handle.bulk_page(other, cursor)?;
+                // A damaged dead letter may be an older member of one of the groups.
+                check_complete(other, page.damaged)?;
                 for browsed in &page.messages {
                     let group = self.redriven_group(browsed, filter);
                     if let Some(group) = group.filter(|group| groups.contains(group)) {

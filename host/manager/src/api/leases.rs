@@ -94,7 +94,7 @@ impl<'a> Leases<'a> {
     ///
     /// # Errors
     /// `unknown-queue`, `queue-locked` for an exclusive queue, `get-disabled`, `wait-too-long`, an
-    /// invalid lease duration, or a failed write.
+    /// invalid lease duration, `store-corrupt`, or a failed write.
     pub async fn get(self, request: GetRequest) -> Result<Vec<Leased>, ApiError> {
         self.get_within(request, u64::MAX).await
     }
@@ -129,7 +129,11 @@ impl<'a> Leases<'a> {
         };
         match taken {
             Some((held, messages)) => self.lease(held, messages, &request, selective).await,
-            None => Ok(Vec::new()),
+            None if selective => Ok(Vec::new()),
+            None => {
+                self.shared.check_undamaged(&request.queue)?;
+                Ok(Vec::new())
+            }
         }
     }
 

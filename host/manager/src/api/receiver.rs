@@ -186,6 +186,7 @@ impl Receiver {
         }
         let (subscribers, shared) = (self.open(queue)?, &self.handle.shared);
         let Some((held, message)) = subscribers.take_one(shared)? else {
+            shared.check_undamaged(queue)?;
             return Ok(None);
         };
         self.mailbox.hold(&held, shared.now());

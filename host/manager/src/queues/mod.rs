@@ -11,6 +11,7 @@ pub(crate) mod channel;
 pub mod consumer_trace;
 pub(crate) mod consumers;
 pub(crate) mod database_definitions;
+pub(crate) mod damage;
 pub mod databases;
 pub mod dead_letters;
 pub(crate) mod declared;

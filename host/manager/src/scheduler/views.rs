@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use oncue_core::alarm::Alarm;
 use oncue_core::code::Code;
 use oncue_core::definition::{
     Layered, Origin, PROCESS_ATTRIBUTES, Patch, QUEUE_ATTRIBUTES, Rearm, Style,
@@ -149,6 +150,8 @@ impl Manager {
         let (counted, reason) = (entry.counted(), verdict.reason());
         let queue_state = self.shared.queue_state(&entry.name);
         let oldest = self.shared.store.oldest(&entry.name, 0);
+        let is_damaged = self.shared.store.damaged_messages(&entry.name) > 0;
+        let damage = is_damaged.then_some(Alarm::StoreDamaged.as_str());
         QueueView {
             name: entry.name.clone(),
             depth: u64::try_from(entry.counts.depth()).unwrap_or(0),
@@ -168,7 +171,7 @@ impl Manager {
             oldest_message_age: None,
             oldest_message_unread: None,
             stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
-            alarms: self.cx.alarms.of_queue(&entry.name).collect(),
+            alarms: self.cx.alarms.of_queue(&entry.name).chain(damage).collect(),
             next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),
             warnings: queue_warnings(&self.cx.catalog, entry),
             next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),

@@ -255,6 +255,17 @@ impl ManagerState {
         Some(gauge.ready(unacked))
     }
 
+    /// Subtracts a queue's damaged messages from its length. They cannot be discarded, so intact
+    /// messages would be discarded in their place. Their size is unknown, so it is estimated high.
+    fn without_damaged(&self, queue: &QueueState, ready: Length) -> Length {
+        let damaged = self.store.damaged_messages(&queue.name);
+        let bytes = damaged.saturating_mul(queue.attributes.load().max_message_length);
+        Length {
+            messages: ready.messages.saturating_sub(damaged),
+            bytes: ready.bytes.saturating_sub(bytes),
+        }
+    }
+
     /// Claims the messages beyond the limit of a `drop-head` queue, and leaves them to the
     /// scheduler to discard. Returns true if the queue is still too long and must be checked again.
     pub(crate) fn drop_head(&self, queue: &Arc<QueueState>) -> bool {
@@ -275,6 +286,10 @@ impl ManagerState {
             demand.unacked.messages += claimed.messages;
             demand.unacked.bytes += claimed.bytes;
             let (ready, credit) = limit.gauge.lock().measure(arguments, demand, now);
+            let ready = match arguments.excess(ready, 0) {
+                0 => ready,
+                _ => self.without_damaged(queue, ready),
+            };
             let excess = arguments.excess(ready, credit);
             if excess == 0 || self.declared.is_backlog_full(DeathReason::MaxLength) {
                 return arguments.excess(ready, 0) > 0;

@@ -18,6 +18,7 @@ use super::RECHECK;
 use crate::contract::command::{Answer, Command};
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
+use crate::queues::damage::check_complete;
 use crate::queues::pending::{HeldBy, settlement};
 use crate::queues::{ManagerState, QueueState};
 use crate::scheduler::context::Context;
@@ -283,7 +284,7 @@ impl Deletion {
                 claimed.push(id.sequence);
             }
         }
-        Ok(())
+        Ok(check_complete(queue, page.damaged)?)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
 use crate::contract::probe::SessionCall;
 use crate::contract::task::Delivered;
 use crate::queues::QueueState;
+use crate::queues::damage::check_complete;
 use crate::tasks::target::TargetGate;
 
 /// The maximum number of messages per page when a handler browses a queue.
@@ -226,7 +227,10 @@ impl LiveSession {
             now: self.shared.now(),
             ready_only: true,
         };
-        Ok(self.shared.to_wall(self.shared.store.browse(&browse)?))
+        let page = self.shared.store.browse(&browse)?;
+        // A handler's page has no field that could report the omitted messages.
+        check_complete(queue, page.damaged)?;
+        Ok(self.shared.to_wall(page))
     }
 
     pub(super) async fn depth_live(&self, queue: &QueueName) -> Result<u64, PortError> {

@@ -1,5 +1,6 @@
 //! Queues that clients declare. This file has the helpers that declare and inspect them.
 
+mod damage;
 mod dead_letters;
 mod expiry;
 mod handlers;

@@ -1,0 +1,26 @@
+//! Reports damaged messages to readers that would otherwise see an incomplete or an empty queue.
+
+use oncue_core::names::QueueName;
+use oncue_core::quantity::number_of;
+use oncue_store::StoreError;
+
+use super::ManagerState;
+
+/// Fails if a read had to omit `damaged` messages of a queue.
+pub(crate) fn check_complete(queue: &QueueName, damaged: u64) -> Result<(), StoreError> {
+    if damaged == 0 {
+        return Ok(());
+    }
+    Err(StoreError::Corrupt(format!(
+        "{messages} on queue \"{queue}\" cannot be read",
+        messages = number_of(damaged, "message")
+    )))
+}
+
+impl ManagerState {
+    /// Fails if the queue is known to have a damaged message. Call this before telling a client
+    /// that no message is available, because a damaged message also blocks the rest of its group.
+    pub(crate) fn check_undamaged(&self, queue: &QueueName) -> Result<(), StoreError> {
+        check_complete(queue, self.store.damaged_messages(queue))
+    }
+}

@@ -1,0 +1,82 @@
+//! A queue whose first message cannot be read.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::Integer;
+use oncue_manager::ManagerConfig;
+use oncue_manager::api::GetRequest;
+use oncue_manager::contract::declared::DeleteIf;
+use oncue_store::Store as _;
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+use oncue_store::tables::{LsmTables, Rows as _, Space, Tables as _};
+
+use super::{declare, delete};
+use crate::rig::Rig;
+use crate::values::name;
+
+fn start(home: &Path) -> (Rig, Arc<EmbeddedStore>) {
+    let options = EmbeddedOptions {
+        ballast_bytes: 0,
+        reserve_bytes: 0,
+        ..EmbeddedOptions::default()
+    };
+    let store = Arc::new(EmbeddedStore::open(home, options).expect("a store"));
+    let Rig { memory, clock, .. } = Rig::new();
+    let rig = Rig::over(ManagerConfig::default(), store.clone(), memory, clock);
+    (rig, store)
+}
+
+/// Creates a full queue `q` with the messages "a" and "b", and deletes the body of the first.
+fn create_damaged(home: &Path) {
+    let (mut rig, store) = start(home);
+    declare(&mut rig, "q", &[("x-max-length", Integer(2))]);
+    rig.put("q", "a");
+    rig.put("q", "b");
+    store.flush_all().expect("flushed");
+    store.close();
+    let tables = LsmTables::open(&home.join("tables"), 0).expect("tables");
+    let first = tables.scan(Space::Body, &[], &[0xff]).next();
+    let (key, _) = first.expect("a row").expect("readable");
+    tables.ingest(Space::Body, &[(key, None)]).expect("deleted");
+}
+
+#[test]
+fn a_damaged_message_is_reported_and_no_other_is_dropped_in_its_place() {
+    let home = tempfile::tempdir().expect("a directory");
+    create_damaged(home.path());
+    let (mut rig, _store) = start(home.path());
+    rig.put("q", "c");
+    rig.advance(2_000);
+    rig.advance(2_000);
+    let view = rig.queue("q");
+    assert_eq!((view.depth, view.counts.in_unit), (3, 0));
+    assert!(view.alarms.contains(&"store-damaged"), "{:?}", view.alarms);
+    let deleted = delete(&mut rig, "q", DeleteIf::default());
+    assert_eq!(deleted, Err(Code::StoreCorrupt));
+    assert_eq!(rig.bodies("q"), ["b", "c"]);
+
+    rig.plugin("reader", &[("grants.browse", "q")], &[("in", &[])]);
+    rig.put("in", "go");
+    let task = rig.next_task();
+    let page = rig.ask(task.browse(&name("q"), None, 10));
+    let error = page.expect_err("a message is missing").to_string();
+    assert!(error.ends_with("[store-corrupt]"), "{error}");
+
+    let (handle, request) = (
+        rig.handle.clone(),
+        GetRequest {
+            queue: name("q"),
+            wait: 0,
+            max: 10,
+            lease: 30_000,
+            id: None,
+            correlation_id: None,
+        },
+    );
+    for expected in [Ok(2), Err(Code::StoreCorrupt)] {
+        let got = rig.ask(handle.leases().get(request.clone()));
+        assert_eq!(got.map(|it| it.len()).map_err(|it| it.code), expected);
+    }
+}
