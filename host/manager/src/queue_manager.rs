@@ -45,6 +45,7 @@ use crate::scheduler::machines::{HostMachine, Machines};
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::retention::{RecordRetention, Retention};
 use crate::scheduler::rollouts::Rollouts;
+use crate::scheduler::stale_marks::StaleMarks;
 use crate::scheduler::stats::Stats;
 use crate::scheduler::sweep::Sweep;
 use crate::tasks::TaskHost;
@@ -293,6 +294,7 @@ impl Manager {
                 next_check: now,
             },
             expired_state: Default::default(),
+            stale_marks: StaleMarks::new(now),
             commands: Default::default(),
             stats: Stats {
                 build: config.build,

@@ -29,6 +29,7 @@ use super::progress_alarms::Stalls;
 use super::retention::RecordRetention;
 use super::schedules::Schedules;
 use super::staged::CommandQueue;
+use super::stale_marks::StaleMarks;
 use super::stats::Stats;
 use super::store_state::{StoreState, check_damage_alarm, check_share_alarms};
 use super::suspects::Suspects;
@@ -63,6 +64,7 @@ pub struct Manager {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) retention: RecordRetention,
     pub(crate) expired_state: ExpiredState,
+    pub(crate) stale_marks: StaleMarks,
     pub(crate) commands: CommandQueue,
     pub(crate) stats: Stats,
     pub(crate) random: fastrand::Rng,
@@ -152,6 +154,7 @@ impl Manager {
         self.shared.backups.release_idle(now);
         self.retention.prune(cx, now);
         self.expired_state.sweep(cx, now);
+        self.stale_marks.sweep(cx, now);
         cx.catalog.rollouts.judge(cx.ran);
         self.suspects.limit_turn(&self.shared, now);
         check_clock_alarm(cx, now);

@@ -38,6 +38,7 @@ pub(crate) mod rollouts;
 pub(crate) mod rows;
 pub mod schedules;
 mod staged;
+pub(crate) mod stale_marks;
 pub(crate) mod stats;
 pub(crate) mod store_state;
 pub(crate) mod suspects;

@@ -4,10 +4,7 @@
 //! for longer. The message's mark then shows that a request without a key may not be new. The mark
 //! is written in the same commit as the handler's first request, and is deleted when the
 //! message is removed by an operator, or by an attempt that sent a request. Other removals leave
-//! the mark behind.
-//!
-//! There is no sweep for stale marks, because the store cannot search all queues atomically. A
-//! search of one queue after another could miss a message that is being moved.
+//! the mark behind, so that they cost nothing extra. The scheduler deletes such marks later.
 
 use oncue_core::message::MessageId;
 use oncue_core::time::Timestamp;
@@ -15,7 +12,7 @@ use oncue_core::unit_of_work::StateWrite;
 use oncue_store::{Store, StoreError};
 
 /// The state namespace of the marks. The key is the message's id.
-const NAMESPACE: &str = "oncue/requests";
+pub(crate) const NAMESPACE: &str = "oncue/requests";
 
 /// The size of one handler's entry: a key's digest, then the key's expiry time.
 const ENTRY_BYTES: usize = 32 + 8;

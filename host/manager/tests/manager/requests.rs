@@ -305,6 +305,24 @@ fn a_retry_after_the_requests_key_has_expired_is_refused() {
 }
 
 #[test]
+fn a_mark_that_outlives_its_message_is_deleted_later() {
+    let marks = |rig: &Rig| {
+        let keys = rig.memory.state_keys("oncue/requests", None, 2);
+        keys.expect("the store is readable").len()
+    };
+    let mut rig = unanswered();
+    assert_eq!(stopped_attempt(&mut rig), None);
+    rig.advance(60_000);
+    // This retry sends no request, so its commit leaves the mark behind.
+    let task = rig.next_task();
+    rig.got(&task);
+    rig.end(&task, CallEnd::Ok);
+    assert_eq!((rig.depth("ask"), marks(&rig)), (0, 1));
+    rig.advance(600_000);
+    assert_eq!(marks(&rig), 0);
+}
+
+#[test]
 fn in_a_batch_a_request_belongs_to_the_message_of_its_call() {
     let mut rig = Rig::new();
     rig.define("serve", &[("trigger", "none")]);

@@ -1,0 +1,69 @@
+//! Deletes the [request marks](crate::tasks::request_marks) of messages that no longer exist.
+//!
+//! A mark is committed no earlier than its message, and only a retry of that message reads it. A
+//! mark without a message is therefore stale.
+
+use oncue_core::message::MessageId;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::Unit;
+use oncue_store::{Store, StoreError};
+
+use super::context::Context;
+use crate::tasks::request_marks::{NAMESPACE, deletion};
+
+/// The maximum number of marks that one periodic check examines.
+const BATCH_MARKS: usize = 256;
+
+/// The time before the first pass over all marks, and between two passes, in milliseconds.
+const PASS_INTERVAL: Millis = 10 * 60_000;
+
+/// The progress of the search for stale request marks.
+pub(crate) struct StaleMarks {
+    next_pass: Timestamp,
+    /// The key of the last mark that the current pass has examined.
+    cursor: Option<String>,
+}
+
+impl StaleMarks {
+    pub(crate) fn new(now: Timestamp) -> Self {
+        Self {
+            next_pass: now.after(PASS_INTERVAL),
+            cursor: None,
+        }
+    }
+
+    /// Examines the next batch of marks, if a pass is due or in progress.
+    pub(super) fn sweep(&mut self, cx: &Context, now: Timestamp) {
+        let host = &cx.catalog.host;
+        if now < self.next_pass || host.store_stopped || host.draining {
+            return;
+        }
+        let after = self.cursor.take();
+        self.cursor = delete_batch(&*cx.shared.store, after.as_deref()).unwrap_or_else(|error| {
+            tracing::warn!(%error, "request marks cannot be read");
+            None
+        });
+        if self.cursor.is_none() {
+            self.next_pass = now.after(PASS_INTERVAL);
+        }
+    }
+}
+
+/// Deletes the stale marks among those that follow the key `after`. Returns the key at which to
+/// continue, or `None` after the last mark.
+fn delete_batch(store: &dyn Store, after: Option<&str>) -> Result<Option<String>, StoreError> {
+    let mut keys = store.state_keys(NAMESPACE, after, BATCH_MARKS)?;
+    let mut unit = Unit::default();
+    for id in keys.iter().filter_map(|key| key.parse::<MessageId>().ok()) {
+        // A message that cannot be read keeps its mark.
+        if matches!(store.has_message(id.sequence), Ok(false)) {
+            unit.writes.push(deletion(id));
+        }
+    }
+    if !unit.writes.is_empty() {
+        // If the commit fails, the next pass finds the marks again.
+        drop(store.commit(unit));
+    }
+    let is_last = keys.len() < BATCH_MARKS;
+    Ok(keys.pop().filter(|_| !is_last))
+}
