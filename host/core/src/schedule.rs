@@ -19,6 +19,7 @@ use croner::parser::{CronParser, Seconds, Year};
 use crate::time::{Millis, Timestamp};
 
 mod position;
+mod syntax;
 mod zone_rules;
 
 pub use position::Position;
@@ -198,35 +199,18 @@ impl Schedule {
     /// Such an expression stays valid, because stored definitions may contain it.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
-        self.name_warning().or_else(|| self.step_warning())
+        let malformed = self.malformed_item().map(|problem| {
+            let cron = &self.cron;
+            format!("schedule \"{cron}\" may run at unintended times, because {problem}")
+        });
+        malformed.or_else(|| self.step_warning())
     }
 
-    /// Returns a warning if a month or weekday name is in the wrong field or is joined to other
-    /// text. The parser replaces each name with its number wherever the name appears.
-    fn name_warning(&self) -> Option<String> {
-        if self.cron.starts_with('@') {
-            return None;
-        }
-        let cron = self.cron.to_ascii_uppercase();
-        let mut fields = cron.split_whitespace().rev().zip(FIELDS.iter().rev());
-        fields.find_map(|(text, (field, range))| {
-            let is_misread = |value: &&str| {
-                let is_valid = match *field {
-                    "month" => MONTHS.contains(value),
-                    "day of week" => WEEKDAYS.contains(&value.trim_end_matches('L')),
-                    _ => false,
-                };
-                let mut names = MONTHS.iter().chain(&WEEKDAYS);
-                !is_valid && names.any(|name| value.contains(*name))
-            };
-            let value = text.split([',', '-', '/', '#', '+']).find(is_misread)?;
-            Some(format!(
-                "schedule \"{}\" may run at unintended times, because \"{value}\" is not a valid \
-                 name in the {field} field and is read as a number; use {range}, and separate \
-                 values with commas",
-                self.cron
-            ))
-        })
+    /// Describes a part of the cron expression that is accepted but misread, such as `MON` in the
+    /// month field or `1W15`.
+    #[must_use]
+    pub fn malformed_item(&self) -> Option<String> {
+        syntax::malformed_item(&self.cron)
     }
 
     /// Returns a warning if a step is longer than its field's whole cycle, such as `*/90` in the
@@ -285,14 +269,6 @@ const FIELDS: [(&str, &str); MAX_FIELDS] = [
     ("month", "1 to 12, or JAN to DEC"),
     ("day of week", "0 to 7, or SUN to SAT"),
 ];
-
-/// The names that the month field accepts.
-const MONTHS: [&str; 12] = [
-    "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
-];
-
-/// The names that the day-of-week field accepts.
-const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
 /// The number of distinct values of each field in [`FIELDS`].
 const CYCLES: [u32; MAX_FIELDS] = [60, 60, 24, 31, 12, 7];
@@ -355,8 +331,9 @@ fn parse_cron(text: &str) -> Result<Cron, String> {
 
 fn parse_with(text: &str, days: Days) -> Result<Cron, String> {
     let refused = |_said| fault(text);
-    // The parser reads SUN at the end of a range as 7, which would turn SUN-SUN into every day.
+    // The parser reads SUN at the end of a range as 7, which would turn 0-SUN into every day.
     let text = text.to_ascii_uppercase().replace("SUN-SUN", "0-0");
+    let text = text.replace("0-SUN", "0-0");
     let cron = parser(Year::Disallowed, days)
         .parse(&text)
         .map_err(refused)?;
@@ -372,7 +349,10 @@ fn parse_with(text: &str, days: Days) -> Result<Cron, String> {
         .map_err(refused)?;
     let start = DateTime::UNIX_EPOCH.with_timezone(&Tz::UTC);
     if bounded.find_next_occurrence(&start, true).is_err() {
-        return Err("names a date that does not exist; correct the day or the month".to_owned());
+        return Err(match syntax::malformed_item(&text) {
+            Some(problem) => format!("is not a cron expression: {problem}"),
+            None => "names a date that does not exist; correct the day or the month".to_owned(),
+        });
     }
     Ok(cron)
 }

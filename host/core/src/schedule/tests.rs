@@ -371,3 +371,37 @@ fn a_list_of_the_last_day_and_the_last_weekday_runs_on_both() {
         &["2027-01-29T00:00:00+00:00", "2027-01-31T00:00:00+00:00"],
     );
 }
+
+#[test]
+fn items_that_the_parser_misreads_are_found() {
+    let malformed = |text: &str| Schedule::parse(text).expect(text).malformed_item();
+    for (text, item) in [
+        ("0 0 1W15 * *", "1W15"),
+        ("0 0 LW2 * *", "LW2"),
+        ("0 0 1 * L", "L"),
+        ("0 0 * * MON,L", "L"),
+        ("0 0 * * 5#2L", "5#2L"),
+        ("0 0 * * JUL", "JUL"),
+        ("*/FRI * * * *", "*/FRI"),
+    ] {
+        let problem = malformed(text).expect(text);
+        assert!(problem.starts_with(&format!("\"{item}\"")), "{problem}");
+    }
+    for text in [
+        "*/5 0-30/10 9-17 ? jan-jul/2 +MON-FRI",
+        "0 0 1,15W,L,LW JUL ?",
+        "0 0 * * 5L,friL,WED#L,1-5#2",
+    ] {
+        assert_eq!(malformed(text), None, "{text}");
+    }
+    refused("0 0 * * L", "day of week");
+}
+
+#[test]
+fn a_range_from_zero_to_sunday_runs_on_sundays_only() {
+    check(
+        "0 0 * * 0-SUN",
+        "2027-01-01T00:00:00+00:00",
+        &["2027-01-03T00:00:00+00:00", "2027-01-10T00:00:00+00:00"],
+    );
+}

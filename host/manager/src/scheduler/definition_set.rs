@@ -22,6 +22,7 @@ use super::context::Context;
 use super::definitions::channels::{
     add_transmission_queues, channel_definition, check_channels, with_channels,
 };
+use super::definitions::cron::cron_fault;
 use super::definitions::databases::{PlannedDatabase, check_databases, with_databases};
 use super::exchanges::with_plan;
 use super::homes::holds::home_fault;
@@ -203,6 +204,7 @@ fn check_plan(
             });
         }
         found.extend(find_cycle(name, next));
+        found.extend(cron_fault(&cx.catalog, name, definition));
         found.extend(home_fault(cx, name, definition));
         found.extend(cx.shared.encoded_name_fault(name));
         found.extend(channels.usage_fault(name, definition));

@@ -333,3 +333,17 @@ fn a_step_of_ninety_minutes_is_stored_and_shown_with_a_warning() {
     let warnings = rig.queue("q").warnings.join("; ");
     assert!(warnings.contains("step of 90"), "{warnings}");
 }
+
+#[test]
+fn a_malformed_cron_expression_is_refused_unless_the_queue_already_has_it() {
+    let mut rig = Rig::new();
+    let malformed = ("schedule", "0 0 1 MON *");
+    let refusal = rig.try_define("new", &[malformed]).unwrap_err();
+    assert_eq!(refusal.code, Code::InvalidDefinition);
+    rig.plugin("q", &[], &[("q", &[malformed])]);
+    assert!(rig.queue("q").warnings.concat().contains("\"MON\""));
+    alter(&mut rig, &[("max-depth", "50")]);
+    alter(&mut rig, &[malformed]);
+    let refusal = rig.try_define("q", &[("schedule", "0 0 1W15 * *")]);
+    assert_eq!(refusal.unwrap_err().code, Code::InvalidDefinition);
+}

@@ -22,6 +22,7 @@ use crate::contract::error::ApiError;
 use crate::contract::status::QueueView;
 
 pub(super) mod channels;
+pub(super) mod cron;
 pub(super) mod databases;
 pub(super) mod processes;
 pub(super) mod queues;

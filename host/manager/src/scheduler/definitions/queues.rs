@@ -13,6 +13,7 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
+use super::cron::cron_fault;
 use super::invalid;
 use crate::contract::command::{Answer, Command};
 use crate::contract::error::ApiError;
@@ -336,6 +337,7 @@ pub(crate) fn check_queue(
     let stands_in = cx.shared.probe.is_some().then(|| name.local());
     let mut faults = definition.check_for(stands_in.as_ref().unwrap_or(name));
     faults.extend(cx.catalog.backout_cycle(name, definition));
+    faults.extend(cron_fault(&cx.catalog, name, definition));
     faults.extend(home_fault(cx, name, definition));
     faults.extend(declared::home_fault(&cx.shared, name, definition));
     faults.extend(channels.usage_fault(name, definition));

@@ -1,0 +1,60 @@
+//! Finds the parts of a cron expression that croner accepts but misreads.
+//!
+//! croner replaces each month or weekday name with its number wherever the name appears, ignores
+//! the text after a `W`, and ignores a bare `L` in most fields. This module checks only the form of
+//! each list item. It leaves the ranges of the numbers to croner.
+
+use super::FIELDS;
+
+const MONTHS: [&str; 12] = [
+    "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
+];
+
+const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
+
+/// Describes the first malformed list item of a cron expression, and its fix.
+pub(super) fn malformed_item(cron: &str) -> Option<String> {
+    if cron.starts_with('@') {
+        return None;
+    }
+    let cron = cron.to_ascii_uppercase();
+    let mut fields = cron.split_whitespace().rev().zip(FIELDS.iter().rev());
+    fields.find_map(|(text, (field, range))| {
+        let mut items = text.split(',').filter(|item| !item.is_empty());
+        let item = items.find(|item| !is_item(field, item))?;
+        Some(format!(
+            "\"{item:.60}\" is not valid in the {field} field; use {range}, and separate values \
+             with commas"
+        ))
+    })
+}
+
+fn is_item(field: &str, item: &str) -> bool {
+    match field {
+        "day of month" => {
+            matches!(item, "L" | "LW")
+                || item.strip_suffix('W').is_some_and(is_number)
+                || is_range(item, &[])
+        }
+        "month" => is_range(item, &MONTHS),
+        "day of week" => {
+            let item = item.strip_prefix('+').unwrap_or(item);
+            match item.split_once('#') {
+                Some((days, nth)) => is_range(days, &WEEKDAYS) && (nth == "L" || is_number(nth)),
+                None => is_range(item.strip_suffix('L').unwrap_or(item), &WEEKDAYS),
+            }
+        }
+        _ => is_range(item, &[]),
+    }
+}
+
+/// Returns whether `item` is a wildcard, a value or a range of values, with an optional step.
+fn is_range(item: &str, names: &[&str]) -> bool {
+    let (range, step) = item.split_once('/').unwrap_or((item, "1"));
+    let is_value = |value: &str| is_number(value) || names.contains(&value);
+    is_number(step) && (matches!(range, "*" | "?") || range.splitn(2, '-').all(is_value))
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
