@@ -203,6 +203,14 @@ pub trait Store: Send + Sync + 'static {
     /// `trigger-max-wait` is measured from this time.
     fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp>;
 
+    /// Returns the put time of the oldest message that is ready, leased, retrying, parked or
+    /// blocked by its group. The time that this takes grows with the number of older messages that
+    /// are delayed or deferred, so the scheduler must not call it.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    fn oldest_in_backlog(&self, queue: &QueueName) -> Result<Option<Timestamp>, StoreError>;
+
     /// Looks up an idempotency key in a queue. Returns `None` if the key is unknown or has expired
     /// at `now`.
     ///

@@ -352,6 +352,10 @@ impl Store for MemoryStore {
         Ok(known.map(|(id, body_digest)| KnownKey { id, body_digest }))
     }
 
+    fn oldest_in_backlog(&self, queue: &QueueName) -> Result<Option<Timestamp>, StoreError> {
+        Ok(self.run(|model| model.oldest_in_backlog(queue)))
+    }
+
     fn earliest(
         &self,
         queue: &QueueName,

@@ -179,6 +179,10 @@ impl<W: Wrapper> Store for W {
         readable(self)?.key(queue, key, now)
     }
 
+    fn oldest_in_backlog(&self, queue: &QueueName) -> Result<Option<Timestamp>, StoreError> {
+        readable(self)?.oldest_in_backlog(queue)
+    }
+
     fn earliest(
         &self,
         queue: &QueueName,

@@ -5,8 +5,6 @@ use oncue_core::definition::QueuePatch;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
-use oncue_core::unit_of_work::Wait;
-use oncue_store::{Browsed, MessageState};
 
 use super::bulk;
 use super::handle::Queues;
@@ -17,21 +15,6 @@ use crate::contract::status::{Explanation, QueueFilter, QueuePage, QueueView, Vi
 /// The maximum number of times that a forced delete clears a queue, since messages may be put
 /// during each clear.
 const CLEARS_OF_A_DELETE: usize = 8;
-
-/// The maximum number of messages that are read to find the age of a queue's oldest message.
-const AGE_SCAN_MESSAGES: usize = 100;
-
-/// The maximum total size of those messages' bodies, in bytes.
-const AGE_SCAN_BYTES: u64 = 1 << 20;
-
-/// Returns whether a message's age indicates a backlog. A delayed or deferred message waits on
-/// purpose, and a message in a task is limited by the task's deadline.
-fn is_backlog(found: &Browsed) -> bool {
-    !matches!(
-        found.state,
-        MessageState::InUnit | MessageState::Waiting(Wait::Delay | Wait::Defer, _)
-    )
-}
 
 impl Queues<'_> {
     /// Returns a page of the queues, and their total number.
@@ -69,20 +52,11 @@ impl Queues<'_> {
     /// Returns the age of a queue's oldest message that is ready, leased, retrying, parked or
     /// blocked by its group, in milliseconds. This reads the store, so it may block.
     ///
-    /// Returns `None` if the scan limit is reached before such a message is found.
-    ///
     /// # Errors
     /// Fails if the store cannot be read.
     pub fn oldest_message_age(self, queue: &QueueName) -> Result<Option<u64>, ApiError> {
-        // The first message usually decides, so the others are read only if it does not.
-        for max in [1, AGE_SCAN_MESSAGES] {
-            let earliest = self.shared.store.earliest(queue, max, AGE_SCAN_BYTES)?;
-            if let Some(oldest) = earliest.into_iter().find(is_backlog) {
-                let put_time = oldest.message.header.put_time;
-                return Ok(Some(self.shared.now().since(put_time)));
-            }
-        }
-        Ok(None)
+        let oldest = self.shared.store.oldest_in_backlog(queue)?;
+        Ok(oldest.map(|put_time| self.shared.now().since(put_time)))
     }
 
     /// Explains why a queue does or does not trigger. Only the queues in `seen` are named.

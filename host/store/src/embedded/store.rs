@@ -16,6 +16,7 @@ use super::engine::{Engine, WriteFault};
 use super::format::codec::{self, Address};
 use super::format::layout::{self, Space};
 use super::index::Index;
+use super::index::backlog::BacklogSearch;
 use super::index::lookup::read_parts;
 use super::replica::owner::oversize_refusal;
 use super::transfer::backup::BackupSnapshot;
@@ -278,6 +279,12 @@ impl Store for EmbeddedStore {
                 body_digest: row.digest,
             }))
         })
+    }
+
+    fn oldest_in_backlog(&self, queue: &QueueName) -> Result<Option<Timestamp>, StoreError> {
+        let mut search = BacklogSearch::new();
+        while !self.with(|engine, index| search.step(engine, index, queue))? {}
+        Ok(search.oldest)
     }
 
     fn earliest(

@@ -1,10 +1,11 @@
 //! Tests of exporting a queue from one store and importing it into another.
 
 use oncue_core::message::Attempts;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Adopted, Disposition, Past, Unit, Wait};
 use oncue_store::MessageState;
 
-use crate::rig::{END, Rig, lease, requeue};
+use crate::rig::{END, Rig, later, lease, requeue};
 
 pub fn the_earliest_come_by_arrival_whatever_their_state(rig: &mut Rig) {
     let (q, mut ids) = (rig.define("q"), Vec::new());
@@ -30,6 +31,39 @@ pub fn the_earliest_come_by_arrival_whatever_their_state(rig: &mut Rig) {
         let found: Vec<_> = found.iter().map(|it| it.message.header.id).collect();
         assert_eq!(found, ids[..count]);
     }
+}
+
+pub fn the_backlog_is_found_behind_many_delayed_messages(rig: &mut Rig) {
+    let q = rig.define("q");
+    let draft = |time| rig.draft(&q).put_at(Timestamp(time));
+    let oldest = || rig.store().oldest_in_backlog(&q).unwrap().map(|it| it.0);
+    // The embedded store needs more than one step to pass this many.
+    let puts = (0..2_100).map(|_| draft(1).due(END).into_put()).collect();
+    let unit = Unit {
+        puts,
+        ..Unit::default()
+    };
+    rig.commit(unit).unwrap();
+    draft(1).volatile().due(END).send();
+    draft(1).group("g").due(END).send();
+    draft(1).send();
+    rig.take_and(&q, later(Wait::Defer, END));
+    draft(1).send();
+    rig.take_one(&q);
+    assert_eq!(oldest(), None);
+    draft(9).send();
+    rig.take_and(&q, later(Wait::Retry, END));
+    assert_eq!(oldest(), Some(9));
+    draft(8).priority(1).send();
+    rig.take_and(&q, lease(1, END));
+    assert_eq!(oldest(), Some(8));
+    draft(7).priority(2).send();
+    rig.take_and(&q, Disposition::Park(Attempts::default()));
+    assert_eq!(oldest(), Some(7));
+    draft(6).priority(3).group("g").send();
+    assert_eq!(oldest(), Some(6));
+    draft(5).volatile().send();
+    assert_eq!(oldest(), Some(5));
 }
 
 pub fn adopted_messages_keep_their_attempts_and_waits(rig: &mut Rig) {

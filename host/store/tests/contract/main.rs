@@ -59,6 +59,7 @@ macro_rules! contract {
         tests! { $harness;
             adoption:
                 the_earliest_come_by_arrival_whatever_their_state,
+                the_backlog_is_found_behind_many_delayed_messages,
                 adopted_messages_keep_their_attempts_and_waits,
                 keys_are_listed_in_pages_and_adopted;
             agreement:

@@ -7,11 +7,12 @@ use std::ops::Bound;
 use std::str::FromStr;
 
 use super::contents::Contents;
-use super::order::Key;
+use super::order::{Key, key};
 use super::{Model, State};
-use crate::message::{Message, Sequence};
+use crate::message::{MAX_PRIORITY, Message, Sequence};
 use crate::names::QueueName;
 use crate::time::Timestamp;
+use crate::unit_of_work::Wait;
 
 /// The number of message states. Browsing lists the messages of each state in a separate section.
 const SECTIONS: u8 = 6;
@@ -58,6 +59,26 @@ impl FromStr for BrowseCursor {
 pub type ModelPage<'a> = (Vec<(&'a Message, State)>, Option<BrowseCursor>);
 
 impl Model {
+    /// Returns the put time of the oldest message that is not delayed, deferred or held by a task.
+    pub fn oldest_in_backlog(&mut self, queue: &QueueName) -> Option<Timestamp> {
+        let contents = self.queues.get_mut(queue)?;
+        contents.line_up();
+        let contents = &*contents;
+        let oldest_of_each = (0..=MAX_PRIORITY).filter_map(|priority| {
+            let first = key(priority, Sequence(0));
+            let keys = contents.behind(Bound::Included(first));
+            let keys = keys.take_while(|key| key.0 == first.0);
+            let oldest = keys.map(|key| contents.entry(key.1)).find(|entry| {
+                !matches!(
+                    contents.state(entry),
+                    State::InUnit | State::Waiting(Wait::Delay | Wait::Defer, _)
+                )
+            })?;
+            Some(oldest.message.header.put_time)
+        });
+        oldest_of_each.min()
+    }
+
     /// Returns up to `max` unexpired messages after the cursor: first the ready ones by priority
     /// and arrival, then the others by state. Returns `None` if the queue does not exist.
     #[must_use]

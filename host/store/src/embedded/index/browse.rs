@@ -456,7 +456,7 @@ impl ByLane {
         }
     }
 
-    fn read(
+    pub(super) fn read(
         self,
         key: &[u8],
         record: &Record,

@@ -5,6 +5,7 @@
 //! the number of messages on disk. It always reflects the last applied batch, so rows of a batch
 //! that is still being written are not visible. Commits change it through `batch/apply.rs`.
 
+pub(super) mod backlog;
 pub(super) mod browse;
 pub(super) mod cache;
 mod damaged;
