@@ -226,6 +226,10 @@ alarms! {
         "find out why consumers keep returning the message to the queue and fix them, or find the \
          message (oncue browse {name}) and remove it; this alarm clears five minutes after the \
          last return";
+    /// A handler keeps deferring one message by short delays.
+    RepeatedDeferrals = "repeated-deferrals",
+        "find out what the handler is waiting for (oncue tasks --queue {name}), such as room on an \
+         output queue; if such waits are expected, raise the queue's alarm-oldest";
     /// A declared queue has dropped a message within the last hour, although no client asked for
     /// that.
     MessagesDropped = "messages-dropped",
@@ -304,6 +308,7 @@ impl Alarm {
             | Self::MessagesInDoubt
             | Self::ShareFull
             | Self::RepeatedReturns
+            | Self::RepeatedDeferrals
             | Self::MessagesDropped
             | Self::ScheduleStopped
             | Self::FilesUnshared => 0,

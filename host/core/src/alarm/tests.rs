@@ -123,6 +123,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "messages-in-doubt",
             "share-full",
             "repeated-returns",
+            "repeated-deferrals",
             "messages-dropped",
             "schedule-stopped",
         ]

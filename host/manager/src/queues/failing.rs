@@ -1,6 +1,7 @@
 //! Failed attempts and dead letters by queue. A queue on which nothing failed has no entry.
 
 mod last_errors;
+mod repeated_deferrals;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,6 +52,7 @@ pub(crate) struct FailingQueues {
     dead_letters: Mutex<BTreeMap<QueueName, BTreeMap<QueueName, FailuresView>>>,
     pub(crate) new_dead_letters: super::dead_letters::NewDeadLetters,
     pub(crate) last_errors: last_errors::LastErrors,
+    pub(crate) repeated_deferrals: repeated_deferrals::RepeatedDeferrals,
     /// The cache state of the last dead-letter count, for each queue that holds dead letters.
     pub(crate) dead_letter_counts: Mutex<BTreeMap<QueueName, DeadLetterCount>>,
     /// Locked while dead letters are counted, so that concurrent readers share one count.

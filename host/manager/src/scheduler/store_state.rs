@@ -130,6 +130,11 @@ pub(super) fn check_share_alarms(cx: &mut Context, now: Timestamp) {
     for (queue, detail) in cx.shared.consumers.repeated_returns.alarms(now) {
         cx.set_alarm(Subject::Queue(queue), Alarm::RepeatedReturns, detail, now);
     }
+    let repeated = &cx.shared.failing.repeated_deferrals;
+    let deferrals = repeated.alarms(now, |queue| cx.shared.depth(queue) > 0);
+    for (queue, detail) in deferrals {
+        cx.set_alarm(Subject::Queue(queue), Alarm::RepeatedDeferrals, detail, now);
+    }
     for (queue, detail) in cx.shared.declared.losses.alarms(now) {
         cx.set_alarm(Subject::Queue(queue), Alarm::MessagesDropped, detail, now);
     }

@@ -531,3 +531,29 @@ fn hiding_empty_queues_keeps_one_whose_messages_are_all_dead_letters() {
     let names: Vec<_> = page.queues.iter().map(|it| it.name.as_str()).collect();
     assert_eq!(names, ["q"]);
 }
+
+fn defer_all(rig: &mut Rig, delay: u64) {
+    while rig.waiting() > 0 {
+        rig.run(|_| CallEnd::Failed(Failure::Defer(delay)));
+    }
+}
+
+#[test]
+fn a_handler_keeps_deferring_a_message() {
+    let mut rig = served(&[]);
+    rig.put("q", "m");
+    let step = |rig: &mut Rig| defer_all(rig, STEP);
+    check_outage(&mut rig, ("repeated-deferrals", "q"), step, |_| {});
+}
+
+#[test]
+fn long_deferrals_are_no_outage_even_if_a_short_one_follows() {
+    let mut rig = served(&[]);
+    rig.put("q", "m");
+    for delay in [3_600_000, 3_600_000, 3_600_000, STEP, STEP] {
+        assert_eq!(rig.waiting(), 1);
+        defer_all(&mut rig, delay);
+        rig.advance(delay);
+        assert!(rig.alarm("repeated-deferrals").is_none());
+    }
+}

@@ -92,6 +92,7 @@ const OPEN_ALARMS: &[&str] = &[
     "home-disputed",
     "share-full",
     "repeated-returns",
+    "repeated-deferrals",
     "messages-dropped",
 ];
 

@@ -47,6 +47,12 @@ impl LiveSession {
             members.iter().map(|member| member.message.header.id),
             Some(self.spec.id),
         );
+        if let Trouble::Deferred(delay) = &trouble {
+            let repeated = &self.shared.failing.repeated_deferrals;
+            for member in members {
+                repeated.note(&member.queue, &attributes, &member.message, *delay, case.now);
+            }
+        }
         if let Some(target) = TargetGate::of(self)
             && let Some(not_counted) = target.failed(members, &case, &trouble, outcome(&report.end))
         {

@@ -1,0 +1,98 @@
+//! The queues on which a handler keeps deferring a message. A deferral counts no failed attempt, so
+//! nothing else would show the problem before the message reaches `defer-max-age`.
+//!
+//! A long delay is a request to wait, not an outage. A message is therefore overdue only if the
+//! time since its first deferral exceeds `alarm-oldest` and is many times the delay now requested.
+
+use std::collections::BTreeMap;
+
+use oncue_core::alarm::coarse;
+use oncue_core::definition::QueueAttributes;
+use oncue_core::message::{Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use parking_lot::Mutex;
+
+/// A message is overdue once it has been deferred for this many times the requested delay.
+const DELAYS: u64 = 10;
+
+/// How long an overdue message must keep being deferred before the alarm is raised. A handler that
+/// ends one long delay with a few short ones then raises no alarm.
+const GRACE: Millis = 30_000;
+
+/// How long the alarm stays raised after the last overdue message is due again.
+const ALARM_TIME: Millis = 300_000;
+
+#[derive(Debug)]
+struct Overdue {
+    id: MessageId,
+    /// When the message was first seen to be overdue.
+    noticed: Timestamp,
+    /// When this entry is removed, unless another deferral extends it.
+    until: Timestamp,
+    /// How long the message has been deferred, or `None` until the alarm is raised.
+    lasted: Option<Millis>,
+}
+
+/// One overdue message for each queue that has any.
+#[derive(Debug, Default)]
+pub(crate) struct RepeatedDeferrals(Mutex<BTreeMap<QueueName, Overdue>>);
+
+impl RepeatedDeferrals {
+    /// Records that a handler has asked to defer `message` by `delay`.
+    pub(crate) fn note(
+        &self,
+        queue: &QueueName,
+        attributes: &QueueAttributes,
+        message: &Message,
+        delay: Millis,
+        now: Timestamp,
+    ) {
+        let (Some(since), Some(limit)) = (message.attempts.deferred_since, attributes.alarm_oldest)
+        else {
+            return;
+        };
+        let (id, lasted) = (message.header.id, now.since(since));
+        let delay = delay.max(attributes.backoff.initial);
+        if lasted <= limit || lasted / DELAYS < delay {
+            return;
+        }
+        let until = now.after(delay).after(ALARM_TIME);
+        let mut queues = self.0.lock();
+        let overdue = queues.entry(queue.clone()).or_insert(Overdue {
+            id,
+            noticed: now,
+            until,
+            lasted: None,
+        });
+        if overdue.id == id || overdue.lasted.is_some() {
+            let is_raised = now.since(overdue.noticed) >= GRACE;
+            overdue.id = id;
+            overdue.until = overdue.until.max(until);
+            overdue.lasted = is_raised.then_some(lasted);
+        }
+    }
+
+    /// Returns each queue with the description of its alarm, or with `None` if the alarm must be
+    /// clear. `has_messages` returns false for a queue that is empty or deleted.
+    pub(crate) fn alarms(
+        &self,
+        now: Timestamp,
+        has_messages: impl Fn(&QueueName) -> bool,
+    ) -> Vec<(QueueName, Option<String>)> {
+        let mut alarms = Vec::new();
+        self.0.lock().retain(|queue, overdue| {
+            let is_current = now < overdue.until && has_messages(queue);
+            let detail = overdue.lasted.filter(|_| is_current).map(|lasted| {
+                format!(
+                    "queue \"{queue}\": message {id} has been deferred repeatedly for {duration}",
+                    id = overdue.id,
+                    duration = coarse(lasted)
+                )
+            });
+            alarms.push((queue.clone(), detail));
+            is_current
+        });
+        alarms
+    }
+}
