@@ -148,8 +148,7 @@ impl World {
             }
         }
         self.pass_until("every message is handled", |world| {
-            let oracle = &world.auditor.lock().oracle;
-            SERVED.iter().all(|queue| oracle.on(queue).next().is_none())
+            world.auditor.lock().oracle.is_drained()
         })?;
         self.audit()?;
         self.restart(End::PowerCut)?;

@@ -16,7 +16,8 @@ const FIXED_SEEDS: Range<u64> = 0..100;
 const FIXED_SHARED_SEEDS: Range<u64> = 0..40;
 
 /// A run that passes proves little unless these came about.
-const SITUATIONS: [&str; 18] = [
+const SITUATIONS: [&str; 19] = [
+    "timers count from the commit",
     "dead letter expired",
     "stall covered by an alarm",
     "batch in doubt is absent",

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use oncue_core::time::Millis;
-use oncue_core::unit_of_work::{Disposition, Receipt, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, Put, Receipt, Settle, Unit};
 use oncue_store::CommitError;
 
 use super::{Actor, Auditor, Promise, Wish};
 use crate::oracle::{Cause, Effects, Entry, Fate, Place, Standing, predict};
 use crate::plan::{DEAD_LETTERS, HOP_LIMIT, Letter, OUT, label_of, queue_of};
 
-/// A put that has a cause: the message, its hop count, its time.
+/// A put that has a cause: the message, its hop count, its time. The time of a handler's put with a
+/// delay or an expiry is the end of its call.
 type OwedPut = (Arc<Letter>, u8, Millis);
 
 /// A unit on its way to the store.
@@ -65,6 +66,10 @@ impl Auditor {
                 Limits,
                 "{letter:?} is not hop {hop} to {queue}"
             );
+            let time = match self.actor {
+                Actor::Task(_) if letter.has_timer() => self.check_timers(put, &letter, time),
+                _ => time,
+            };
             let id = put.header.id;
             self.letters.insert(id.sequence, (Arc::clone(&letter), 0));
             effects.puts.push(Entry::new(id, letter, queue, time));
@@ -74,6 +79,25 @@ impl Auditor {
             effects,
             max_depths,
         }
+    }
+
+    /// Checks that the delay and expiry of a handler's put count from the commit, which begins
+    /// between the end of the call and now. Returns the time from which they count.
+    fn check_timers(&mut self, put: &Put, letter: &Letter, call_end: Millis) -> Millis {
+        let start = put.header.put_time;
+        let after = |length: Option<Millis>| length.map(|length| start.after(length));
+        let (due, expires) = (put.due, put.header.expires);
+        let is_right = (call_end..=self.now()).contains(&start.0)
+            && (due, expires) == (after(letter.delay), after(letter.expiry));
+        ensure!(
+            self,
+            is_right,
+            Attempts,
+            "{letter:?} of a call that ended at {call_end} is put at {start:?}, due at {due:?} and \
+             expires at {expires:?}"
+        );
+        self.reach("timers count from the commit");
+        start.0
     }
 
     /// A settle in the oracle's words.
@@ -113,7 +137,10 @@ impl Auditor {
         let task = self.process.tasks.get_mut(&id)?;
         let (call, cause, since) = task.ended.remove(&settle.sequence)?;
         if cause == Cause::Done {
-            owed.extend(call.puts);
+            owed.extend(call.puts.into_iter().map(|(letter, hop, time)| {
+                let time = if letter.has_timer() { since } else { time };
+                (letter, hop, time)
+            }));
             effects.counts.extend(call.counted.then_some(task.queue));
         }
         Some(Ground {

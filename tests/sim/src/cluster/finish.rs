@@ -105,8 +105,7 @@ impl Cluster {
             PATIENCE,
             |_| {
                 let auditor = auditor.lock();
-                let is_empty = |queue| auditor.oracle.on(queue).next().is_none();
-                SERVED.into_iter().all(is_empty) && auditor.tasks() == 0
+                auditor.oracle.is_drained() && auditor.tasks() == 0
             },
         )
     }

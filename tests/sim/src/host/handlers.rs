@@ -21,6 +21,15 @@ use crate::plan::{Act, DEFERRAL, Letter, OUT, Queue, Setup, TRIGGER_STYLE, label
 const DAWDLE: Millis = 20;
 const DEADLINE: Millis = 200;
 
+/// The delays and expiries of a slow handler's puts. The last would expire during the call if it
+/// counted from the put.
+const TIMERS: [(Option<Millis>, Option<Millis>); 4] = [
+    (Some(30), None),
+    (None, Some(100)),
+    (Some(10), Some(100)),
+    (None, Some(DAWDLE)),
+];
+
 /// Keeps started tasks until the host picks them up.
 pub(super) struct Starter {
     pub(super) auditor: SharedAuditor,
@@ -143,10 +152,18 @@ impl Script {
             Act::Loop => Some((self.queue(), Act::Loop)),
             _ => None,
         };
+        let (delay, expiry) = match act {
+            Act::Dawdle | Act::Count if self.setup.has_timed_puts => {
+                TIMERS[call.sequence.0 as usize % TIMERS.len()]
+            }
+            _ => (None, None),
+        };
         for (queue, act) in std::iter::once((OUT, Act::Succeed)).chain(onward) {
             let letter = Letter {
                 label: format!("{label}/{queue}"),
                 queue,
+                delay,
+                expiry,
                 script: vec![act],
                 ..Letter::default()
             };

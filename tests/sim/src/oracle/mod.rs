@@ -13,7 +13,7 @@ use oncue_core::unit_of_work::Wait;
 
 pub(crate) use self::fate::{Cause, Fate, Place, Standing, predict};
 pub(crate) use self::rules::Rules;
-use crate::plan::{DEAD_LETTERS, Letter, Queue};
+use crate::plan::{DEAD_LETTERS, Letter, Queue, SERVED};
 
 /// A committed message.
 #[derive(Clone, Debug)]
@@ -128,6 +128,15 @@ impl Oracle {
     pub(crate) fn on(&self, queue: Queue) -> impl Iterator<Item = &Entry> {
         let all = self.messages.values();
         all.filter(move |entry| entry.standing.queue == queue)
+    }
+
+    /// Returns whether every message has been handled, and none is left that will be deleted when
+    /// it expires.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.messages.values().all(|entry| {
+            let is_kept = entry.is_dead_letter || entry.is_outlived;
+            !SERVED.contains(&entry.standing.queue) && (is_kept || entry.letter.expiry.is_none())
+        })
     }
 
     /// The other members of a message's group.

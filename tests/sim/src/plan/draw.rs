@@ -31,7 +31,7 @@ impl Plan {
     #[must_use]
     pub fn new(seed: u64, canary: Option<&'static str>) -> Self {
         let mut draw = Draw::new(Rng::with_seed(seed));
-        let setup = draw.setup();
+        let setup = draw.setup(seed);
         let mut kinds = Vec::new();
         for (kind, weights) in KINDS {
             kinds.extend(std::iter::repeat_n(kind, draw.pick(&weights)));
@@ -104,7 +104,7 @@ impl Draw {
         self.queues[self.rng.usize(..self.queues.len())]
     }
 
-    fn setup(&mut self) -> Setup {
+    fn setup(&mut self, seed: u64) -> Setup {
         let speeds = [1, 3, 9];
         Setup {
             slots: self.pick(&[1, 2, 16, 16]),
@@ -112,6 +112,8 @@ impl Draw {
             batch: self.pick(&[1, 1, 3, 4]),
             backout_threshold: self.pick(&[2, 3, 4]),
             fifo: self.percent(20),
+            // A draw here would change the steps of every recorded seed.
+            has_timed_puts: seed % 5 == 4,
             sweep_period: self.pick(&[1_000, 60_000]),
             idle_wait: self.pick(&[0, 20]),
             window_rows: self.pick(&[2, 4, 4096]),

@@ -108,6 +108,8 @@ pub(crate) struct Setup {
     pub(crate) batch: usize,
     pub(crate) backout_threshold: u32,
     pub(crate) fifo: bool,
+    /// Whether slow handlers give their puts a delay or an expiry.
+    pub(crate) has_timed_puts: bool,
     pub(crate) sweep_period: Millis,
     pub(crate) idle_wait: Millis,
     pub(crate) window_rows: usize,
@@ -231,6 +233,10 @@ pub(crate) struct Letter {
 }
 
 impl Letter {
+    pub(crate) fn has_timer(&self) -> bool {
+        self.delay.is_some() || self.expiry.is_some()
+    }
+
     pub(crate) fn body(&self) -> Vec<u8> {
         format!("{} ", self.label).repeat(1 + self.padding).into()
     }

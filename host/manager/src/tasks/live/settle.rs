@@ -50,7 +50,13 @@ impl LiveSession {
         if let Trouble::Deferred(delay) = &trouble {
             let repeated = &self.shared.failing.repeated_deferrals;
             for member in members {
-                repeated.note(&member.queue, &attributes, &member.message, *delay, case.now);
+                repeated.note(
+                    &member.queue,
+                    &attributes,
+                    &member.message,
+                    *delay,
+                    case.now,
+                );
             }
         }
         if let Some(target) = TargetGate::of(self)

@@ -93,12 +93,7 @@ impl BacklogSearch {
 }
 
 /// Opens a scan, or returns `None` if its index cannot list a message that has not been covered.
-fn rows<'a>(
-    engine: &Engine,
-    index: &'a Index,
-    number: QueueNo,
-    scan: &Scan,
-) -> Option<Rows<'a>> {
+fn rows<'a>(engine: &Engine, index: &'a Index, number: QueueNo, scan: &Scan) -> Option<Rows<'a>> {
     let (queue, inverse) = (index.queues.get(&number)?, MAX_PRIORITY - scan.priority);
     let Some(kind) = scan.index else {
         let ranks = (queue.non_persistent).range((inverse, scan.from)..=(inverse, u64::MAX));
