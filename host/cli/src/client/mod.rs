@@ -4,6 +4,7 @@
 //! meaning of any endpoint. It never retries, because only the caller knows whether a retry is
 //! safe.
 
+mod connect;
 mod decode;
 mod events;
 mod limits;
@@ -23,8 +24,9 @@ use oncue_terminal::exit::{Exit, Failure};
 use serde_json::Value;
 use ureq::http;
 
+use connect::connection_error;
 use problem::{hides_outcome, problem};
-use transport_error::{RequestTarget, may_have_arrived, with_note};
+use transport_error::{RequestTarget, with_note};
 
 pub(crate) use decode::decode;
 #[cfg(test)]
@@ -150,7 +152,7 @@ impl Client {
             config = config.proxy(None);
         }
         Ok(Self {
-            agent: config.build().new_agent(),
+            agent: connect::agent(config.build()),
             base: mask_url(&base),
             url: base,
             timeout,
@@ -181,8 +183,9 @@ impl Client {
     /// Sends a request and reads the complete response.
     ///
     /// # Errors
-    /// Returns `Code::Unreachable` if the host does not respond, or the host's error if the status
-    /// is not 2xx.
+    /// Returns the host's error if the status is not 2xx. Without a response, returns
+    /// `Code::CommitUnknown` if the request may have changed something, and otherwise
+    /// `Code::Unreachable`.
     pub(crate) fn send(&self, request: Request) -> Result<HttpResponse, Failure> {
         let url = request.url(&self.url);
         let mut builder = http::Request::builder()
@@ -209,7 +212,7 @@ impl Client {
         };
         let when_lost = request.when_lost.as_deref();
         let failed = |error: &ureq::Error| {
-            let note = when_lost.filter(|_| may_have_arrived(error));
+            let note = when_lost.filter(|_| connection_error(error).is_none());
             with_note(self.transport_error(error, when_unknown), note)
         };
         let response = sent?.map_err(|error| failed(&error))?;

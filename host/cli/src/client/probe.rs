@@ -13,7 +13,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use tokio_rustls::rustls::crypto::ring;
 use ureq::tls::TlsConfig;
 
-use super::{CONNECT_TIMEOUT, Client, Request};
+use super::{CONNECT_TIMEOUT, Client, Request, connect};
 
 impl Client {
     /// Checks a host's health by requesting `livez` or `readyz`. Unless a URL is configured, both
@@ -56,7 +56,7 @@ impl Client {
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .tls_config(tls.build());
         Ok(Self {
-            agent: agent.build().new_agent(),
+            agent: connect::agent(agent.build()),
             ..Self::with(base, self.timeout, None)?
         })
     }

@@ -11,6 +11,10 @@ use ureq::http;
 
 use super::limits::MAX_DOCUMENT;
 
+/// The default explanation for a lost response to a request other than `GET`.
+const OUTCOME_UNKNOWN: &str =
+    "it is unknown whether the change was made; check before you repeat the command";
+
 /// An HTTP request to a host.
 pub(crate) struct Request {
     pub(super) method: http::Method,
@@ -32,6 +36,7 @@ impl Request {
             written.push('/');
             written.push_str(&encode_url_part(step));
         }
+        let when_unknown = (method != http::Method::GET).then(|| OUTCOME_UNKNOWN.to_owned());
         Self {
             method,
             path: written,
@@ -40,7 +45,7 @@ impl Request {
             body: None,
             wait: Duration::ZERO,
             response_limit: MAX_DOCUMENT,
-            when_unknown: None,
+            when_unknown,
             when_lost: None,
         }
     }
@@ -138,9 +143,17 @@ impl Request {
         self
     }
 
-    /// Sets a note to add to the error if the response is lost. Unlike [`Self::when_unknown`], this
-    /// changes neither the error code nor the exit code.
+    /// Marks a request that changes no message or definition, whatever its method. A lost response
+    /// is then reported as `unreachable` instead of `commit-unknown`.
+    pub(crate) fn read_only(mut self) -> Self {
+        self.when_unknown = None;
+        self
+    }
+
+    /// Marks a request whose effect the host undoes by itself, so that it is always safe to repeat.
+    /// A lost response is reported as `unreachable`, with `note` added to the message.
     pub(crate) fn when_lost(mut self, note: impl Into<String>) -> Self {
+        self.when_unknown = None;
         self.when_lost = Some(note.into());
         self
     }

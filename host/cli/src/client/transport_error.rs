@@ -1,14 +1,13 @@
 //! Builds error messages for requests that got no response, because the host was unreachable, its
 //! certificate was not trusted, or the connection was lost.
 
-use std::io;
-
 use oncue_core::code::Code;
 use oncue_core::quantity::format_bytes;
-use oncue_daemon::config::tls::{distrusted, tls_error, unfit_certificate};
+use oncue_daemon::config::tls::{distrusted, unfit_certificate};
 use oncue_terminal::exit::{Exit, Failure};
-use tokio_rustls::rustls::{CertificateError, Error as TlsError};
-use ureq::Timeout;
+use tokio_rustls::rustls::CertificateError;
+
+use super::connect::connection_error;
 
 /// The details of a request that are needed to describe a transport error.
 pub(super) struct RequestTarget<'a> {
@@ -24,11 +23,8 @@ impl RequestTarget<'_> {
     /// Converts a transport error into a failure that suggests a fix.
     pub(super) fn failure(&self, error: &ureq::Error) -> Failure {
         let base = self.base;
-        if let Some(fault) = unfit_certificate(error, base) {
-            return Failure::coded(Code::Unreachable, format!("host \"{base}\" {fault}"));
-        }
-        if let Some(distrust) = distrusted(error) {
-            let message = format!("host \"{base}\" {}", self.distrust(distrust));
+        if let Some(cause) = connection_error(error) {
+            let message = format!("host \"{base}\" {}", self.not_connected(cause));
             return Failure::coded(Code::Unreachable, message);
         }
         if let ureq::Error::BodyExceedsLimit(limit) = error {
@@ -44,21 +40,7 @@ impl RequestTarget<'_> {
                 }
             };
         }
-        if let ureq::Error::ConnectProxyFailed(reason) = error {
-            let message = format!(
-                "host \"{base}\" cannot be reached through the proxy ({reason}); check ALL_PROXY, \
-                 HTTPS_PROXY and HTTP_PROXY, or list the host in NO_PROXY"
-            );
-            return Failure::coded(Code::Unreachable, message);
-        }
         let fact = match error {
-            _ if !may_have_arrived(error) => {
-                let message = format!(
-                    "host \"{base}\" does not answer ({error}); start it with \"oncue serve\", or \
-                     name another with --url"
-                );
-                return Failure::coded(Code::Unreachable, message);
-            }
             ureq::Error::Timeout(_) => "did not answer in time".to_owned(),
             _ => format!("closed the connection before its response was complete ({error})"),
         };
@@ -73,6 +55,26 @@ impl RequestTarget<'_> {
                 );
                 Failure::coded(Code::Unreachable, message)
             }
+        }
+    }
+
+    /// Describes why no connection to the host could be established.
+    fn not_connected(&self, error: &ureq::Error) -> String {
+        if let Some(fault) = unfit_certificate(error, self.base) {
+            return fault;
+        }
+        if let Some(distrust) = distrusted(error) {
+            return self.distrust(distrust);
+        }
+        match error {
+            ureq::Error::ConnectProxyFailed(reason) => format!(
+                "cannot be reached through the proxy ({reason}); check ALL_PROXY, HTTPS_PROXY and \
+                 HTTP_PROXY, or list the host in NO_PROXY"
+            ),
+            _ => format!(
+                "does not answer ({error}); start it with \"oncue serve\", or name another with \
+                 --url"
+            ),
         }
     }
 
@@ -112,36 +114,13 @@ pub(super) fn with_note(mut failure: Failure, note: Option<&str>) -> Failure {
     failure
 }
 
-/// Returns whether the connection was established, so that the host may have received the request.
-pub(super) fn may_have_arrived(error: &ureq::Error) -> bool {
-    use io::ErrorKind as Kind;
-    match error {
-        ureq::Error::Timeout(phase) => !matches!(phase, Timeout::Resolve | Timeout::Connect),
-        ureq::Error::Io(error) => match tls_error(error) {
-            // ureq reports a failed handshake and a damaged response with the same variant.
-            Some(tls) => matches!(
-                tls,
-                TlsError::DecryptError | TlsError::PeerSentOversizedRecord
-            ),
-            None => !matches!(
-                error.kind(),
-                Kind::ConnectionRefused
-                    | Kind::HostUnreachable
-                    | Kind::NetworkUnreachable
-                    | Kind::AddrNotAvailable
-            ),
-        },
-        ureq::Error::Protocol(_) | ureq::Error::LargeResponseHeader(..) => true,
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
     use std::time::Duration;
 
+    use super::super::connect::mark;
     use super::super::{Client, Request};
     use oncue_terminal::exit::Exit;
 
@@ -187,6 +166,9 @@ mod tests {
             let ending = "; messages may have moved [unreachable]";
             assert!(failure.message.ends_with(ending), "{failure}");
             let failure = ask(post());
+            assert_eq!(failure.exit, Exit::Failed, "{failure}");
+            assert!(failure.message.ends_with("[commit-unknown]"), "{failure}");
+            let failure = ask(post().read_only());
             assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
             assert!(
                 failure.message.contains("closed the connection"),
@@ -216,11 +198,22 @@ mod tests {
 
     #[test]
     fn an_unreadable_response_means_that_the_request_may_have_arrived() {
-        use super::{TlsError, may_have_arrived};
+        use tokio_rustls::rustls::{AlertDescription, Error as TlsError};
+        let target = super::RequestTarget {
+            base: "https://queues.example.com:7373",
+            ca_file: None,
+            when_unknown: Some("the message may have been put"),
+        };
         let tls = |error: TlsError| ureq::Error::Io(std::io::Error::other(error));
-        assert!(may_have_arrived(&tls(TlsError::DecryptError)));
-        assert!(may_have_arrived(&ureq::Error::LargeResponseHeader(2, 1)));
-        assert!(!may_have_arrived(&tls(TlsError::NoCertificatesPresented)));
+        for error in [
+            tls(TlsError::DecryptError),
+            tls(TlsError::AlertReceived(AlertDescription::InternalError)),
+            ureq::Error::Io(std::io::ErrorKind::HostUnreachable.into()),
+            ureq::Error::LargeResponseHeader(2, 1),
+        ] {
+            assert_eq!(target.failure(&error).exit, Exit::Failed, "{error}");
+            assert_eq!(target.failure(&mark(error)).exit, Exit::Unreachable);
+        }
     }
 
     #[test]
@@ -230,7 +223,7 @@ mod tests {
             ca_file: None,
             when_unknown: Some("the message may have been put"),
         };
-        let failure = target.failure(&ureq::Error::ConnectProxyFailed("403".to_owned()));
+        let failure = target.failure(&mark(ureq::Error::ConnectProxyFailed("403".to_owned())));
         assert_eq!(failure.exit, Exit::Unreachable);
         assert!(failure.message.contains("NO_PROXY"), "{failure}");
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use oncue_api_types::client::QueueView;
+use oncue_core::code::Code;
 use oncue_terminal::exit::{Exit, Failure};
 use serde_json::Value;
 
@@ -37,7 +38,7 @@ pub(super) fn ask(
     doing: &str,
     queue: &str,
 ) -> Result<Value, Failure> {
-    let request = request.when_lost(format!(
+    let request = request.when_unknown(format!(
         "messages may already have been moved or removed, so check \"oncue queue show {queue}\" \
          before you repeat the command"
     ));
@@ -75,7 +76,7 @@ pub(super) fn ask(
             Err(failure) if failure.exit == Exit::Unreachable => {
                 return answer
                     .try_recv()
-                    .unwrap_or_else(|_| Err(connection_lost(failure, &doing, queue)));
+                    .unwrap_or_else(|_| Err(connection_lost(&failure, &doing, queue)));
             }
             _ => may_see_queue = false,
         }
@@ -100,8 +101,9 @@ fn show(context: &Context, polls: u64, line: String) {
     }
 }
 
-fn connection_lost(failure: Failure, doing: &str, queue: &str) -> Failure {
-    failure.with_faults(vec![format!(
+fn connection_lost(failure: &Failure, doing: &str, queue: &str) -> Failure {
+    let message = format!("the outcome of {doing} is unknown");
+    Failure::coded(Code::CommitUnknown, message).with_faults(vec![failure.message.clone(), format!(
         "if the host is still running, it continues {doing}; \"oncue queue show {queue}\" shows \
          how many messages remain"
     )])

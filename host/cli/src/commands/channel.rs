@@ -247,8 +247,8 @@ pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Fai
     let attributes = fetch(context, name).unwrap_or_default().attributes;
     let wait = parse_millis(&plain(&attributes["timeout"])).unwrap_or_default();
     let tries = 1 + items(&attributes["url"]).len() as u64;
-    let request = Request::post(&["channels", name, "ping"]).wait(wait * tries);
-    let answer = context.client.ask(request)?;
+    let request = Request::post(&["channels", name, "ping"]).read_only();
+    let answer = context.client.ask(request.wait(wait * tries))?;
     let ping: PingView = decode(&answer)?;
     let answered = format!(
         "channel \"{name}\" got a ping response in {millis} ms",

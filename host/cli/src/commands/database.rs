@@ -109,7 +109,7 @@ fn delete(context: &Context, args: &DeleteArgs) -> Result<(), Failure> {
 fn ping(context: &Context, name: &str) -> Result<(), Failure> {
     let answer = context
         .client
-        .ask(Request::post(&["databases", name, "ping"]))?;
+        .ask(Request::post(&["databases", name, "ping"]).read_only())?;
     let ping: DatabasePing = decode(&answer)?;
     let inbox = match ping.inbox {
         true => "its inbox table is usable",

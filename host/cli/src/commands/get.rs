@@ -77,7 +77,8 @@ fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpResponse>, F
             .query("lease", args.lease.map(format_millis))
             .query("id", args.id)
             .query("correlation-id", args.correlation_id.as_ref())
-            .wait(wait);
+            .wait(wait)
+            .when_lost("any message that was leased returns to the queue when its lease expires");
         let began = Instant::now();
         let answer = match context.client.send(request) {
             Err(failure) if failure.code == Some(Code::CommitUnknown) => {
@@ -158,11 +159,15 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
 
 fn acknowledge(context: &Context, message: &MessageJson) -> Result<(), Failure> {
     let token = message.lease.clone().unwrap_or_default().token;
-    let request = Request::post(&["leases", &token, "ack"]);
+    let request = Request::post(&["leases", &token, "ack"])
+        .when_unknown("the message may be delivered again");
     context.client.send(request).map_err(|mut failure| {
         let (id, cause) = (&message.id, &failure.message);
-        failure.message =
-            format!("message \"{id}\" was printed but could not be acknowledged: {cause}");
+        let outcome = match failure.code {
+            Some(Code::CommitUnknown) => "may not have been",
+            _ => "could not be",
+        };
+        failure.message = format!("message \"{id}\" was printed but {outcome} acknowledged: {cause}");
         failure
     })?;
     Ok(())

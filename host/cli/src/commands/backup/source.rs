@@ -55,7 +55,8 @@ impl Drop for Opened {
 
 impl<'a> Source<'a> {
     pub(super) fn host(client: &'a Client) -> Result<Self, Failure> {
-        let begun = client.ask(Request::post(&["backups"])).map_err(|failure| {
+        let request = Request::post(&["backups"]).read_only();
+        let begun = client.ask(request).map_err(|failure| {
             if failure.exit != Exit::Unreachable {
                 return failure;
             }

@@ -40,12 +40,12 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
             .chain(topology::tables(&file.topology))
             .collect(),
     );
-    let path: &[&str] = if args.dry_run {
-        &["definitions", "changes"]
+    let request = if args.dry_run {
+        Request::post(&["definitions", "changes"]).read_only()
     } else {
-        &["definitions"]
+        Request::post(&["definitions"]).when_unknown("the request may have arrived")
     };
-    let answer = context.client.ask(Request::post(path).json(&body));
+    let answer = context.client.ask(request.json(&body));
     let answer = answer.map_err(|failure| with_outcome(failure, args.dry_run))?;
     let screen = &context.screen;
     if screen.is_json() {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_api_types::client::QueueView;
+use oncue_core::code::Code;
 use oncue_core::definition::{ChannelPatch, DatabasePatch, Fault, ProcessPatch, QueuePatch};
 use oncue_core::names::RESERVED_PREFIX;
 use oncue_terminal::exit::{Exit, Failure};
@@ -102,7 +103,8 @@ impl<'a> Executor<'a> {
     /// Executes one MQSC command and returns its report.
     ///
     /// # Errors
-    /// Fails only if the host is unreachable. All other errors are recorded in the report.
+    /// Fails only if the host is unreachable or the command's outcome is unknown. All other errors
+    /// are recorded in the report.
     pub(super) fn run(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
         let done = match command.verb {
             Verb::Display => display::run(self.context, command),
@@ -114,6 +116,7 @@ impl<'a> Executor<'a> {
         };
         match done {
             Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
+            Err(failure) if failure.code == Some(Code::CommitUnknown) => Err(failure),
             Err(failure) => {
                 let mut report = Report::refused(failure.message);
                 report
