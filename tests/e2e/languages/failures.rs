@@ -256,7 +256,7 @@ fn the_python_failures_are_readable() {
             body: b"panic",
             outcome: "trapped",
             words: &[
-                "its last words: ValueError: boom from Python",
+                "; stderr: ValueError: boom from Python",
                 "Traceback (most recent call last):",
                 "in panics",
                 "backtrace:",

@@ -24,6 +24,36 @@ fn neither_redrive_command_takes_all_dead_letters_unasked() {
 }
 
 #[test]
+fn a_command_reports_an_effect_that_does_not_apply() {
+    let (_home, host) = with_queues();
+    dead_letter(&host, "q", "no", b"x");
+    dead_letter(&host, "r", "no", b"y");
+    for (line, exit, text) in [
+        ("queue alter q", 0, "is unchanged"),
+        ("queue alter q backout-queue=typo", 0, "does not exist"),
+        ("queue alter q backout-queue=r", 0, "is altered"),
+        ("queue delete r", 0, "still have the backout queue"),
+        ("trigger on q", 0, "still held"),
+        ("tasks --queue typo", 0, "does not exist"),
+        ("dlq list --from typo", 0, "does not exist"),
+        ("dlq redrive --from typo", 3, "does not exist"),
+        (
+            "dlq redrive --from q --queue oncue.dead-letter",
+            0,
+            "1 message redriven",
+        ),
+        (
+            "dlq redrive --all --queue oncue.dead-letter",
+            4,
+            "0 messages redriven, 1 skipped",
+        ),
+    ] {
+        let (code, _, talk) = oncue(&host, &line.split(' ').collect::<Vec<_>>());
+        assert!(code == exit && talk.contains(text), "{line}: {code} {talk}");
+    }
+}
+
+#[test]
 fn dead_letter_commands_follow_the_backout_queue() {
     let (home, host) = with_queues();
     host.define("failed", json!({ "trigger": "none" }));

@@ -8,7 +8,7 @@ use oncue_runtime::plugin::SinglePlugin;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::{cut_line, escape_line, to_base64};
+use oncue_terminal::render::text::{cut_line, detail_text, escape_line, to_base64};
 use oncue_terminal::render::time::{format_bytes, format_number, number_of};
 use serde_json::{Map, Value, json};
 
@@ -340,7 +340,7 @@ pub(super) fn diagnostic_lines(observed: &Observed) -> Vec<String> {
         lines.extend(
             task.detail
                 .as_ref()
-                .map(|detail| format!("detail: {detail}")),
+                .map(|detail| format!("detail: {}", detail_text(detail))),
         );
         let log = task.cost.log_tail.lines();
         let skipped = log.clone().count().saturating_sub(MAX_LOG_LINES);

@@ -29,16 +29,17 @@ impl Client {
     /// deduplicated.
     ///
     /// # Errors
-    /// Same as [`ask`](Client::ask).
+    /// Same as [`ask`](Client::ask). Also fails instead of returning fewer entries than requested.
     pub(crate) fn list(
         &self,
         list: &str,
         query: &[(&'static str, Option<&str>)],
         most: Option<usize>,
     ) -> Result<Value, Failure> {
+        let wants_all = most.is_none_or(|most| most > MAX_ENTRIES);
         let most = most.unwrap_or(MAX_ENTRIES).min(MAX_ENTRIES);
         let (mut pages, mut bytes) = (0, 0);
-        collect(list, most, |cursor, max| {
+        let merged = collect(list, most, |cursor, max| {
             let max = Some(max).filter(|_| !UNPAGED.contains(&list));
             let mut request = Request::get(&[list]).query("max", max);
             for (name, value) in query {
@@ -51,7 +52,11 @@ impl Client {
                 return Err(self.endless(list));
             }
             answer.json()
-        })
+        })?;
+        if wants_all && merged["next"].is_string() {
+            return Err(self.endless(list));
+        }
+        Ok(merged)
     }
 
     /// Returns the error for a list whose pagination never ends.

@@ -33,6 +33,8 @@ pub(super) fn run(context: &Context, args: &AuditArgs) -> Result<(), Failure> {
                 screen.say(
                     "newer entries are not shown; raise --max, shorten --since, or add --follow",
                 );
+            } else if since.is_none() && page.entries.len() >= args.max as usize {
+                screen.say("there may be older entries; raise --max, or add --since");
             }
             Ok(())
         });

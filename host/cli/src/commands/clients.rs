@@ -7,7 +7,7 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{format_number, format_timestamp};
 
-use super::Context;
+use super::{Context, dangling};
 use crate::args::clients::{ConnectionCommand, ConsumerCommand};
 use crate::client::Request;
 
@@ -33,8 +33,11 @@ pub(super) fn consumer(context: &Context, command: &ConsumerCommand) -> Result<(
             let query = [("queue", queue.as_ref().map(QueueName::as_str))];
             let answer = context.client.list("consumers", &query, None)?;
             context.present(&answer, |page: ConsumersPage| {
-                let table = consumers(&page.consumers);
-                context.screen.table(&table, "no consumer is subscribed")
+                if page.consumers.is_empty() {
+                    dangling::warn_of_unknown_queue(context, queue.as_ref());
+                }
+                let none = "no consumer that you may see is subscribed";
+                context.screen.table(&consumers(&page.consumers), none)
             })
         }
         ConsumerCommand::Cancel { consumer: id } => context.perform(

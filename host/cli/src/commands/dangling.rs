@@ -1,16 +1,19 @@
-//! Warns about references that remain after a channel or an exchange is deleted.
+//! Warns about references to objects that do not exist, such as a mistyped name or the references
+//! that remain after a deletion.
 //!
-//! Only objects that the caller may list are found. A failed query never fails the command, because
-//! the deletion has already happened.
+//! Only objects that the caller may see are found. A failed query never fails the command, because
+//! the change has already happened.
 
 use std::collections::BTreeSet;
 
 use oncue_api_types::client::{BindingsPage, QueuesPage};
 use oncue_core::code::Code;
+use oncue_core::names::QueueName;
 use oncue_terminal::exit::{Exit, Failure};
+use serde_json::Value;
 
 use super::Context;
-use crate::client::decode;
+use crate::client::{Request, decode};
 
 /// The maximum number of objects that one warning names.
 const NAMED: usize = 5;
@@ -31,6 +34,71 @@ pub(super) fn warn_of_dead_lettering(context: &Context, exchange: &str) {
     let problem = format!("these queues still have the dead-letter exchange \"{exchange}\"");
     let fix = "their dead letters cannot be routed until you define and bind the exchange again";
     warn(context, found, &problem, fix);
+}
+
+/// Warns if queues still name `queue` as their backout queue.
+pub(super) fn warn_of_backouts(context: &Context, queue: &str) {
+    let problem = format!("these queues still have the backout queue \"{queue}\"");
+    let fix = "their failed messages go to the dead-letter queue until you define it again";
+    warn(
+        context,
+        queues_with(context, "backout-queue", queue),
+        &problem,
+        fix,
+    );
+}
+
+/// Warns if queues still name `process` as their process.
+pub(super) fn warn_of_triggers(context: &Context, process: &str) {
+    let problem = format!("these queues still name the process \"{process}\"");
+    let fix = "no task starts for them until it is defined again";
+    warn(
+        context,
+        queues_with(context, "process", process),
+        &problem,
+        fix,
+    );
+}
+
+/// Warns if the attributes in `patch` name a backout queue that does not exist.
+pub(super) fn warn_of_missing_backout_queue(context: &Context, patch: &Value) {
+    let name = patch["backout-queue"].as_str().unwrap_or_default();
+    if QueueName::new(name).is_ok_and(|it| !it.is_remote())
+        && is_missing(context, &["queues", name])
+    {
+        context.screen.say(&format!(
+            "warning: backout queue \"{name}\" does not exist, so failed messages go to the \
+             dead-letter queue until you define it"
+        ));
+    }
+}
+
+/// Warns if a filter that matched nothing names a queue that does not exist.
+pub(super) fn warn_of_unknown_queue(context: &Context, queue: Option<&QueueName>) {
+    if let Some(queue) = queue.filter(|it| !it.is_remote())
+        && is_missing(context, &["queues", queue.as_str()])
+    {
+        let warning = format!("warning: queue \"{queue}\" does not exist; check the name");
+        context.screen.say(&warning);
+    }
+}
+
+/// Returns whether the host reports that the object at an API path does not exist.
+pub(super) fn is_missing(context: &Context, path: &[&str]) -> bool {
+    let answer = context.client.send(Request::get(path));
+    answer.is_err_and(|failure| failure.exit == Exit::NotFound)
+}
+
+/// Returns the names of the queues whose `attribute` is `value`.
+fn queues_with(
+    context: &Context,
+    attribute: &str,
+    value: &str,
+) -> Result<BTreeSet<String>, Failure> {
+    let page: QueuesPage = decode(&context.client.list("queues", &[], None)?)?;
+    let queues = page.queues.into_iter();
+    let found = queues.filter(|queue| queue.attributes[attribute].as_str() == Some(value));
+    Ok(found.map(|queue| queue.name).collect())
 }
 
 fn exchanges_bound_to(page: BindingsPage, manager: &str) -> BTreeSet<String> {

@@ -11,6 +11,7 @@ mod redrive;
 mod selection;
 mod settle;
 
+use oncue_core::code::Code;
 use oncue_terminal::exit::{Exit, Failure};
 
 use self::discard::discard;
@@ -41,7 +42,10 @@ fn show(context: &Context, args: &ShowArgs) -> Result<(), Failure> {
     for queue in holders::find(context, &args.holder, None)? {
         match message::show_one(context, &queue, &id, args.raw) {
             Err(failure) if matches!(failure.exit, Exit::NotFound | Exit::Refused) => {
-                missing.get_or_insert(failure);
+                // The dead letter may be on a queue that the caller may not browse.
+                if missing.is_none() || failure.code == Some(Code::NotPermitted) {
+                    missing = Some(failure);
+                }
             }
             shown => return shown,
         }

@@ -122,6 +122,9 @@ fn list_bindings(context: &Context, args: &BindingsArgs) -> Result<(), Failure> 
     ];
     let answer = context.client.list("bindings", &query, None)?;
     context.present(&answer, |page: BindingsPage| {
+        if page.bindings.is_empty() {
+            dangling::warn_of_unknown_queue(context, args.queue.as_ref());
+        }
         context.screen.table(
             &bindings(&page.bindings),
             "no binding that you may see was found",
@@ -184,6 +187,14 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     let given = Map::from_iter(given.filter_map(|(name, value)| Some((name.to_owned(), value?))));
     let request = Request::put(&["exchanges", name.as_str()], &Value::Object(given));
     let answer = context.client.send(request)?;
+    if let Some(alternate) = args.alternate.as_deref().filter(|it| !it.is_empty())
+        && dangling::is_missing(context, &["exchanges", alternate])
+    {
+        context.screen.say(&format!(
+            "warning: alternate exchange \"{alternate}\" does not exist, so it keeps no unmatched \
+             messages until you define it"
+        ));
+    }
     let what = match answer.status {
         201 => "is defined",
         _ => "already existed and now has the given attributes",
@@ -305,6 +316,7 @@ fn verdict(trace: &RouteTrace) -> String {
 /// Publishes one message.
 pub(super) fn publish(context: &Context, args: &PublishArgs) -> Result<(), Failure> {
     let name = &args.name.exchange;
+    put::warn_of_zero_expiry(context, args.fields.expiry.as_deref());
     let request = Request::post(&["exchanges", name.as_str(), "messages"])
         .query("key", Some(&args.key))
         .query("allow-unroutable", args.allow_unroutable.then_some(true))

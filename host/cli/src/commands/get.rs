@@ -167,7 +167,8 @@ fn acknowledge(context: &Context, message: &MessageJson) -> Result<(), Failure> 
             Some(Code::CommitUnknown) => "may not have been",
             _ => "could not be",
         };
-        failure.message = format!("message \"{id}\" was printed but {outcome} acknowledged: {cause}");
+        failure.message =
+            format!("message \"{id}\" was printed but {outcome} acknowledged: {cause}");
         failure
     })?;
     Ok(())

@@ -39,7 +39,11 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
             screen.line(why)?;
         }
         screen.line("")?;
-        screen.table(&takeovers(&view), "no failover is recorded")
+        screen.table(&takeovers(&view), "no failover is recorded")?;
+        if view.takeovers.len() > TAKEOVERS {
+            screen.say("more failovers are recorded; -o json lists all of them");
+        }
+        Ok(())
     })
 }
 

@@ -26,9 +26,26 @@ pub(super) fn run(context: &Context, command: &LeaseCommand) -> Result<(), Failu
 }
 
 fn ack(context: &Context, args: &TokenArgs) -> Result<(), Failure> {
-    for token in &args.token {
+    each(args, &|token| {
         let sentence = format!("lease {token}: the message is acknowledged");
-        context.perform(Request::post(&["leases", token, "ack"]), &sentence)?;
+        context.perform(Request::post(&["leases", token, "ack"]), &sentence)
+    })
+}
+
+/// Calls `act` for each lease, and stops at the first failure. The failure then says which leases
+/// were changed.
+fn each(args: &TokenArgs, act: &dyn Fn(&str) -> Result<(), Failure>) -> Result<(), Failure> {
+    let count = args.token.len();
+    for (number, token) in (1_usize..).zip(&args.token) {
+        act(token).map_err(|mut failure| {
+            if count > 1 {
+                failure.faults.push(format!(
+                    "the command stopped at lease {number} of {count} ({token}); any leases \
+                     before it were changed, and any after it were not"
+                ));
+            }
+            failure
+        })?;
     }
     Ok(())
 }
@@ -38,34 +55,34 @@ fn nack(context: &Context, args: &NackArgs) -> Result<(), Failure> {
         reason: args.reason.clone(),
         delay: args.delay.map(format_millis),
     };
-    for token in &args.tokens.token {
+    each(&args.tokens, &|token| {
         let request = Request::post(&["leases", token, "nack"]).json(&fields);
-        let sentence = format!("lease {token}: the message was returned to its queue");
-        context.perform(request, &sentence)?;
-    }
-    Ok(())
+        let sentence = format!(
+            "lease {token}: the attempt failed; the message is retried unless this was its last \
+             attempt"
+        );
+        context.perform(request, &sentence)
+    })
 }
 
 fn give_back(context: &Context, args: &TokenArgs) -> Result<(), Failure> {
-    for token in &args.token {
+    each(args, &|token| {
         let sentence = format!(
             "lease {token}: the message was returned to its queue, and this \
             delivery does not count as a failed attempt"
         );
-        context.perform(Request::post(&["leases", token, "return"]), &sentence)?;
-    }
-    Ok(())
+        context.perform(Request::post(&["leases", token, "return"]), &sentence)
+    })
 }
 
 fn reject(context: &Context, args: &RejectArgs) -> Result<(), Failure> {
     let fields = RejectRequest {
         reason: args.reason.clone(),
     };
-    for token in &args.tokens.token {
+    each(&args.tokens, &|token| {
         let request = Request::post(&["leases", token, "reject"]).json(&fields);
-        context.perform(request, &format!("lease {token}: the message is rejected"))?;
-    }
-    Ok(())
+        context.perform(request, &format!("lease {token}: the message is rejected"))
+    })
 }
 
 fn settle(context: &Context, args: &SettleArgs) -> Result<(), Failure> {
@@ -93,7 +110,7 @@ fn extend(context: &Context, args: &ExtendArgs) -> Result<(), Failure> {
     let fields = ExtendRequest {
         lease: Some(format_millis(args.lease)),
     };
-    for token in &args.tokens.token {
+    each(&args.tokens, &|token| {
         let request = Request::post(&["leases", token, "extend"]).json(&fields);
         let answer = context.client.ask(request)?;
         let until = format_timestamp(decode::<Extended>(&answer)?.until);
@@ -101,7 +118,6 @@ fn extend(context: &Context, args: &ExtendArgs) -> Result<(), Failure> {
             context,
             &answer,
             &format!("lease {token}: extended until {until}"),
-        )?;
-    }
-    Ok(())
+        )
+    })
 }

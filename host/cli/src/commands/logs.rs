@@ -13,7 +13,7 @@ use oncue_terminal::render::time::{format_bytes, format_timestamp};
 use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
 
-use super::Context;
+use super::{Context, dangling};
 use crate::args::operations::LogsArgs;
 use crate::client::{Request, decode};
 
@@ -47,6 +47,9 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
     };
     let records = ended(context, args)?;
     let shown = show_ended(context, args, &records)?;
+    if records.is_empty() {
+        dangling::warn_of_unknown_queue(context, args.queue.as_ref());
+    }
     let Some(events) = &mut events else {
         if !shown {
             context.screen.say(nothing(args));
@@ -128,6 +131,12 @@ fn show_ended(context: &Context, args: &LogsArgs, records: &[Record]) -> Result<
     let selected: Vec<_> = selected.take(args.max as usize).collect();
     for record in selected.iter().rev() {
         show(&context.screen, record)?;
+    }
+    if records.len() >= MAX_SCANNED as usize && selected.len() < args.max as usize {
+        context.screen.warn_incomplete(&format!(
+            "only the newest {MAX_SCANNED} tasks were searched; narrow the search with --queue or \
+             --failed"
+        ));
     }
     Ok(!selected.is_empty())
 }

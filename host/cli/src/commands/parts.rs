@@ -71,6 +71,14 @@ impl DefinitionPatch {
         Ok(Self { body, by_parts })
     }
 
+    /// Describes the effect of an `alter` request with this body.
+    pub(super) fn outcome(&self) -> &'static str {
+        match self.body.as_object().is_some_and(|body| body.is_empty()) {
+            true => "is unchanged, because no attribute was given; pass NAME=VALUE or --reset NAME",
+            false => "is altered",
+        }
+    }
+
     /// Prints the host's warnings about a changed definition. Warnings that an attribute lost some
     /// of its fields are skipped if the user edited that attribute field by field, because the
     /// removal was then deliberate.

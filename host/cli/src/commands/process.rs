@@ -7,7 +7,7 @@ use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::values::plain;
 
 use super::parts::DefinitionPatch;
-use super::{Context, attributes, done, short_digest};
+use super::{Context, attributes, dangling, done, short_digest};
 use crate::args::definitions::{AlterProcessArgs, DefineProcessArgs, ProcessArg, ProcessCommand};
 use crate::client::{Request, decode};
 
@@ -103,11 +103,13 @@ fn alter(context: &Context, args: &AlterProcessArgs) -> Result<(), Failure> {
     let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &args.reset)?;
     let view = context.client.ask(Request::patch(&path, &patch.body))?;
     patch.warn(context, &decode::<ProcessView>(&view)?.warnings);
-    done(context, &view, &format!("process \"{name}\" is altered"))
+    done(context, &view, &format!("{whom} {}", patch.outcome()))
 }
 
 fn delete(context: &Context, args: &ProcessArg) -> Result<(), Failure> {
     let name = args.process.as_str();
     let request = Request::delete(&["processes", name]);
-    context.perform(request, &format!("process \"{name}\" is deleted"))
+    context.perform(request, &format!("process \"{name}\" is deleted"))?;
+    dangling::warn_of_triggers(context, name);
+    Ok(())
 }

@@ -8,6 +8,7 @@ mod lines;
 use std::time::Instant;
 
 use oncue_api_types::client::{PutAnswerJson, UnitAnswerJson};
+use oncue_core::quantity::parse_millis;
 use oncue_core::text::utf8_start;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::text::to_base64;
@@ -31,6 +32,7 @@ const MAX_UNIT_MESSAGES: usize = 500;
 const MAX_UNIT_BYTES: usize = 1 << 20;
 
 pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
+    warn_of_zero_expiry(context, args.fields.expiry.as_deref());
     let fields = Fields::new(&args.fields);
     let mut putter = Putter {
         context,
@@ -56,6 +58,16 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
     }
     let result = putter.copies(&body, args.count);
     putter.finish(result)
+}
+
+/// Warns if `expiry` is zero, because the host accepts such a message and then expires it.
+pub(super) fn warn_of_zero_expiry(context: &Context, expiry: Option<&str>) {
+    if expiry.is_some_and(|text| matches!(parse_millis(text), Ok(0))) {
+        context.screen.say(
+            "warning: --expiry is 0, so the message expires as soon as it is put; for no expiry, \
+             use --expiry never",
+        );
+    }
 }
 
 /// Returns whether each of the first two non-empty lines looks like a JSON object or array.

@@ -10,7 +10,7 @@ use oncue_terminal::render::values::plain;
 
 use super::parts::DefinitionPatch;
 use super::process::warn;
-use super::{Context, attributes, bulk, done, failures, messages};
+use super::{Context, attributes, bulk, dangling, done, failures, messages};
 use crate::args::definitions::{
     AlterQueueArgs, ClearQueueArgs, DefineQueueArgs, DeleteQueueArgs, ListQueuesArgs, QueueArg,
     QueueCommand, QueueSort, SortOrder,
@@ -226,6 +226,7 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let view = answer.json()?;
     let queue: QueueView = decode(&view)?;
     patch.warn(context, &queue.warnings);
+    dangling::warn_of_missing_backout_queue(context, &patch.body);
     let note = if queue.declaration.is_some() {
         "; a client declared it, and that declaration still decides when it deletes messages"
     } else {
@@ -240,7 +241,8 @@ fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
     let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &args.reset)?;
     let answer = context.client.ask(Request::patch(&path, &patch.body))?;
     patch.warn(context, &decode::<QueueView>(&answer)?.warnings);
-    done(context, &answer, &format!("queue \"{name}\" is altered"))
+    dangling::warn_of_missing_backout_queue(context, &patch.body);
+    done(context, &answer, &format!("{whom} {}", patch.outcome()))
 }
 
 fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
@@ -251,7 +253,9 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
     }
     let request = Request::delete(&["queues", name]).query("force", args.force.then_some(true));
     let answer = bulk::ask(context, request, "deleting", name)?;
-    done(context, &answer, &format!("queue \"{name}\" is deleted"))
+    done(context, &answer, &format!("queue \"{name}\" is deleted"))?;
+    dangling::warn_of_backouts(context, name);
+    Ok(())
 }
 
 fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {

@@ -90,6 +90,7 @@ fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
 
 fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(), Failure> {
     let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
+    put::warn_of_zero_expiry(context, args.fields.expiry.as_deref());
     let mut edit = Value::Object(put::fields_json(&args.fields)?);
     for name in &args.unset {
         edit["properties"][name] = json!([]);

@@ -110,12 +110,13 @@ fn set(context: &Context, args: &SetArgs) -> Result<(), Failure> {
     let answer = context.client.ask(Request::put(&path(place), &body))?;
     let revision = decode::<StateEntry>(&answer)?.revision;
     let key = named(place);
-    let sentence = match args.ttl {
-        Some(0) => format!(
+    if args.ttl == Some(0) {
+        context.screen.say(&format!(
             "warning: {key} expired at once and has no value now, because --ttl is 0; omit --ttl \
              to keep the value"
-        ),
-        _ => format!("{key} is set; its revision is {revision}"),
-    };
+        ));
+        return done(context, &answer, "");
+    }
+    let sentence = format!("{key} is set; its revision is {revision}");
     done(context, &answer, &sentence)
 }

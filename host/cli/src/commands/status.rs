@@ -20,23 +20,43 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
     context.present(&json, |status| {
         screen.headline(&headline(&status, client.base()))?;
         // Ignore errors, because an older host does not support this sort order.
-        let worst = client.list("queues", &[("sort", Some("failures"))], Some(NAMED_QUEUES));
-        for queue in decode::<QueuesPage>(&worst.unwrap_or_default())?.queues {
-            if let Some(line) = queue.failures.as_ref().map(failures::line) {
-                screen.text(&format!("queue \"{}\", {line}", queue.name))?;
-            }
-        }
+        let worst = client.list(
+            "queues",
+            &[("sort", Some("failures"))],
+            Some(NAMED_QUEUES + 1),
+        );
+        let queues = decode::<QueuesPage>(&worst.unwrap_or_default())?.queues;
+        let failing = queues.iter().filter_map(|queue| {
+            let line = failures::line(queue.failures.as_ref()?);
+            Some(format!("queue \"{}\", {line}", queue.name))
+        });
+        print_first(context, failing.collect(), "queue list")?;
         let channels = client.read(Request::get(&["channels"])).unwrap_or_default();
-        for line in channel::troubles(&channels).take(NAMED_QUEUES) {
-            screen.text(&line)?;
-        }
+        print_first(
+            context,
+            channel::troubles(&channels).collect(),
+            "channel list",
+        )?;
         let machines = client.read(Request::get(&["workers"])).unwrap_or_default();
-        for (fact, cure) in workers::troubles(&machines).iter().take(NAMED_QUEUES) {
-            screen.text(&format!("{fact}; {cure}"))?;
-        }
+        let troubles = workers::troubles(&machines).into_iter();
+        let troubles = troubles.map(|(fact, cure)| format!("{fact}; {cure}"));
+        print_first(context, troubles.collect(), "workers")?;
         let in_headline = ["name", "version", "phase", "paused", "now"];
         screen.table(&fields(&json, &in_headline), "")
     })
+}
+
+/// Prints the first problems of one kind. If there are more, names the `command` that lists them.
+fn print_first(context: &Context, lines: Vec<String>, command: &str) -> Result<(), Failure> {
+    for (index, line) in lines.into_iter().enumerate() {
+        if index == NAMED_QUEUES {
+            return context
+                .screen
+                .text(&format!("and more; see \"oncue {command}\""));
+        }
+        context.screen.text(&line)?;
+    }
+    Ok(())
 }
 
 fn headline(status: &StatusView, base: &str) -> String {

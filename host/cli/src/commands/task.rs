@@ -5,11 +5,11 @@ use oncue_core::cause::words_first;
 use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::fit_line;
+use oncue_terminal::render::text::{detail_text, fit_line};
 use oncue_terminal::render::time::{duration_cell, format_bytes, format_number, format_timestamp};
 use oncue_terminal::render::values::join;
 
-use super::{Context, short_digest};
+use super::{Context, dangling, short_digest};
 use crate::args::operations::{TaskCommand, TasksArgs};
 use crate::client::Request;
 
@@ -25,12 +25,21 @@ pub(super) fn list(context: &Context, args: &TasksArgs) -> Result<(), Failure> {
         .query("max", Some(args.max));
     let filtered = args.queue.is_some() || args.outcome.is_some() || args.before.is_some();
     let none = if filtered || args.failed {
-        "no matching task is recorded"
+        "no matching task that you may see is recorded"
     } else {
         "no task that you may see is recorded"
     };
-    context.show(request, |tasks: Vec<_>| {
-        context.screen.table(&table(&tasks), none)
+    context.show(request, |tasks: Vec<TaskRecord>| {
+        context.screen.table(&table(&tasks), none)?;
+        match tasks.last() {
+            None => dangling::warn_of_unknown_queue(context, args.queue.as_ref()),
+            Some(last) if tasks.len() >= args.max as usize => context.screen.say(&format!(
+                "there may be older tasks; raise --max, or add --before {}",
+                last.id
+            )),
+            Some(_) => {}
+        }
+        Ok(())
     })
 }
 
@@ -84,6 +93,9 @@ pub(super) fn run(context: &Context, command: &TaskCommand) -> Result<(), Failur
         if !task.messages.is_empty() {
             screen.line("")?;
             screen.table(&messages(&task), "")?;
+            if task.committed.saturating_add(task.failed) > task.messages.len() as u64 {
+                screen.say("only the task's first messages are listed");
+            }
         }
         let title = match task.cost.log_cut {
             0 => "log:".to_owned(),
@@ -107,7 +119,7 @@ pub(super) fn section(context: &Context, title: &str, text: Option<String>) -> R
 fn headline(task: &TaskRecord) -> String {
     let outcome = task.outcome.as_deref().unwrap_or("running");
     match &task.detail {
-        Some(detail) => format!("task {}: {outcome}: {detail}", task.id),
+        Some(detail) => format!("task {}: {outcome}: {}", task.id, detail_text(detail)),
         None => format!("task {}: {outcome}", task.id),
     }
 }
@@ -164,7 +176,8 @@ fn format_micros(micros: u64) -> String {
 fn messages(task: &TaskRecord) -> Table {
     let mut table = Table::new(&["MESSAGE", "OUTCOME", "DETAIL"]);
     for it in &task.messages {
-        table.row(cells![it.id, outcome(Some(&it.outcome)), it.detail]);
+        let detail = it.detail.as_deref().map(detail_text);
+        table.row(cells![it.id, outcome(Some(&it.outcome)), detail]);
     }
     table
 }

@@ -13,6 +13,20 @@ use crate::client::{Request, decode};
 /// The maximum number of a resumed process's queues that are checked for a pause of their own.
 const MAX_CHECKED_QUEUES: usize = 20;
 
+/// The reasons for holding a queue that last until an operator acts.
+const LASTING_REASONS: [&str; 10] = [
+    "trigger-off-by-operator",
+    "trigger-type-none",
+    "paused",
+    "get-disabled",
+    "no-process",
+    "component-missing",
+    "component-quarantined",
+    "parked-message",
+    "no-channel",
+    "channel-stopped",
+];
+
 /// Turns a trigger on or off.
 pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
@@ -22,6 +36,14 @@ pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> 
         .client
         .ask(request.json(&TriggerRequest { on: is_on }))?;
     let note = only_here(&answer)?;
+    if is_on {
+        warn_if_held(context, &answer, &[]);
+    } else if answer["attributes"]["trigger"] == "none" {
+        context.screen.say(&format!(
+            "warning: queue \"{name}\" has trigger=none, so its trigger starts no tasks anyway; \
+             to stop AMQP deliveries, run \"oncue pause --queue {name}\""
+        ));
+    }
     let word = if is_on { "on" } else { "off" };
     done(
         context,
@@ -57,10 +79,25 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
         };
         match other_pause(&answer, &is_paused) {
             Some(pause) => format!("is no longer paused itself, but {pause}"),
-            None => "is resumed".to_owned(),
+            None => {
+                // A queue without a trigger is served by consumers, which the resume does affect.
+                warn_if_held(context, &answer, &["trigger-type-none"]);
+                "is resumed".to_owned()
+            }
         }
     };
     done(context, &answer, &format!("{what} {state}{note}"))
+}
+
+/// Warns if the queue in `view` starts no tasks for a lasting reason that is not in `expected`.
+fn warn_if_held(context: &Context, view: &Value, expected: &[&str]) {
+    let reason = view["reason"].as_str().unwrap_or_default();
+    if LASTING_REASONS.contains(&reason) && !expected.contains(&reason) {
+        let text = plain(&view["reason-text"]);
+        context
+            .screen
+            .say(&format!("warning: the queue is still held: {text}"));
+    }
 }
 
 /// Describes a pause that still applies to the resumed queue or process in `view`. `is_paused`

@@ -82,6 +82,12 @@ pub fn last_words(detail: &str) -> &str {
     }
 }
 
+/// Rewords a failure detail for display. The stored marker before the handler's standard error
+/// output cannot change, because replays and golden cases compare details.
+pub fn detail_text(detail: &str) -> String {
+    detail.replacen(LAST_WORDS, "; stderr: ", 1)
+}
+
 /// A message body in printable form.
 pub enum BodyText {
     /// A UTF-8 body, with control characters escaped.

@@ -5,7 +5,7 @@ use oncue_terminal::exit::Failure;
 
 use super::holders;
 use super::selection::require_selection;
-use super::settle::{limit_hint, say_done, settle_all, stayed};
+use super::settle::{say_done, settle_all, stayed};
 use crate::args::dead_letters::DiscardArgs;
 use crate::client::{Request, decode};
 use crate::commands::{Context, bulk, messages};
@@ -31,8 +31,6 @@ pub(super) fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failu
             let request = Request::post(&["queues", queue, "discard"]).json(&filter);
             let answer = bulk::ask(context, request, "discarding from", queue)?;
             let result: Discarded = decode(&answer)?;
-            let matched = result.discarded.saturating_add(result.stayed);
-            context.screen.say(&limit_hint(matched));
             let count = messages(result.discarded);
             say_done(context, &format!("queue \"{queue}\": {count} discarded"));
             stayed(
@@ -49,7 +47,7 @@ pub(super) fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failu
             only the backout queues that you select; to discard its dead letters, select it \
             with --queue"
         );
-        context.screen.say(&note);
+        context.screen.warn_incomplete(&note);
     }
     Ok(())
 }

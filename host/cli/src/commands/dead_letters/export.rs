@@ -16,7 +16,7 @@ use super::selection::each;
 use crate::args::dead_letters::{ExportArgs, SelectionArgs};
 use crate::client::Request;
 use crate::commands::browse::check_none_damaged;
-use crate::commands::{Context, done, durable_output, message, messages};
+use crate::commands::{Context, dangling, done, durable_output, message, messages};
 
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let mut damaged = 0;
@@ -58,6 +58,9 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
             exported
         }
     };
+    if exported == 0 {
+        dangling::warn_of_unknown_queue(context, args.selection.filter.from.as_ref());
+    }
     let count = messages(exported);
     match &args.out {
         None => context.screen.say(&format!("{count} exported")),

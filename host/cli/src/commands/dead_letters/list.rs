@@ -8,6 +8,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::text::fit_line;
 use oncue_terminal::render::time::{duration_cell, format_number};
+use oncue_terminal::render::values::items;
 use serde_json::{Value, json};
 
 use super::holders;
@@ -15,7 +16,7 @@ use super::selection::{each, is_selected};
 use crate::args::dead_letters::ListArgs;
 use crate::client::{Request, decode};
 use crate::commands::browse::{self, DETAIL_LENGTH, check_none_damaged};
-use crate::commands::{Context, messages};
+use crate::commands::{Context, dangling, messages};
 
 /// The number of messages that `dlq list --messages` shows by default.
 const LISTED: usize = 100;
@@ -39,6 +40,9 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
         }
         views.push(decode(&view)?);
         holders::add(&mut total, view);
+    }
+    if items(&total["groups"]).is_empty() {
+        dangling::warn_of_unknown_queue(context, args.filter.from.as_ref());
     }
     let screen = &context.screen;
     let damaged = total["damaged"].as_u64().unwrap_or_default();
@@ -70,7 +74,7 @@ fn report_uncounted(context: &Context, view: &DeadLettersView) {
             1 => "message was".to_owned(),
             count => format!("{} were", messages(count)),
         };
-        screen.say(&format!(
+        screen.warn_incomplete(&format!(
             "queue \"{queue}\": only the first {scanned} scanned, so the queue may hold more dead \
              letters than these counts show"
         ));
@@ -117,6 +121,9 @@ pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Fa
         })?;
         Ok(())
     })?;
+    if found.is_empty() {
+        dangling::warn_of_unknown_queue(context, args.filter.from.as_ref());
+    }
     let mut list = json!({ "messages": found, "more": more });
     if damaged > 0 {
         list["damaged"] = damaged.into();

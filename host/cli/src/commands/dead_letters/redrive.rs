@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::holders;
 use super::selection::require_selection;
-use super::settle::{limit_hint, say_done, settle_all, stayed};
+use super::settle::{say_done, settle_all, stayed};
 use crate::args::dead_letters::{HolderArgs, RedriveArgs, SelectionArgs};
 use crate::args::messages::RedriveArgs as PlainRedriveArgs;
 use crate::client::{Request, decode};
@@ -56,8 +56,6 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     let request = Request::post(&["queues", queue, "redrive"]).json(filter);
     let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
     let result: Redriven = decode(&answer)?;
-    let matched = result.redriven.saturating_add(result.stayed);
-    context.screen.say(&limit_hint(matched));
     let count = messages(result.redriven);
     say_done(context, &format!("queue \"{queue}\": {count} redriven"));
     let (expired, resent) = (result.skipped_expired, result.skipped_resent);

@@ -5,15 +5,14 @@ use std::collections::BTreeSet;
 use oncue_api_types::FilterRequest;
 use oncue_manager::api::MAX_REDRIVE;
 use oncue_terminal::exit::{Exit, Failure};
-use oncue_terminal::render::time::number_of;
+use oncue_terminal::render::time::{format_number, number_of};
 use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
 
 use super::holders;
 use super::selection::body;
 use crate::args::dead_letters::SelectionArgs;
-use crate::client::Request;
-use crate::commands::{Context, messages};
+use crate::commands::{Context, dangling, messages};
 
 /// Redrives or discards the selected dead letters on each queue in `holders`, and stops once
 /// `--max` messages have been affected.
@@ -21,6 +20,9 @@ use crate::commands::{Context, messages};
 /// `send` makes the request for one queue. `count` is the name of the response field that says how
 /// many messages were affected. A queue is visited again if it held back dead letters behind older
 /// ones on another queue, for as long as messages move.
+///
+/// # Errors
+/// Also fails, after printing the result, if the selection was not carried out completely.
 pub(super) fn settle_all(
     context: &Context,
     holders: &[String],
@@ -28,11 +30,12 @@ pub(super) fn settle_all(
     count: &str,
     mut send: impl FnMut(&str, FilterRequest) -> Result<Value, Failure>,
 ) -> Result<(), Failure> {
-    let settled = |total: &Value| at(total, count).as_u64().unwrap_or_default();
+    let settled = |total: &Value| count_of(total, count);
     let (mut total, mut due) = (Value::Null, holders.to_vec());
+    let mut reached_limit = false;
     while !due.is_empty() {
         let (before, mut unfinished, mut remainder) = (settled(&total), Vec::new(), json!({}));
-        holders::each(context, &due, |queue| {
+        let visited = holders::each(context, &due, |queue| {
             let mut filter = body(selection);
             // A redriven message may fail again and reach a queue that is visited later. An older
             // host reports no start time, and would refuse this filter.
@@ -43,75 +46,119 @@ pub(super) fn settle_all(
                     left => filter.max = u32::try_from(left).ok(),
                 }
             }
+            let max = filter.max;
             let mut answer = send(queue, filter)?;
+            let selected = settled(&answer).saturating_add(count_of(&answer, "stayed"));
+            reached_limit |= stopped_at_limit(selected, max);
             if answer.get("held-back").is_some() {
                 unfinished.push(queue.to_owned());
                 holders::add(&mut remainder, take_remainder(&mut answer));
             }
             holders::add(&mut total, answer);
             Ok(())
-        })?;
+        });
+        visited.map_err(|failure| after_progress(failure, settled(&total), count))?;
         if settled(&total) == before && !unfinished.is_empty() {
             let why = "an older dead letter of the same message group is on another queue; \
                        redrive that one first, or omit --queue";
-            stayed(
-                context,
-                at(&remainder, "held-back").as_u64().unwrap_or_default(),
-                why,
-            );
+            stayed(context, count_of(&remainder, "held-back"), why);
             holders::add(&mut total, remainder);
             break;
         }
         due = unfinished;
     }
-    let matched = count_matched(&total, settled(&total));
-    warn_of_unmatched_ids(context, selection, matched);
-    if matched == 0 {
-        warn_of_unknown_source(context, selection);
+    if context.screen.is_json() {
+        context.screen.json(&total)?;
     }
-    match context.screen.is_json() {
-        true => context.screen.json(&total),
-        false => Ok(()),
+    if reached_limit {
+        let message = format!(
+            "one command handles at most {MAX_REDRIVE} dead letters of a queue; repeat it for \
+             the rest"
+        );
+        return Err(Failure::new(Exit::Refused, message));
     }
+    require_complete(context, selection, &total, count)
+}
+
+/// Fails if a name or id in the selection matched nothing, or if a selected dead letter stayed.
+/// `total` is the sum of the host's responses, and `verb` names its count of affected messages.
+fn require_complete(
+    context: &Context,
+    selection: &SelectionArgs,
+    total: &Value,
+    verb: &str,
+) -> Result<(), Failure> {
+    let settled = count_of(total, verb);
+    let matched = count_matched(total, settled);
+    require_all_ids(selection, matched)?;
+    if let Some(from) = selection.filter.from.as_ref().filter(|_| matched == 0)
+        && dangling::is_missing(context, &["queues", from.as_str()])
+    {
+        // The queue is looked up only now, because dead letters outlive their queue.
+        let message = format!(
+            "queue \"{from}\" does not exist, and no dead letter from it matched; check the name \
+             with \"oncue dlq list\""
+        );
+        return Err(Failure::new(Exit::NotFound, message));
+    }
+    // A filter is meant to leave out expired and resent dead letters, but an id is not.
+    let left = match selection.id.is_empty() {
+        true => count_of(total, "stayed"),
+        false => count_matched(total, 0),
+    };
+    if left == 0 {
+        return Ok(());
+    }
+    let (done, left) = (messages(settled), format_number(left));
+    let message = format!("the command is incomplete: {done} {verb}, {left} skipped");
+    Err(Failure::new(Exit::Refused, message))
+}
+
+/// Returns whether the host's limit, and not the user's `max`, ended a request that selected this
+/// many dead letters.
+fn stopped_at_limit(selected: u64, max: Option<u32>) -> bool {
+    selected >= MAX_REDRIVE as u64 && max.is_none_or(|max| max as usize > MAX_REDRIVE)
+}
+
+fn count_of(answer: &Value, name: &str) -> u64 {
+    at(answer, name).as_u64().unwrap_or_default()
+}
+
+/// Adds to `failure` how many dead letters earlier requests had redriven or discarded.
+fn after_progress(mut failure: Failure, settled: u64, verb: &str) -> Failure {
+    if settled > 0 {
+        let count = messages(settled);
+        failure.faults.push(format!(
+            "earlier requests of this command had already {verb} {count}"
+        ));
+    }
+    failure
 }
 
 /// Returns how many dead letters the selection matched. `total` is the sum of the host's responses,
 /// and `settled` is the number of dead letters that were redriven or discarded.
 fn count_matched(total: &Value, settled: u64) -> u64 {
     let left = ["stayed", "skipped-expired", "skipped-resent"];
-    let left = left.map(|name| at(total, name).as_u64().unwrap_or_default());
+    let left = left.map(|name| count_of(total, name));
     left.into_iter().fold(settled, u64::saturating_add)
 }
 
-/// Warns if the queue given with `--from` does not exist. This is not an error, because dead
-/// letters outlive their queue.
-fn warn_of_unknown_source(context: &Context, args: &SelectionArgs) {
-    let Some(from) = &args.filter.from else {
-        return;
-    };
-    let queue = context.client.ask(Request::get(&["queues", from.as_str()]));
-    if queue.is_err_and(|failure| matches!(failure.exit, Exit::NotFound)) {
-        context.screen.say(&format!(
-            "warning: queue \"{from}\" does not exist, and no dead letter from it matched; check \
-             the name with \"oncue dlq list\""
-        ));
-    }
-}
-
-/// Warns if fewer dead letters were found than the user gave ids.
-fn warn_of_unmatched_ids(context: &Context, args: &SelectionArgs, matched: u64) {
+/// Fails if fewer dead letters were found than the user gave ids.
+fn require_all_ids(args: &SelectionArgs, matched: u64) -> Result<(), Failure> {
     let ids: BTreeSet<String> = args.id.iter().map(ToString::to_string).collect();
     let limit = args.filter.max.map_or(MAX_REDRIVE as u64, u64::from);
     let given = ids.len() as u64;
     // At the limit, the host did not look for the remaining ids.
-    if matched < given.min(limit) {
-        context.screen.say(&format!(
-            "warning: no dead letter matched {} of {}; check the ids and any filter with \
-             \"oncue dlq list --messages\"",
-            given - matched,
-            number_of(given, "id")
-        ));
+    if matched >= given.min(limit) {
+        return Ok(());
     }
+    let message = format!(
+        "no dead letter matched {} of {}; check the ids and any filter with \
+         \"oncue dlq list --messages\"",
+        given - matched,
+        number_of(given, "id")
+    );
+    Err(Failure::new(Exit::NotFound, message))
 }
 
 /// Removes and returns a response's counts of the messages that were left on the queue, which the
@@ -134,15 +181,6 @@ pub(super) fn say_done(context: &Context, sentence: &str) {
     }
 }
 
-/// Returns a hint to run the command again if it selected as many dead letters as one request can
-/// handle. Otherwise returns an empty string.
-pub(super) fn limit_hint(matched: u64) -> String {
-    if matched < MAX_REDRIVE as u64 {
-        return String::new();
-    }
-    format!("one command handles at most {MAX_REDRIVE} dead letters; repeat it for the rest")
-}
-
 /// Prints how many dead letters were left in place, and why.
 pub(super) fn stayed(context: &Context, count: u64, why: &str) {
     if count > 0 {
@@ -158,8 +196,10 @@ mod tests {
 
     #[test]
     fn a_redrive_that_stops_at_its_limit_says_so() {
-        let said = |stayed: u64| limit_hint(MAX_REDRIVE as u64 - 1 + stayed);
-        assert_eq!(said(0), "");
-        assert!(said(1).contains("repeat it"));
+        let limit = MAX_REDRIVE as u64;
+        assert!(!stopped_at_limit(limit - 1, None));
+        assert!(stopped_at_limit(limit, None));
+        assert!(stopped_at_limit(limit, Some(u32::MAX)));
+        assert!(!stopped_at_limit(limit, u32::try_from(limit).ok()));
     }
 }
