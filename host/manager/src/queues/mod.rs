@@ -5,6 +5,7 @@
 //! scheduler ([`crate::scheduler::main_loop`]), and a `QueueState` only reports changes to the
 //! scheduler.
 
+mod alternates;
 pub(crate) mod backups;
 mod changes;
 pub(crate) mod channel;
@@ -101,6 +102,7 @@ pub struct ManagerState {
     /// The failed attempts and dead-letter counts of each queue.
     pub(crate) failing: failing::FailingQueues,
     pub(crate) share_refusals: share_refusals::ShareRefusals,
+    pub(crate) alternate_losses: alternates::AlternateLosses,
     /// The messages that handlers are working on, recorded for crash recovery.
     pub in_flight: InFlight,
     /// The parent and outcome of each recent message.
@@ -208,6 +210,7 @@ impl ManagerState {
             in_flight: parts.in_flight,
             failing: failing::FailingQueues::default(),
             share_refusals: share_refusals::ShareRefusals::default(),
+            alternate_losses: alternates::AlternateLosses::default(),
             history: History::default(),
             metrics: Metrics::default(),
             alarm_counts: AlarmCounts::default(),

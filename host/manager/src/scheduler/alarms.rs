@@ -257,6 +257,12 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
                 higher x-max-length; raising max-depth does not lift that limit"
             .to_owned();
     }
+    if *subject == Subject::Host && alarm == Alarm::MessagesDropped {
+        return "define the alternate exchange as durable, and bind a durable queue to it; the \
+                host's log names every affected exchange; this alarm clears an hour after the \
+                last dropped message"
+            .to_owned();
+    }
     alarm.cure(subject.name())
 }
 

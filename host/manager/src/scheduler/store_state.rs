@@ -138,4 +138,6 @@ pub(super) fn check_share_alarms(cx: &mut Context, now: Timestamp) {
     for (queue, detail) in cx.shared.declared.losses.alarms(now) {
         cx.set_alarm(Subject::Queue(queue), Alarm::MessagesDropped, detail, now);
     }
+    let detail = cx.shared.alternate_losses.alarm(now);
+    cx.set_alarm(Subject::Host, Alarm::MessagesDropped, detail, now);
 }

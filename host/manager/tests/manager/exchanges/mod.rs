@@ -253,3 +253,29 @@ fn a_subscribers_time_to_live_does_not_fail_a_delayed_publish() {
     delayed.options.delay = Some(60_000);
     assert_eq!(publish(rig, delayed).expect("a publish"), 1);
 }
+
+#[test]
+fn a_message_that_an_alternate_cannot_keep_raises_an_alarm() {
+    let mut rig = Rig::new();
+    let front = ExchangeDefinition {
+        alternate: Some(exchange("rest")),
+        ..ExchangeDefinition::new(ExchangeKind::Direct)
+    };
+    declare(&mut rig, "front", front);
+    let is_reported = |rig: &mut Rig, copies: u32| {
+        rig.advance(3_600_000);
+        assert!(rig.alarm("messages-dropped").is_none());
+        let published = publish(rig, message("front", "key", "x"));
+        assert_eq!(published.expect("a publish"), copies);
+        rig.advance(2_000);
+        let alarm = rig.alarm("messages-dropped");
+        alarm.is_some_and(|it| it.detail.contains("\"front\"") && it.cure.contains("alternate"))
+    };
+    assert!(is_reported(&mut rig, 0), "the alternate is missing");
+    let rest = ExchangeDefinition::new(ExchangeKind::Fanout);
+    declare(&mut rig, "rest", rest);
+    assert!(is_reported(&mut rig, 0), "the alternate has no bindings");
+    rig.define("kept", &[("trigger", "none")]);
+    bind(&mut rig, "rest", "kept", "");
+    assert!(!is_reported(&mut rig, 1));
+}
