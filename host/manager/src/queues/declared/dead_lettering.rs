@@ -92,10 +92,11 @@ impl ManagerState {
     ) -> Vec<Put> {
         let (mut puts, mut full) = (Vec::new(), Vec::new());
         let (branches, mut loss) = (branches_of(header, reason), None);
+        let mut has_cycle = false;
         if hops > MAX_HOPS || reservations.passed_on > MAX_FAN_OUT_BYTES {
             loss = Some(Loss::TooManyCopies);
         } else if let Some((mut header, mut queues)) =
-            self.route_dead_letter(source, header, reason)
+            self.route_dead_letter(source, header, reason, &mut has_cycle)
         {
             if !self.limit_branches(branches, &mut header, &mut queues) {
                 loss = Some(Loss::TooManyCopies);
@@ -124,6 +125,8 @@ impl ManagerState {
             }
             let loss = loss.or(puts.is_empty().then_some(Loss::NoQueue));
             self.declared.count(source.1, reason, loss.is_none());
+            // The message itself was passed on, so a skipped copy is reported but not counted.
+            let loss = loss.or(has_cycle.then_some(Loss::Cycle));
             // Without a dead-letter exchange, the client has asked for the message to be dropped.
             let arguments = &source.1.declaration.arguments;
             if let Some(loss) = loss.filter(|_| arguments.dead_letter_exchange.is_some()) {
@@ -144,12 +147,14 @@ impl ManagerState {
     }
 
     /// Returns the header of a message's dead letters and the queues that they go to, or `None` if
-    /// there is no dead-letter exchange.
+    /// there is no dead-letter exchange. Sets `has_cycle` if it leaves out another queue that the
+    /// message has already passed.
     fn route_dead_letter(
         &self,
         (queue, declared): Source<'_>,
         header: &Header,
         reason: DeathReason,
+        has_cycle: &mut bool,
     ) -> Option<(Header, Vec<QueueName>)> {
         let arguments = &declared.declaration.arguments;
         let exchange = ExchangeName::new(arguments.dead_letter_exchange.as_deref()?).ok()?;
@@ -177,7 +182,10 @@ impl ManagerState {
         queues.retain(|to| {
             // Publishers choose the routing key, and must not reach the manager's queues with it.
             let is_forbidden = to.is_reserved() && arguments.dead_letter_routing_key.is_none();
-            !(letter.would_cycle(&to.to_amqp()) || (is_forbidden && exchange.is_default()))
+            let would_cycle = letter.would_cycle(&to.to_amqp());
+            // The queue that is discarding the message does not miss a copy of it.
+            *has_cycle |= would_cycle && *to != queue.name;
+            !(would_cycle || (is_forbidden && exchange.is_default()))
         });
         Some((header, queues))
     }

@@ -27,6 +27,8 @@ pub(super) enum Loss {
     NoExchange,
     /// No queue took the dead letter.
     NoQueue,
+    /// A copy of the dead letter would have formed a cycle, while other queues took theirs.
+    Cycle,
     /// The dead letter exceeded a limit on its branches or copies.
     TooManyCopies,
     /// The queue refused a dead letter at its `reject-publish` limit, while others took theirs.
@@ -46,6 +48,10 @@ impl Loss {
             Self::FanOut => "its token has bound too many private queues for the message's size",
             Self::NoExchange => "its dead-letter exchange does not exist",
             Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",
+            Self::Cycle => {
+                "its dead-letter exchange leads back to a queue that the message has already left; \
+                 that queue got no copy, but the other destinations did"
+            }
             Self::TooManyCopies => "dead-lettering would have made too many copies",
             Self::Full => {
                 "a dead letter arrived while it was at its length limit; drain the queue, or \

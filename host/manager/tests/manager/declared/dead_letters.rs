@@ -188,3 +188,19 @@ fn an_expired_message_moves_on_until_it_would_cycle() {
     assert_eq!(discarded(&mut rig, "a"), (1, 0));
     assert_eq!(discarded(&mut rig, "b"), (0, 1));
 }
+
+#[test]
+fn a_copy_that_would_cycle_raises_an_alarm_although_another_queue_takes_one() {
+    let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(100)));
+    let exchange = ("x-dead-letter-exchange", Text("amq.fanout"));
+    declare(&mut rig, "work", &[ttl, TO_DEFAULT, dead_letters_to("wait")]);
+    declare(&mut rig, "wait", &[ttl, exchange]);
+    declare(&mut rig, "audit", &[]);
+    bind_to_fanout(&mut rig, "work");
+    bind_to_fanout(&mut rig, "audit");
+    rig.put("work", "x");
+    rig.advance(100);
+    rig.advance(100);
+    assert_eq!((rig.depth("work"), rig.depth("audit")), (0, 1));
+    assert!(loss(&mut rig).is_some_and(|it| it.contains("has already left")));
+}
