@@ -16,7 +16,7 @@ use oncue_core::unit_of_work::{Put, Unit};
 
 use super::dead_letter_limits::branches_of;
 use super::losses::Loss;
-use super::{Admission, DeclaredQueue, Reservations};
+use super::{Admission, DeclaredQueue, OWN_EXPIRY, Reservations};
 use crate::contract::error::ApiError;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES};
 use crate::queues::{ManagerState, QueueState};
@@ -158,9 +158,14 @@ impl ManagerState {
     ) -> Option<(Header, Vec<QueueName>)> {
         let arguments = &declared.declaration.arguments;
         let exchange = ExchangeName::new(arguments.dead_letter_exchange.as_deref()?).ok()?;
+        // `original-expiration` shows only the message's own expiry, never the queue's.
+        let default = queue.attributes.load().default_expiry;
+        let own_expiry = self.inherited_expiry(&queue.name, header);
+        let own_expiry = own_expiry.filter(|time| default != Some(time.since(header.put_time)));
         let mut header = header.clone();
         header.put_time = self.to_wall(header.put_time);
-        header.expires = header.expires.map(|time| self.to_wall(time));
+        header.expires = own_expiry.map(|time| self.to_wall(time));
+        header.properties.retain(|(name, _)| name != OWN_EXPIRY);
         let death = Death {
             queue: &queue.name.to_amqp(),
             reason,

@@ -60,7 +60,9 @@ fn letters(
     let (mut unit, reason) = (Unit::default(), DeathReason::Rejected);
     // The handler's copy has wall-clock times, which must not be converted a second time.
     let mut message = failed.message.clone();
-    message.header.put_time = Skew(-failed.skew.0).to_wall(message.header.put_time);
+    let (header, back) = (&mut message.header, Skew(-failed.skew.0));
+    header.put_time = back.to_wall(header.put_time);
+    header.expires = header.expires.map(|time| back.to_wall(time));
     let routed = shared.discard(&queue, &message, reason, &mut unit, reservations);
     let has_lost_copy = std::mem::take(&mut reservations.has_lost_copy);
     // A message that came straight back would fail again in a tight loop.

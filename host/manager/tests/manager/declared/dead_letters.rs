@@ -1,5 +1,6 @@
 //! Where the messages that a declared queue discards go, and when their loss raises an alarm.
 
+use oncue_core::amqp::FieldValue;
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
@@ -203,4 +204,30 @@ fn a_copy_that_would_cycle_raises_an_alarm_although_another_queue_takes_one() {
     rig.advance(100);
     assert_eq!((rig.depth("work"), rig.depth("audit")), (0, 1));
     assert!(loss(&mut rig).is_some_and(|it| it.contains("has already left")));
+}
+
+#[test]
+fn only_a_messages_own_expiry_is_its_original_expiration() {
+    let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(100)));
+    rig.define("dead", &[]);
+    declare(&mut rig, "q", &[ttl, TO_DEFAULT, dead_letters_to("dead")]);
+    for expiry in [None, Some(50), Some(60_000)] {
+        let options = PutOptions {
+            expiry,
+            ..PutOptions::default()
+        };
+        rig.put_with("q", "x", options);
+        rig.advance(100);
+        let letter = rig.browse("dead").pop().expect("a dead letter");
+        let publication = letter.message.header.amqp.expect("a publication");
+        let Some(FieldValue::Array(history)) = publication.header("x-death") else {
+            panic!("the dead letter has no history");
+        };
+        let FieldValue::Table(death) = &history[0] else {
+            panic!("the history has no table");
+        };
+        let shown = death.get("original-expiration").and_then(FieldValue::as_str);
+        assert_eq!(shown.map(str::to_owned), expiry.map(|it| it.to_string()));
+        assert_eq!(publication.header("oncue-own-expiry"), None);
+    }
 }
