@@ -90,6 +90,7 @@ impl ManagerState {
             put.header.persistent = properties.delivery_mode == Some(PERSISTENT);
             put.header.priority = declaration.priority(properties.priority.unwrap_or(0));
         }
+        put.header.priority = queue.capped_priority(put.header.priority);
         // The limit counts ready messages, so `max-depth` applies only if an operator changed it.
         put.max_depth = put.max_depth.filter(|max| *max != declaration.max_depth());
         self.apply_lifetime(queue, put.header.put_time, put);
@@ -123,6 +124,7 @@ impl ManagerState {
         if !self.has_room(queue, declared, put, reservations) && put.key.is_none() {
             return Err(at_length_limit(queue));
         }
+        put.header.priority = queue.capped_priority(put.header.priority);
         self.apply_lifetime(queue, put.header.put_time, put);
         Ok(())
     }
@@ -167,6 +169,7 @@ impl ManagerState {
         if let Some(priority) = publication.and_then(|it| it.properties().priority) {
             put.header.priority = declared.declaration.priority(priority);
         }
+        put.header.priority = queue.capped_priority(put.header.priority);
         self.apply_lifetime(queue, self.now(), put);
         Ok(())
     }

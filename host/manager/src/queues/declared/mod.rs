@@ -161,6 +161,16 @@ impl QueueState {
         self.declared.as_ref().map(|it| &it.declaration)
     }
 
+    /// Limits a stored priority to the queue's `x-max-priority`, so that no put overtakes the most
+    /// urgent publish.
+    #[inline]
+    pub(crate) fn capped_priority(&self, priority: u8) -> u8 {
+        match self.declaration().and_then(|it| it.arguments.max_priority) {
+            Some(max) if max > 0 => priority.min(max),
+            _ => priority,
+        }
+    }
+
     /// Renews the queue's `x-expires` if it has a process or its gets are disabled. Call this also
     /// before the attributes change, so that clients have the whole period to come back.
     pub(crate) fn renew_if_kept(&self, now: Timestamp) {

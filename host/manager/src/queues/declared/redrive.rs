@@ -110,6 +110,6 @@ fn scaled_priority(queue: &QueueState, header: &Header) -> u8 {
         (Some(it), Some(published)) if it.arguments.max_priority.unwrap_or(0) > 0 => {
             it.priority(published)
         }
-        _ => header.priority,
+        _ => queue.capped_priority(header.priority),
     }
 }

@@ -141,3 +141,17 @@ fn expiry_continues_after_large_messages_have_filled_the_discard_backlog() {
     rig.advance(100);
     assert_eq!(discarded(&mut rig, "q"), (0, 33));
 }
+
+#[test]
+fn a_put_gets_no_higher_priority_than_the_queue_was_declared_with() {
+    let mut rig = Rig::new();
+    for (queue, max, stored) in [("low", 3, 3), ("high", 255, 5)] {
+        declare(&mut rig, queue, &[("x-max-priority", Integer(max))]);
+        let urgent = PutOptions {
+            priority: Some(5),
+            ..PutOptions::default()
+        };
+        rig.put_with(queue, "x", urgent);
+        assert_eq!(rig.browse(queue)[0].message.header.priority, stored);
+    }
+}
