@@ -204,6 +204,9 @@ impl DeadLetters<'_> {
             if is_being_cleared(&origin) || origin.is_deleting() || !filter.frees(record) {
                 return None;
             }
+            if filter.ids.is_empty() && self.shared.needs_confirmed_redrive(&origin, message) {
+                return None;
+            }
             let oldest = group_of(message, record).and_then(|group| elsewhere.get(&group));
             if oldest.is_some_and(|oldest| *oldest < message.header.id.sequence) {
                 held_back += 1;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use oncue_core::declared::Length;
-use oncue_core::message::{DeadLetterReason, Header, Message};
+use oncue_core::message::{DeadLetter, DeadLetterReason, Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Put;
 
 use crate::contract::error::ApiError;
+use crate::queues::databases::identity::own_origin;
 use crate::queues::{ManagerState, QueueState};
 
 /// Tracks the room that one redrive has left on `drop-head` queues. A redriven message is older
@@ -60,9 +61,27 @@ fn watch_for_drop(queue: &QueueState, header: &Header) {
 }
 
 impl ManagerState {
-    /// Returns a put that replaces a redriven dead letter which never reached `queue`, if the
-    /// message needs the queue's priority scale or a retry queue's time to live. A move can change
-    /// neither the priority nor the expiry.
+    /// Returns whether a dead letter may be redriven to `queue` only if it is selected by its id.
+    /// That is so if it needs a new id, under which a database could commit it a second time.
+    pub(crate) fn needs_confirmed_redrive(&self, queue: &QueueState, message: &Message) -> bool {
+        would_be_stranded(queue, message) && self.is_guarded_by_id(message)
+    }
+
+    /// Returns whether a message is from before a restore that some database has not accepted.
+    fn is_guarded_by_id(&self, message: &Message) -> bool {
+        let databases = self.database_definitions.all();
+        if databases.is_empty() {
+            return false;
+        }
+        let origin = own_origin(self);
+        let store = format!("{origin:08x}");
+        message.header.id.origin != origin
+            && databases.iter().any(|(_, it)| it.accept_restore != store)
+    }
+
+    /// Returns a put that replaces a redriven dead letter, if the message needs the priority scale
+    /// of `queue` or a retry queue's time to live. A move can change neither the priority nor the
+    /// expiry. The caller must have checked [`Self::needs_confirmed_redrive`].
     ///
     /// # Errors
     /// The body cannot be read.
@@ -71,35 +90,52 @@ impl ManagerState {
         queue: &QueueState,
         message: &Message,
     ) -> Result<Option<Put>, ApiError> {
-        let is_retry_queue = queue.declaration().is_some_and(|it| {
-            it.arguments.message_ttl.is_some() && it.arguments.dead_letter_exchange.is_some()
-        });
-        let never_arrived = message.dead_letter.as_deref().is_some_and(|it| {
-            it.reason == DeadLetterReason::Undeliverable && it.task.is_none() && !it.expired
-        });
+        let Some(record) = message.dead_letter.as_deref() else {
+            return Ok(None);
+        };
         let priority = scaled_priority(queue, &message.header);
         // A new id would put the message behind the later messages of its group.
         let needs_priority = priority != message.header.priority && message.header.group.is_none();
-        let needs_change = is_retry_queue || needs_priority;
-        if !never_arrived || !needs_change {
+        let needs_rules = never_arrived(record) && (is_retry_queue(queue) || needs_priority);
+        let is_replaced =
+            would_be_stranded(queue, message) || (needs_rules && !self.is_guarded_by_id(message));
+        if !is_replaced {
             return Ok(None);
         }
         let mut put = self.replacement(message, queue.name.clone())?;
-        // A new id would hide a restored message from the guard against a second database commit.
-        if put.header.id.origin != message.header.id.origin
-            && !self.database_definitions.all().is_empty()
-        {
-            tracing::warn!(queue = %queue.name, id = %message.header.id,
-                "a restored dead letter is redriven without the queue's x-message-ttl and \
-                 x-max-priority; if it was not handled after the backup, resend it with \
-                 --remove");
-            return Ok(None);
-        }
         put.header.priority = priority;
+        if record.expired {
+            put.header.expires = None;
+        }
         watch_for_drop(queue, &put.header);
         self.apply_lifetime(queue, self.now(), &mut put);
         Ok(Some(put))
     }
+}
+
+/// Returns whether messages are meant to leave a queue by expiring to its dead-letter exchange.
+fn is_retry_queue(queue: &QueueState) -> bool {
+    queue.declaration().is_some_and(|it| {
+        it.arguments.message_ttl.is_some() && it.arguments.dead_letter_exchange.is_some()
+    })
+}
+
+/// Returns whether a dead letter was diverted on the way to its queue.
+fn never_arrived(record: &DeadLetter) -> bool {
+    use DeadLetterReason::{InDoubt, Undeliverable};
+    record.task.is_none() && matches!(record.reason, Undeliverable | InDoubt)
+}
+
+/// Returns whether a dead letter that is merely moved to `queue` could stay there for ever, because
+/// neither the queue's time to live nor a handler would take it away.
+fn would_be_stranded(queue: &QueueState, message: &Message) -> bool {
+    let Some(record) = message.dead_letter.as_deref() else {
+        return false;
+    };
+    // The inbox table can resolve a doubtful transaction only under the message's own id.
+    let needs_own_id = record.reason == DeadLetterReason::InDoubt && record.task.is_some();
+    let lacks_ttl = never_arrived(record) || record.expired || message.header.expires.is_none();
+    lacks_ttl && !needs_own_id && is_retry_queue(queue) && queue.attributes.load().process.is_none()
 }
 
 /// Returns a message's AMQP priority on the scale of `queue`, or its stored priority if either has

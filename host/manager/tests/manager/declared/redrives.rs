@@ -1,8 +1,11 @@
 //! Redrives of dead letters to a declared queue.
 
 use oncue_core::declared::ArgumentValue::Integer;
-use oncue_manager::api::DeadLetterFilter;
+use oncue_core::message::{DeadLetter, DeadLetterReason};
+use oncue_core::time::Timestamp;
+use oncue_manager::api::{DeadLetterFilter, ExportedLetter};
 use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::status::VisibleQueues;
 
 use super::{TO_DEFAULT, dead_letters_to, declare, discarded, loss};
 use crate::rig::Rig;
@@ -70,6 +73,47 @@ fn a_dead_letter_that_is_redriven_to_a_retry_queue_moves_on() {
     assert_eq!(rig.depth("wait"), 1);
     rig.advance(500);
     assert_eq!(rig.bodies("work"), ["a"]);
+}
+
+#[test]
+fn expired_and_doubtful_dead_letters_also_move_on_from_a_retry_queue() {
+    use DeadLetterReason::{InDoubt, Rejected, Undeliverable};
+    let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(500)));
+    declare(&mut rig, "work", &[]);
+    let arguments = [ttl, TO_DEFAULT, dead_letters_to("work")];
+    declare(&mut rig, "wait", &arguments);
+    rig.put("work", "first");
+    let id = rig.browse("work")[0].message.header.id;
+    let cases = [
+        ("a", Undeliverable, true),
+        ("b", Rejected, true),
+        ("c", InDoubt, false),
+    ];
+    let letters = cases.map(|(body, reason, expired)| {
+        let record = DeadLetter::of_channel(reason, name("wait"), String::new(), Timestamp(0));
+        ExportedLetter {
+            id,
+            body: body.into(),
+            options: PutOptions::default(),
+            put_time: None,
+            expires: None,
+            hop_count: 0,
+            record: DeadLetter { expired, ..*record },
+        }
+    });
+    let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
+    let (api, all) = (handle.dead_letters(), VisibleQueues::default());
+    let imported = rig.ask(api.import(&dead, letters.into(), "", None, &all));
+    assert_eq!(imported.expect("an import").imported, 3);
+    let filter = DeadLetterFilter {
+        include_expired: true,
+        ..DeadLetterFilter::default()
+    };
+    let redriven = rig.ask(api.redrive(&dead, &filter));
+    assert_eq!(redriven.expect("a redrive").done, 3);
+    assert_eq!(rig.depth("wait"), 3);
+    rig.advance(500);
+    assert_eq!((rig.depth("wait"), rig.depth("work")), (0, 4));
 }
 
 #[test]
