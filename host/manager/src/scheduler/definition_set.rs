@@ -19,6 +19,7 @@ use oncue_core::time::Timestamp;
 use super::catalog::{Catalog, find_cycle};
 use super::channels::{ChannelTable, PlannedChannel};
 use super::context::Context;
+use super::declared;
 use super::definitions::channels::{
     add_transmission_queues, channel_definition, check_channels, with_channels,
 };
@@ -206,6 +207,8 @@ fn check_plan(
         found.extend(find_cycle(name, next));
         found.extend(cron_fault(&cx.catalog, name, definition));
         found.extend(home_fault(cx, name, definition));
+        found.extend(declared::home_fault(&cx.shared, name, definition));
+        found.extend(declared::conflicts::limit_faults(&cx.shared, name, definition));
         found.extend(cx.shared.encoded_name_fault(name));
         found.extend(channels.usage_fault(name, definition));
         let found = found.into_iter();

@@ -12,6 +12,7 @@ use oncue_core::names::QueueName;
 
 use super::catalog::Catalog;
 use super::channels::PlannedChannel;
+use super::declared::conflicts::lifetime_fault;
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
@@ -86,6 +87,8 @@ impl NewDeclarations {
         }
         for (name, layer) in &mut set.queues {
             new.implied.remove(name.as_str());
+            let temporary = lifetime_fault(&catalog.shared, name);
+            faults.extend(temporary.map(|it| it.under(&["queue", name.as_str()])));
             let known = catalog.shared.queue_state(name);
             let known = known.as_ref().and_then(|it| it.declaration());
             if let Some(declaration) = known.or(new.queues.get(name)) {

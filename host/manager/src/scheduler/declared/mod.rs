@@ -3,6 +3,7 @@
 //! A declaration is stored in a row of its own, which is written and deleted together with the
 //! queue's definition.
 
+pub(super) mod conflicts;
 mod creation;
 mod deletion;
 mod discarding;

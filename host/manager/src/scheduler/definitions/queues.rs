@@ -24,6 +24,7 @@ use crate::scheduler::channels::ChannelTable;
 use crate::scheduler::context::Context;
 use crate::scheduler::dead_letter_alarms::{former_holder, former_holder_row};
 use crate::scheduler::declared;
+use crate::scheduler::declared::conflicts::{lifetime_fault, limit_faults};
 use crate::scheduler::exchanges::with_unbound;
 use crate::scheduler::homes::holds::home_fault;
 use crate::scheduler::main_loop::Manager;
@@ -49,7 +50,13 @@ impl Manager {
         now: Timestamp,
     ) -> Staged<()> {
         if self.cx.catalog.queues.get(&name).is_some() {
-            let altered = self.alter_queue(name, &patch, now);
+            let altered = match lifetime_fault(&self.shared, &name) {
+                Some(fault) => {
+                    let text = format!("queue \"{name}\" {}", fault.message);
+                    Err(ApiError::new(Code::InequivalentDeclaration, text))
+                }
+                None => self.alter_queue(name, &patch, now),
+            };
             let not_new =
                 |staged: Staged<QueueView>| staged.finally(|_, view, _| Ok((view?, false)));
             return answering(altered.map(not_new), answer);
@@ -340,6 +347,7 @@ pub(crate) fn check_queue(
     faults.extend(cron_fault(&cx.catalog, name, definition));
     faults.extend(home_fault(cx, name, definition));
     faults.extend(declared::home_fault(&cx.shared, name, definition));
+    faults.extend(limit_faults(&cx.shared, name, definition));
     faults.extend(channels.usage_fault(name, definition));
     faults.extend(cx.shared.encoded_name_fault(name));
     if faults.is_empty() {

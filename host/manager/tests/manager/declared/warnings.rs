@@ -1,16 +1,18 @@
-//! Warnings about attributes that a queue's declaration overrules.
+//! Warnings about, and refusals of, attributes that a queue's declaration overrules.
 
+use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::Integer;
+use oncue_core::declared::Declaration;
+use oncue_manager::contract::declared::Connection;
+use oncue_manager::contract::definition_set::DefinitionSet;
 
-use super::declare;
+use super::{create, declare, new_queue};
 use crate::rig::Rig;
 use crate::values::{name, queue_patch};
 
 #[test]
 fn an_attribute_that_the_declaration_overrules_gets_a_warning() {
     let cases = [
-        ("x-message-ttl", ("default-expiry", "never"), "ttl=60000"),
-        ("x-max-length", ("max-depth", "70000"), "length=60000"),
         ("x-max-length", ("backout-queue", "other"), "is discarded"),
         ("x-expires", ("trigger", "none"), "as temporary"),
     ];
@@ -24,4 +26,44 @@ fn an_attribute_that_the_declaration_overrules_gets_a_warning() {
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].contains(expected), "{warnings:?}");
     }
+}
+
+/// Returns the error of a dry run that sets one attribute of queue `q`.
+fn refusal_of_apply(rig: &mut Rig, attribute: (&str, &str)) -> String {
+    let set = DefinitionSet {
+        queues: vec![(name("q"), queue_patch(&[attribute]))],
+        ..DefinitionSet::default()
+    };
+    let handle = rig.handle.clone();
+    let planned = rig.ask(handle.look_at_definitions(set));
+    planned.expect_err("a refusal").message
+}
+
+#[test]
+fn an_attribute_may_lower_a_declared_limit_but_not_raise_it() {
+    let mut rig = Rig::new();
+    let limits = ["x-message-ttl", "x-max-length"].map(|it| (it, Integer(60_000)));
+    declare(&mut rig, "q", &limits);
+    let cases = [
+        (("default-expiry", "never"), "x-message-ttl=60000"),
+        (("default-expiry", "2m"), "x-message-ttl=60000"),
+        (("max-depth", "70000"), "x-max-length=60000"),
+        (("home", "berlin"), "cannot be transferred"),
+    ];
+    for (attribute, expected) in cases {
+        let error = rig.try_define("q", &[attribute]).expect_err("a refusal");
+        assert!(error.message.contains(expected), "{error:?}");
+        assert!(refusal_of_apply(&mut rig, attribute).contains(expected));
+    }
+    rig.define("q", &[("default-expiry", "30s"), ("max-depth", "50000")]);
+}
+
+#[test]
+fn a_queue_that_a_restart_deletes_cannot_be_defined() {
+    let mut rig = Rig::new();
+    let transient = new_queue("q", Declaration::default(), &Connection::default());
+    assert!(create(&mut rig, transient).expect("a queue"));
+    let error = rig.try_define("q", &[]).expect_err("a refusal");
+    assert_eq!(error.code, Code::InequivalentDeclaration);
+    assert!(refusal_of_apply(&mut rig, ("trigger", "none")).contains("non-durable"));
 }

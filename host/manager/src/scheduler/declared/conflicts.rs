@@ -1,0 +1,63 @@
+//! Refuses an operator's definitions that would report success while a queue's declaration goes on
+//! deleting messages.
+
+use oncue_core::definition::{Fault, Origin, QueueDefinition};
+use oncue_core::names::QueueName;
+
+use crate::queues::ManagerState;
+
+/// Returns why a queue cannot be defined, if the host is going to delete it anyway. An operator who
+/// defines a queue relies on it to keep persistent messages across a restart.
+pub(crate) fn lifetime_fault(shared: &ManagerState, queue: &QueueName) -> Option<Fault> {
+    let state = shared.queue_state(queue)?;
+    let message = if state.is_deleting() {
+        "cannot be defined while the queue is being deleted; try again"
+    } else if state.declaration()?.durable {
+        return None;
+    } else {
+        "cannot be defined, because a client declared the queue as non-durable or exclusive, so a \
+         restart deletes it with its messages; drain and delete the queue, define it again, and \
+         have the client declare it as durable"
+    };
+    Some(Fault {
+        path: Vec::new(),
+        message: message.to_owned(),
+    })
+}
+
+/// Returns a fault for each attribute that `definition` changes to a value above the limit that the
+/// queue was declared with. A value that the queue already has only gets a warning.
+pub(crate) fn limit_faults(
+    shared: &ManagerState,
+    queue: &QueueName,
+    definition: &QueueDefinition,
+) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    let state = shared.queue_state(queue);
+    let Some((state, declaration)) = state.as_ref().and_then(|it| Some((it, it.declaration()?)))
+    else {
+        return faults;
+    };
+    let (before, after) = (state.attributes.load(), definition.resolve());
+    let mut refuse = |attribute: &str, argument: &str, limit: u64| {
+        let message = format!(
+            "cannot raise the limit {argument}={limit} that the queue was declared with; drain and \
+             delete the queue, and declare it with a higher {argument}"
+        );
+        faults.push(Fault::new(attribute, message));
+    };
+    if let Some(ttl) = declaration.arguments.message_ttl
+        && after.default_expiry != before.default_expiry
+        && after.default_expiry.is_none_or(|it| it > ttl.max(1))
+    {
+        refuse("default-expiry", "x-message-ttl", ttl);
+    }
+    if let Some(length) = declaration.arguments.max_length
+        && definition.origin("max-depth") == Origin::Operator
+        && ![before.max_depth, declaration.max_depth()].contains(&after.max_depth)
+        && after.max_depth > length
+    {
+        refuse("max-depth", "x-max-length", length);
+    }
+    faults
+}
