@@ -1,19 +1,21 @@
 //! Relays a client's connection from a follower to the host that owns the store.
 //!
 //! The owner runs the whole protocol, including the login. The follower passes only complete
-//! frames, so that it can add a `connection.close` when the owner is lost or the follower stops.
+//! frames, so that it can add a `connection.close` when the owner is lost or the follower stops. It
+//! also checks the client's heartbeats, because the owner cannot tell a silent client from a hung
+//! follower.
 
+use std::net::SocketAddr;
 use std::pin::pin;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use oncue_net::listener::Activity;
 use oncue_net::tunnel::Tunnel;
-use tokio::time::{interval, sleep};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 
 use crate::codec::methods::ConnectionClose;
 use crate::codec::{Frame, Method};
-use crate::connection::HANDSHAKE_TIME;
+use crate::connection::{HANDSHAKE_TIME, Liveness, Verdict};
 use crate::protocol::{CLIENT_LOST, FRAME_MAX, HANDSHAKE_FRAME_MAX, close_frame, connection_frame};
 use crate::server::Server;
 use crate::socket::{Socket, connection_method};
@@ -22,13 +24,12 @@ use crate::{Exception, ReplyCode};
 /// The owner's frames can exceed the negotiated size, because a content header cannot be split.
 const OWNER_FRAME_MAX: u32 = 16 << 20;
 
-/// How often the buffers of an idle connection are released.
-const SHRINK_INTERVAL: Duration = Duration::from_secs(30);
-
 /// What the frames in one direction have shown so far.
 #[derive(Default)]
 struct Seen {
     open_ok: bool,
+    /// The heartbeat timeout of a `connection.tune-ok` that has just passed, in seconds.
+    heartbeat: Option<u16>,
     /// Whether `connection.close` or `connection.close-ok` has passed.
     close: bool,
     /// Whether a frame was malformed. The bytes then pass unparsed, and the owner reports the
@@ -43,11 +44,17 @@ enum Ending {
 }
 
 /// Relays a client whose protocol header has been read, until either side ends the connection.
-pub(crate) async fn run(server: &Server, mut client: Socket, tunnel: Tunnel, activity: &Activity) {
+pub(crate) async fn run(
+    server: &Server,
+    mut client: Socket,
+    address: SocketAddr,
+    tunnel: Tunnel,
+    activity: &Activity,
+) {
     let (mut owner, mut lost) = (Socket::new(tunnel.stream), tunnel.lost);
     let (mut from_client, mut from_owner) = (Seen::default(), Seen::default());
     let (mut stopping, mut late) = (pin!(server.stopping()), pin!(sleep(HANDSHAKE_TIME * 2)));
-    let (mut working, mut ticks) = (None, interval(SHRINK_INTERVAL));
+    let (mut working, (mut liveness, mut ticks)) = (None, watch(0));
     let ending = loop {
         client.send(from_owner.take_frames(&mut owner.input, OWNER_FRAME_MAX));
         let mut frame_max = HANDSHAKE_FRAME_MAX;
@@ -57,19 +64,31 @@ pub(crate) async fn run(server: &Server, mut client: Socket, tunnel: Tunnel, act
             working.get_or_insert_with(|| activity.work());
         }
         owner.send(from_client.take_frames(&mut client.input, frame_max));
+        if let Some(heartbeat) = from_client.heartbeat.take() {
+            (liveness, ticks) = watch(heartbeat);
+        }
         let (client_has_room, owner_has_room) = (client.is_flushed(), owner.is_flushed());
         tokio::select! {
-            moved = client.transfer(owner_has_room) => {
-                if moved.is_err() {
-                    break Ending::ClientLost;
-                }
-            }
+            moved = client.transfer(owner_has_room) => match moved {
+                Ok(moved) if moved.read > 0 => liveness.heard(),
+                Ok(_) => {}
+                Err(_) => break Ending::ClientLost,
+            },
             moved = owner.transfer(client_has_room) => {
                 if moved.is_err() {
                     break Ending::OwnerLost;
                 }
             }
             _ = ticks.tick() => {
+                // Heartbeats are not read while the owner applies back pressure.
+                if !owner_has_room || !from_owner.open_ok {
+                    liveness.heard();
+                }
+                liveness.finished_message();
+                if liveness.tick() == Verdict::Silent {
+                    server.report(address, "closed", &"the client missed two heartbeats");
+                    break Ending::ClientLost;
+                }
                 client.shrink();
                 owner.shrink();
             }
@@ -78,6 +97,24 @@ pub(crate) async fn run(server: &Server, mut client: Socket, tunnel: Tunnel, act
             () = &mut stopping => break Ending::Stopping,
         }
     };
+    finish(ending, (client, from_client), (owner, from_owner)).await;
+}
+
+/// Returns the liveness check for a heartbeat timeout in seconds, and the timer that drives it.
+fn watch(heartbeat: u16) -> (Liveness, Interval) {
+    let liveness = Liveness::new(heartbeat);
+    let period = liveness.period();
+    let mut ticks = interval_at(Instant::now() + period, period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    (liveness, ticks)
+}
+
+/// Tells each side that is still there why the connection ends.
+async fn finish(
+    ending: Ending,
+    (mut client, from_client): (Socket, Seen),
+    (mut owner, from_owner): (Socket, Seen),
+) {
     let close = |detail| close_frame(&Exception::new(ReplyCode::ConnectionForced, detail));
     match ending {
         Ending::ClientLost => {
@@ -124,6 +161,9 @@ impl Seen {
                 Ok(Some(frame)) => {
                     match connection_method(&frame) {
                         Some(Method::ConnectionOpenOk) => self.open_ok = true,
+                        Some(Method::ConnectionTuneOk(tune)) => {
+                            self.heartbeat = Some(tune.heartbeat);
+                        }
                         Some(Method::ConnectionClose(_) | Method::ConnectionCloseOk) => {
                             self.close = true;
                         }

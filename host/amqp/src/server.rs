@@ -194,7 +194,7 @@ impl Server {
                 Box::pin(connection::serve(self, &service, socket, address, activity)).await;
             }
             Some(Route::Relay(tunnel)) => {
-                Box::pin(relay::run(self, socket, tunnel, &activity)).await;
+                Box::pin(relay::run(self, socket, address, tunnel, &activity)).await;
             }
             Some(Route::Refuse(reason)) => {
                 let reason = Exception::new(ReplyCode::ConnectionForced, reason);

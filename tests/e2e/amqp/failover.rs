@@ -67,8 +67,10 @@ fn check_lost_follower(owner: &Host, follower: Host) {
         auto_delete: true,
         ..QueueDeclare::default()
     };
-    let [_staying, leaving] = ["kept", "deleted"].map(|queue| {
-        let mut client = connect(&follower);
+    let attach = |queue: &str, heartbeat: u16| {
+        let mut hello = Hello::guest();
+        hello.tune.heartbeat = heartbeat;
+        let mut client = hello.send_to(&address_of(&follower)).expect("a connection");
         assert!(client.call(1, declaration(queue, false)).is_ok());
         let consume = BasicConsume {
             queue: queue.into(),
@@ -76,13 +78,23 @@ fn check_lost_follower(owner: &Host, follower: Host) {
         };
         assert!(client.call(1, consume).is_ok());
         client
-    });
+    };
+    let (_staying, leaving) = (attach("kept", 0), attach("deleted", 0));
     let consumers = |queue: &str| match connect(owner).call(1, declaration(queue, true)) {
         Ok(Method::QueueDeclareOk(declared)) => Some(declared.consumer_count),
         _ => None,
     };
     drop(leaving);
     until("the deletion", || consumers("deleted").is_none());
+    let _silent = attach("silent", 1);
+    until("the silent client's end", || consumers("silent").is_none());
+    let (_unheard, mut watcher) = (attach("unheard", 2), connect(owner));
+    follower.freeze();
+    until("the timeout", || {
+        let found = watcher.call(1, declaration("unheard", true));
+        !matches!(found, Ok(Method::QueueDeclareOk(it)) if it.consumer_count == 1)
+    });
+    assert_eq!(consumers("unheard"), Some(0));
     follower.kill();
     until("the consumer's end", || consumers("kept") != Some(1));
     assert_eq!(consumers("kept"), Some(0));

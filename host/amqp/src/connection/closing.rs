@@ -32,6 +32,8 @@ pub(super) enum Ending {
     Lost(io::Error),
     /// The tunnel from a follower ended, and the follower did not report that its client had left.
     FollowerLost(io::Error),
+    /// Neither heartbeats nor the follower's report of a silent client have arrived.
+    FollowerSilent,
 }
 
 impl Ending {
@@ -103,7 +105,8 @@ impl Connection<'_> {
                 }
                 () = keep_writing(&mut socket, &output, false) => None,
             },
-            Ending::Silent | Ending::Lost(_) | Ending::FollowerLost(_) => None,
+            Ending::Silent | Ending::Lost(_) => None,
+            Ending::FollowerLost(_) | Ending::FollowerSilent => None,
         };
         output.close(last_frame.as_deref().unwrap_or_default());
         output.take(&mut socket.unwritten);
@@ -146,6 +149,11 @@ impl Connection<'_> {
             }
             Ending::FollowerLost(error) => {
                 tracing::debug!(%address, %error, "AMQP connection lost with its follower");
+                End::HostStopping
+            }
+            Ending::FollowerSilent => {
+                let reason = "the host that relays the connection has stopped responding";
+                self.server.report(address, "closed", &reason);
                 End::HostStopping
             }
         }

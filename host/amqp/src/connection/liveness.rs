@@ -10,16 +10,21 @@ const MAX_PERIOD: Duration = Duration::from_secs(30);
 /// How long large messages may stay unfinished while they hold memory of the host's pool.
 pub(super) const CONTENT_TIME: Duration = Duration::from_secs(60);
 
-pub(super) struct Liveness {
+/// How long a follower may take to report that its client has gone silent.
+const REPORT_TIME: Duration = Duration::from_secs(3);
+
+pub(crate) struct Liveness {
     /// The negotiated heartbeat timeout, which is zero if heartbeats are off.
     heartbeat: Duration,
+    /// The silence that is tolerated beyond two heartbeat timeouts.
+    grace: Duration,
     silent: Duration,
     unfinished: Duration,
 }
 
 /// The result of a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Alive,
     /// The client has missed two heartbeats.
     Silent,
@@ -28,12 +33,24 @@ pub(super) enum Verdict {
 }
 
 impl Liveness {
-    pub(super) fn new(heartbeat_seconds: u16) -> Self {
+    pub(crate) fn new(heartbeat_seconds: u16) -> Self {
         Self {
             heartbeat: Duration::from_secs(heartbeat_seconds.into()),
+            grace: Duration::ZERO,
             silent: Duration::ZERO,
             unfinished: Duration::ZERO,
         }
+    }
+
+    /// Gives the follower that relays this connection time to report a silent client first. If the
+    /// silence lasts even longer, the follower itself has failed.
+    pub(super) fn wait_for_follower(&mut self) {
+        self.grace = self.period() + REPORT_TIME;
+    }
+
+    /// Returns whether nothing has arrived for at least half of [`CONTENT_TIME`].
+    pub(super) fn is_quiet(&self) -> bool {
+        self.silent >= CONTENT_TIME / 2
     }
 
     pub(super) fn has_heartbeats(&self) -> bool {
@@ -41,7 +58,7 @@ impl Liveness {
     }
 
     /// Returns the time between ticks, which is also the interval of the server's heartbeats.
-    pub(super) fn period(&self) -> Duration {
+    pub(crate) fn period(&self) -> Duration {
         if self.has_heartbeats() {
             MAX_PERIOD.min(self.heartbeat / 2)
         } else {
@@ -50,18 +67,18 @@ impl Liveness {
     }
 
     /// Records a sign of life.
-    pub(super) fn heard(&mut self) {
+    pub(crate) fn heard(&mut self) {
         self.silent = Duration::ZERO;
     }
 
     /// Records that a message was finished, or that the host is the reason why none was.
-    pub(super) fn finished_message(&mut self) {
+    pub(crate) fn finished_message(&mut self) {
         self.unfinished = Duration::ZERO;
     }
 
     /// Counts one period. The first period after an event is only partly over, so it is not judged.
-    pub(super) fn tick(&mut self) -> Verdict {
-        if self.has_heartbeats() && self.silent >= self.heartbeat * 2 {
+    pub(crate) fn tick(&mut self) -> Verdict {
+        if self.has_heartbeats() && self.silent >= self.heartbeat * 2 + self.grace {
             return Verdict::Silent;
         }
         if self.unfinished >= CONTENT_TIME {
@@ -93,6 +110,18 @@ mod tests {
         assert_eq!(found, (4, Verdict::Silent));
         let found = ticks_until_verdict(&mut Liveness::new(0), Liveness::finished_message);
         assert_eq!(found.1, Verdict::Alive);
+    }
+
+    #[test]
+    fn a_follower_notices_a_silent_client_before_the_owner_gives_up() {
+        for heartbeat in [1, 10, 60, 600] {
+            let (mut follower, mut owner) = (Liveness::new(heartbeat), Liveness::new(heartbeat));
+            owner.wait_for_follower();
+            let (first, _) = ticks_until_verdict(&mut follower, Liveness::finished_message);
+            let (last, verdict) = ticks_until_verdict(&mut owner, Liveness::finished_message);
+            // The two timers can be one tick apart.
+            assert!(last > first + 1 && verdict == Verdict::Silent, "{heartbeat}");
+        }
     }
 
     #[test]

@@ -16,4 +16,5 @@ mod memory;
 mod open;
 mod opening;
 
+pub(crate) use self::liveness::{Liveness, Verdict};
 pub(crate) use self::opening::{HANDSHAKE_TIME, refuse, serve};

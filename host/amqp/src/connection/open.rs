@@ -108,7 +108,20 @@ impl<'a> Connection<'a> {
 
     /// Serves the connection until it ends.
     pub(super) async fn run(mut self, is_relayed: bool) {
+        if is_relayed {
+            self.liveness.wait_for_follower();
+        }
         let ending = match self.serve().await {
+            Err(Ending::Silent) if is_relayed => Ending::FollowerSilent,
+            // A follower that hangs in the middle of a large message looks like this.
+            Err(Ending::Forced(error, End::Closed))
+                if is_relayed
+                    && error.code == ReplyCode::ResourceError
+                    && self.liveness.is_quiet() =>
+            {
+                self.server.report(self.address, "closed", &error);
+                Ending::Forced(error, End::HostStopping)
+            }
             Err(Ending::Lost(error)) if is_relayed => Ending::FollowerLost(error),
             Err(ending) => ending,
         };
