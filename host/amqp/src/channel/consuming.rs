@@ -358,7 +358,11 @@ async fn wait_for_store<T>(context: &Context, write: impl Future<Output = T>) ->
     tokio::select! {
         biased;
         result = write => Ok(result),
-        () = context.client.gone() => Err(Exception::new(ReplyCode::ResourceError, STALL_REASON)),
+        () = context.client.gone() => {
+            let detail = "the connection ended while the channel was waiting for the store; the \
+                transaction or acknowledgement may still be committed";
+            Err(Exception::new(ReplyCode::ResourceError, detail))
+        }
     }
 }
 

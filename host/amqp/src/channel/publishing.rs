@@ -22,8 +22,8 @@ use crate::{Exception, ReplyCode};
 pub(super) const STALL: Duration = Duration::from_secs(2);
 
 /// The reason in `connection.blocked`.
-pub(super) const STALL_REASON: &str = "the broker's message store is full or cannot keep up \
-    with publishers";
+pub(super) const STALL_REASON: &str = "the broker is waiting for its message store, which is \
+    slow, full or unreachable";
 
 /// The number of stalls after which the publishes of a disconnected client are abandoned. None of
 /// them has been confirmed.

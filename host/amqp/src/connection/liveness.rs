@@ -120,7 +120,10 @@ mod tests {
             let (first, _) = ticks_until_verdict(&mut follower, Liveness::finished_message);
             let (last, verdict) = ticks_until_verdict(&mut owner, Liveness::finished_message);
             // The two timers can be one tick apart.
-            assert!(last > first + 1 && verdict == Verdict::Silent, "{heartbeat}");
+            assert!(
+                last > first + 1 && verdict == Verdict::Silent,
+                "{heartbeat}"
+            );
         }
     }
 

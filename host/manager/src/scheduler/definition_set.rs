@@ -208,7 +208,9 @@ fn check_plan(
         found.extend(cron_fault(&cx.catalog, name, definition));
         found.extend(home_fault(cx, name, definition));
         found.extend(declared::home_fault(&cx.shared, name, definition));
-        found.extend(declared::conflicts::limit_faults(&cx.shared, name, definition));
+        found.extend(declared::conflicts::limit_faults(
+            &cx.shared, name, definition,
+        ));
         found.extend(cx.shared.encoded_name_fault(name));
         found.extend(channels.usage_fault(name, definition));
         let found = found.into_iter();

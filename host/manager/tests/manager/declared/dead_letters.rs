@@ -194,7 +194,11 @@ fn an_expired_message_moves_on_until_it_would_cycle() {
 fn a_copy_that_would_cycle_raises_an_alarm_although_another_queue_takes_one() {
     let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(100)));
     let exchange = ("x-dead-letter-exchange", Text("amq.fanout"));
-    declare(&mut rig, "work", &[ttl, TO_DEFAULT, dead_letters_to("wait")]);
+    declare(
+        &mut rig,
+        "work",
+        &[ttl, TO_DEFAULT, dead_letters_to("wait")],
+    );
     declare(&mut rig, "wait", &[ttl, exchange]);
     declare(&mut rig, "audit", &[]);
     bind_to_fanout(&mut rig, "work");
@@ -226,7 +230,9 @@ fn only_a_messages_own_expiry_is_its_original_expiration() {
         let FieldValue::Table(death) = &history[0] else {
             panic!("the history has no table");
         };
-        let shown = death.get("original-expiration").and_then(FieldValue::as_str);
+        let shown = death
+            .get("original-expiration")
+            .and_then(FieldValue::as_str);
         assert_eq!(shown.map(str::to_owned), expiry.map(|it| it.to_string()));
         assert_eq!(publication.header("oncue-own-expiry"), None);
     }
