@@ -18,7 +18,15 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
         return done(context, &answer, &format!("\"{name}\" is back in service"));
     }
     let answer = context.client.ask(Request::post(&path))?;
-    let view = wait(context, name, Duration::from_millis(args.wait))?;
+    let view = wait(context, name, Duration::from_millis(args.wait)).map_err(|mut failure| {
+        // A failed poll has an error code, unlike a timeout or a cancellation.
+        if failure.code.is_some() {
+            let note =
+                "the drain has started, but its progress cannot be read; see \"oncue workers\"";
+            failure.faults.push(note.to_owned());
+        }
+        failure
+    })?;
     if !view.workers.iter().any(|machine| machine.state == "ready") {
         context.screen.say(
             "no machine is left to run tasks, so messages will wait on their queues; connect a \
