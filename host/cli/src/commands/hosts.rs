@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use oncue_api_types::client::{HostView, HostsView, WorkersView};
-use oncue_store::cluster::UNFIT;
+use oncue_store::cluster::reports_unfit;
 use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
@@ -83,7 +83,7 @@ fn state(host: &HostView) -> (Tone, String) {
     match (host.role.as_str(), &host.trouble) {
         ("owner", _) => (Tone::Strong, "serves the queues".to_owned()),
         ("follower", None) => (Tone::Good, "can take over".to_owned()),
-        ("follower", Some(why)) if why.starts_with(UNFIT) => (
+        ("follower", Some(why)) if reports_unfit(why) => (
             Tone::Warn,
             format!("{why}; can take over the store only if no other host can"),
         ),

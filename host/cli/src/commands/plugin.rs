@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use oncue_api_types::client::{PluginView, PluginsPage, RolledBack};
 use oncue_api_types::{NEXT_VERSION, PINNED};
 use oncue_core::code::Code;
-use oncue_core::definition::NEXT_FAULT;
+use oncue_core::definition::split_joined_faults;
 use oncue_core::quantity::number_of;
 use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
@@ -95,13 +95,13 @@ fn reason(plugin: &PluginView) -> String {
     if let Some(summary) = rollout::summary(plugin) {
         return summary;
     }
-    let mut faults = reason.split(NEXT_FAULT);
-    let first = faults.next().unwrap_or_default();
-    match faults.count() {
+    let faults = split_joined_faults(&reason);
+    let first = faults.first().copied().unwrap_or_default();
+    match faults.len().saturating_sub(1) {
         0 if reason.is_empty() && plugin.state == "missing" => {
             "its file is missing; copy it into the plugins directory".to_owned()
         }
-        0 => reason,
+        0 => first.to_owned(),
         more => format!(
             "{first}; and {more} more, see: oncue plugin show {}",
             plugin.name
@@ -140,8 +140,8 @@ fn show(context: &Context, args: &PluginArg) -> Result<(), Failure> {
     let (request, screen) = (Request::get(&["plugins", &args.plugin]), &context.screen);
     context.show(request, |view: PluginView| {
         screen.headline(&format!("plugin \"{}\": {}", view.name, state_text(&view)))?;
-        let faults = view.reason.as_deref().unwrap_or_default().split(NEXT_FAULT);
-        for fault in faults.filter(|fault| !fault.is_empty()) {
+        let faults = split_joined_faults(view.reason.as_deref().unwrap_or_default());
+        for fault in faults.into_iter().filter(|fault| !fault.is_empty()) {
             screen.text(&format!("  {fault}"))?;
         }
         if let Some(failures) = &view.failures {

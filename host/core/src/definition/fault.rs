@@ -66,6 +66,13 @@ pub fn list_faults(faults: &[Fault]) -> String {
     format!("{} [{}]", texts.join(NEXT_FAULT), Code::InvalidDefinition)
 }
 
+/// Splits a text that joins several errors with [`NEXT_FAULT`]. The API and the compiler
+/// process carry the reason for a plugin's refusal only in that form.
+#[must_use]
+pub fn split_joined_faults(text: &str) -> Vec<&str> {
+    text.split(NEXT_FAULT).collect()
+}
+
 /// Collects validation errors during parsing, and tracks the path of the current value.
 #[derive(Debug, Default)]
 pub(super) struct Reader {

@@ -33,7 +33,7 @@ mod words;
 pub use attributes::{AttributeInfo, Change, Patch};
 pub use channel::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, ChannelPatch};
 pub use database::{DATABASE_ATTRIBUTES, DatabaseAttributes, DatabaseDefinition, DatabasePatch};
-pub use fault::{Fault, NEXT_FAULT, list_faults, nearest};
+pub use fault::{Fault, NEXT_FAULT, list_faults, nearest, split_joined_faults};
 pub use layered::{Layered, Origin, ProcessDefinition, QueueDefinition};
 pub use origin::WebOrigin;
 pub use parts::{dropped_parts, dropped_parts_prefix, split_part, with_part};

@@ -6,7 +6,7 @@ use oncue_core::alarm::Alarm;
 use oncue_core::quantity::format_duration;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_store::StopReason;
-use oncue_store::cluster::{Condition, Member, UNFIT};
+use oncue_store::cluster::{Condition, Member, reports_unfit};
 
 use super::alarms::Subject;
 use super::context::Context;
@@ -123,7 +123,7 @@ fn no_follower(view: &HostsView) -> Option<String> {
 
 fn lagging(view: &HostsView) -> Option<String> {
     listed(view.hosts.iter().filter_map(|host| {
-        let why = host.trouble.as_ref().filter(|it| !it.starts_with(UNFIT))?;
+        let why = host.trouble.as_ref().filter(|it| !reports_unfit(it))?;
         let (name, lag) = (&host.name, format_duration(host.lag?));
         Some(format!(
             "host \"{name}\" cannot take over: {why} (lag {lag})"

@@ -3,7 +3,7 @@
 use std::fmt::{self, Display};
 
 use oncue_core::code::Code;
-use oncue_core::definition::NEXT_FAULT;
+use oncue_core::definition::{NEXT_FAULT, split_joined_faults};
 use serde::{Serialize, Serializer};
 
 /// One or more errors about a plugin. It is displayed and serialized as a single message.
@@ -40,7 +40,7 @@ impl Refusal {
     /// Decodes the line of text in which the compiler process reports its errors.
     pub(super) fn from_compiler(line: &str) -> Self {
         Self {
-            faults: line.split(NEXT_FAULT).map(str::to_owned).collect(),
+            faults: split_joined_faults(line).into_iter().map(str::to_owned).collect(),
             has_code: Code::split(line).1.is_some(),
         }
     }

@@ -29,5 +29,5 @@ pub use self::database::{
 pub(crate) use self::mark::Mark;
 pub use self::mark::origin_of_copy;
 pub use self::member::{Identity, LEASE, Member, Presence, Role};
-pub use self::roster::{Condition, HostReport, HostRow, Reason, Roster, Takeover, UNFIT};
+pub use self::roster::{Condition, HostReport, HostRow, Reason, Roster, Takeover, reports_unfit};
 pub(crate) use self::shared_log::{Mismatch, SharedLog};

@@ -11,7 +11,14 @@ use super::member::Identity;
 
 /// The prefix of [`HostReport::trouble`] for a host that is up to date but would not work properly
 /// as the store's owner.
-pub const UNFIT: &str = "unfit: ";
+pub(super) const UNFIT: &str = "unfit: ";
+
+/// Returns whether a host's [`HostReport::trouble`] reports that it is up to date but unfit to own
+/// the store. Released hosts store this fact in the roster only as a prefix of that text.
+#[must_use]
+pub fn reports_unfit(trouble: &str) -> bool {
+    trouble.starts_with(UNFIT)
+}
 
 /// The status note of a host that understands exchanges, declared queues and AMQP properties.
 pub(super) const AMQP_NOTE: &str = "amqp";
@@ -165,7 +172,7 @@ impl Roster {
     /// properly as the store's owner.
     #[must_use]
     pub fn last_resorts(&self) -> Vec<&HostReport> {
-        self.followers(|trouble| trouble.is_some_and(|it| it.starts_with(UNFIT)))
+        self.followers(|trouble| trouble.is_some_and(reports_unfit))
     }
 
     /// Returns whether a host's version is too old to open the store.
