@@ -2,6 +2,7 @@
 
 use oncue_core::home::MovePhase;
 use oncue_core::names::QueueName;
+use oncue_core::quantity::number_of;
 
 api_types! {
     /// Where a queue's messages are stored, as far as the responding queue manager knows. The queue
@@ -36,4 +37,41 @@ api_types! {
         /// A description of what is blocking the queue's move, or the error from its last attempt.
         pub hindrance: Option<String>,
     }
+}
+
+impl MoveView {
+    /// Describes the move from the queue manager `from`: its state, then the cause of any delay,
+    /// then the operator's next step.
+    #[must_use]
+    pub fn describe(&self, from: &str) -> String {
+        let state = match (self.phase, self.hindrance.is_some()) {
+            (MovePhase::Cancelling, true) => "cannot be cancelled yet",
+            (MovePhase::Cancelling, false) => "is being cancelled",
+            (_, true) => "is held up",
+            (MovePhase::Copying | MovePhase::Receiving, false) => "is in progress",
+            (_, false) => "is in its final stage",
+        };
+        let (to, moved) = (&self.to, number_of(self.moved, "message"));
+        let mut text = format!("the move from \"{from}\" to \"{to}\" {state} ({moved} moved");
+        text.extend(self.left.map(|left| format!(", {left} left")));
+        text.push(')');
+        let Some(why) = &self.hindrance else {
+            return text;
+        };
+        text.push_str(&format!(". Cause: {why}"));
+        // A cause that gives its own command must not be followed by a second, vaguer instruction.
+        if !peer_text_suggests_force(why) && matches!(self.phase, MovePhase::Cancelling | MovePhase::Opening) {
+            text.push_str(
+                ". If one of the queue managers is permanently gone, end the move by running \
+                 \"oncue queue move\" with --force",
+            );
+        }
+        text
+    }
+}
+
+/// Returns whether the cause of a delay already tells the operator to use `--force`. The other
+/// queue manager sends such a cause only as a finished sentence.
+fn peer_text_suggests_force(cause: &str) -> bool {
+    cause.contains("--force")
 }

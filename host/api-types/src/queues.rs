@@ -72,6 +72,9 @@ api_types! {
         pub warnings: Vec<String>,
         /// How a client declared the queue, or null if an operator or a manifest defined it.
         pub declaration: Option<DeclarationView>,
+    } internal {
+        /// The reason code, if the first of `warnings` explains why no handler can run.
+        pub unserved: Option<&'static str>,
     }
 
     /// The flags and arguments with which an AMQP client declared a queue.
@@ -213,6 +216,10 @@ api_types! {
         /// `sentence`. The error may reveal message content, so it stays hidden until
         /// [`Self::reveal_cause`] is called.
         pub cause: Option<(usize, String)>,
+        /// Whether `cause` is the host's error from a failed start, which can name a secret.
+        pub is_start_failure: bool,
+        /// The reason code, if the condition `process-serves` is not met.
+        pub unserved: Option<&'static str>,
     }
 
     /// One condition of the trigger rule.

@@ -15,6 +15,7 @@ use oncue_manager::contract::port::PutRequest;
 
 use crate::error::Result;
 use crate::operation::{AtHome, Effect, Operation};
+use crate::redaction::errors;
 use crate::session::{Session, Subject};
 
 /// How long a forwarded get may continue after this manager has begun to drain. A get that has
@@ -40,6 +41,18 @@ pub struct Home {
     /// Whether the caller may read why forwarding failed. The cause can quote the channel's
     /// addresses and the name of its secret.
     pub shows_cause: bool,
+}
+
+impl Home {
+    /// Redacts an error that the home returned. The home has applied only the rights of the
+    /// channel's token, which may exceed the caller's.
+    #[must_use]
+    pub fn redact(&self, mut error: ApiError) -> ApiError {
+        if !self.shows_cause {
+            errors::restrict(&mut error, |queue| *queue == self.queue);
+        }
+        error
+    }
 }
 
 /// Forwards a put to the queue manager that stores the queue's messages.

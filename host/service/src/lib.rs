@@ -28,6 +28,7 @@ mod service;
 mod session;
 
 pub use blocking::run_blocking;
+pub use oncue_manager::contract::error::NEEDS_OBSERVE;
 pub use call::{Call, Reply};
 pub use connections::{ClientInfo, ConnectionCounters, Disconnect, Login, Registration};
 pub use doctor::{CheckState, Doctor, Finding, diagnose};
@@ -37,6 +38,5 @@ pub use hosts::view as hosts_view;
 pub use limits::{Bounds, Limits};
 pub use need::Need;
 pub use operation::{Admission, AnsweredBy, Effect, Operation};
-pub use redaction::NEEDS_OBSERVE;
 pub use service::{Backend, Config, Service};
 pub use session::{Session, Waiter};

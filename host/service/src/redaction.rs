@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use oncue_access::identity::{Identity, Right};
 use oncue_api_types::{BuildView, HomeView};
-use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::exchange::ExchangeName;
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
 use oncue_core::redact::{self, HIDDEN};
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::channel::{ChannelView, PingView};
-use oncue_manager::contract::error::{Advice, ApiError, Suggestion};
+use oncue_manager::contract::error::NEEDS_OBSERVE;
 use oncue_manager::contract::failures::{FailuresView, LastFailure};
 use oncue_manager::contract::status::{
     DeadLettersView, Explanation, HostEvent, ProcessView, QueueView, StatusView,
@@ -23,10 +23,8 @@ use oncue_manager::contract::target::TargetView;
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
 
+pub(crate) mod errors;
 pub(crate) mod holds;
-
-/// The text that replaces details which only a caller with the right `observe` may read.
-pub const NEEDS_OBSERVE: &str = "viewing the details requires the right \"observe\"";
 
 /// Masks the names of queues that the identity may not see in a handler's error message or in the
 /// reason why a queue's processing is suspended.
@@ -36,54 +34,14 @@ pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     }
 }
 
-/// The phrases after which the reason why a queue starts no task can quote a process definition or
-/// a manifest. Explanations of older versions may be forwarded here, so their phrases are included.
-const CAUSE_MARKERS: [&str; 7] = [
-    "the component is quarantined",
-    "a task could not be started",
-    "the last start failed",
-    "failed to start the process",
-    "failed to start it",
-    "has no access to the secret",
-    "has a token without the secret",
-];
-
-/// Removes the cause of a quarantine or a failed start, and the rest of the text, unless the
-/// identity may read plugins. The cause can name configuration values, secrets and other queues.
-fn hold_cause(identity: &Identity, text: &mut String) {
-    if identity.may(Right::Observe) {
-        return;
-    }
-    let ends = CAUSE_MARKERS.map(|marker| Some(text.find(marker)? + marker.len()));
-    if let Some(end) = ends.into_iter().flatten().min() {
-        text.truncate(end);
-        text.push_str("; viewing the cause requires the right \"observe\"");
-    }
-}
-
-/// Redacts text that may contain the reason why a queue does not start a task.
-fn hold_text(identity: &Identity, text: &mut String) {
-    hold_cause(identity, text);
-    handler_text(identity, text);
-}
-
-/// Redacts the error of a database ping, which can quote the server's address, the user and the
-/// secret's file.
-pub(crate) fn database_error(identity: &Identity, error: ApiError) -> ApiError {
-    if error.code != Code::DatabaseFailed || identity.may(Right::Observe) {
-        return error;
-    }
-    let text = "the database cannot be used; viewing the reason requires the right \"observe\"";
-    ApiError::new(Code::DatabaseFailed, text)
-}
-
-/// Redacts the reason why a queue does not start a task.
+/// Redacts the reason why a queue does not start a task, and the warning that repeats it. The other
+/// warnings describe only the attributes that the view shows.
 pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
     if let Some(text) = &mut view.reason_text {
         holds::reason(identity, view.reason.unwrap_or_default(), text);
     }
-    for warning in &mut view.warnings {
-        hold_cause(identity, warning);
+    if let Some((code, warning)) = view.unserved.zip(view.warnings.first_mut()) {
+        holds::unserved_warning(identity, view.name.as_str(), code, warning);
     }
 }
 
@@ -100,15 +58,6 @@ pub(crate) fn event(identity: &Identity, event: &mut HostEvent) {
         let queue = queue.as_ref().map_or("", |it| it.as_str());
         holds::alarm(identity, queue, alarm, detail);
     }
-}
-
-/// Renders the hint of an error. An object that the hint suggests is named only if the identity may
-/// see it.
-pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
-    advice.render(|suggestion| match suggestion {
-        Suggestion::Queue(queue) | Suggestion::Cause(queue) => identity.sees(queue),
-        Suggestion::Manager(_) => identity.may(Right::Observe),
-    })
 }
 
 /// Redacts the host's status in the response to a pause or resume request, whose caller may lack
@@ -169,37 +118,25 @@ pub(crate) fn channel(identity: &Identity, mut view: ChannelView) -> ChannelView
     view
 }
 
-/// Redacts the result of a channel ping, whose errors can quote the channel's addresses and the
-/// name of its secret.
-pub(crate) fn ping(
-    identity: &Identity,
-    result: Result<PingView, ApiError>,
-) -> Result<PingView, ApiError> {
-    if identity.may(Right::Observe) {
-        return result;
+/// Redacts the result of a channel ping, which can quote the channel's addresses and describe the
+/// receiver's store.
+pub(crate) fn ping(identity: &Identity, mut view: PingView) -> PingView {
+    if !identity.may(Right::Observe) {
+        let text = format!("an address of the channel failed; {NEEDS_OBSERVE}");
+        view.failing.fill(text);
+        view.mismatch = view.mismatch.map(|_| format!("it cannot send; {NEEDS_OBSERVE}"));
     }
-    match result {
-        Ok(mut view) => {
-            let text = format!("an address of the channel failed; {NEEDS_OBSERVE}");
-            view.failing.fill(text);
-            Ok(view)
-        }
-        Err(error) if error.code == Code::ChannelFailed => {
-            let text = format!("the channel cannot be used; {NEEDS_OBSERVE}");
-            Err(ApiError::new(Code::ChannelFailed, text))
-        }
-        Err(error) => Err(error),
-    }
+    view
 }
 
 /// Redacts the cause that holds up a queue's move, which can quote a channel's error or name the
 /// task of another queue.
 pub(crate) fn home(identity: &Identity, mut view: HomeView) -> HomeView {
     if !identity.may(Right::Observe)
-        && let Some(cause) = view.moving.as_mut().and_then(|it| it.hindrance.as_mut())
+        && let Some(moving) = view.moving.as_mut().filter(|it| it.hindrance.is_some())
     {
-        view.sentence = view.sentence.replace(cause.as_str(), NEEDS_OBSERVE);
-        NEEDS_OBSERVE.clone_into(cause);
+        moving.hindrance = Some(NEEDS_OBSERVE.to_owned());
+        view.sentence = moving.describe(&view.home);
     }
     view
 }
@@ -227,6 +164,10 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
         for message in &mut record.messages {
             message.detail = None;
         }
+    }
+    // The cause of a failed start can name a secret or a worker.
+    if record.outcome == Some(Outcome::StartFailed) && !identity.may(Right::Observe) {
+        record.detail = record.detail.map(|_| NEEDS_OBSERVE.to_owned());
     }
     record.puts.retain(|put| identity.sees(&put.queue));
     for refusal in &mut record.cost.refused {
@@ -311,7 +252,8 @@ pub(crate) fn message(identity: &Identity, message: &mut Message) {
 /// Redacts an explanation. The last failure's error message is included only if the identity may
 /// browse the queue.
 pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explanation {
-    if identity.may_on(Right::Browse, &view.queue) {
+    let is_restricted = view.is_start_failure && !identity.may(Right::Observe);
+    if identity.may_on(Right::Browse, &view.queue) && !is_restricted {
         view.reveal_cause();
     }
     view.cause = None;
@@ -319,7 +261,10 @@ pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explana
     let (queue, reason) = (view.queue.as_str(), view.reason);
     holds::sentence(identity, queue, reason, has_workers, &mut view.sentence);
     for it in &mut view.conditions {
-        let reason = reason.filter(|_| it.decides);
+        let reason = match it.name.as_str() {
+            "process-serves" => view.unserved,
+            _ => reason.filter(|_| it.decides),
+        };
         holds::condition(identity, &it.name, it.holds, reason, &mut it.value);
     }
     view
@@ -405,18 +350,17 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
 #[cfg(test)]
 mod tests {
     use oncue_core::definition::Pattern;
-    use oncue_core::names::ManagerName;
     use oncue_core::trigger::HoldReason;
 
     use super::*;
     use oncue_access::identity::Role;
 
-    fn name(queue: &str) -> QueueName {
+    pub(super) fn name(queue: &str) -> QueueName {
         QueueName::new(queue).expect("a name")
     }
 
     /// Returns an application that may browse `a` and put to `b`.
-    fn reader() -> Identity {
+    pub(super) fn reader() -> Identity {
         let mut reader = Identity {
             role: Role::Application,
             ..Identity::local()
@@ -424,23 +368,6 @@ mod tests {
         reader.grants.browse = vec![Pattern::new("a").expect("a pattern")];
         reader.grants.put = vec![Pattern::new("b").expect("a pattern")];
         reader
-    }
-
-    #[test]
-    fn a_suggestion_needs_a_right_on_its_object_whatever_the_wording() {
-        let shown = |identity: &Identity, suggestion| {
-            let given = Advice {
-                problem: "-".to_owned(),
-                suggestion: Some(suggestion),
-                fix: "-".to_owned(),
-            };
-            advice(identity, &given) != given.render(|_| false)
-        };
-        let manager = || Suggestion::Manager(ManagerName::new("a").expect("a name"));
-        assert!(shown(&reader(), Suggestion::Queue(name("b"))));
-        assert!(!shown(&reader(), Suggestion::Queue(name("c"))));
-        assert!(!shown(&reader(), manager()));
-        assert!(shown(&Identity::local(), manager()));
     }
 
     #[test]
@@ -484,45 +411,6 @@ mod tests {
         event(&reader(), &mut alarm);
         let expected = "queue \"a\" has 1 dead letter in queue (hidden)";
         assert!(matches!(alarm, HostEvent::Alarm { detail, .. } if detail == expected));
-    }
-
-    #[test]
-    fn the_cause_of_a_quarantine_needs_observe() {
-        let shown = |identity: &Identity| {
-            let cause = "\"process.config.pin\" is 4711".to_owned();
-            let reason = HoldReason::ComponentQuarantined(cause);
-            let mut text = format!("queue \"b\" is held: {reason}");
-            hold_text(identity, &mut text);
-            assert!(text.contains("is quarantined"), "{text}");
-            text.contains("4711")
-        };
-        assert!(!shown(&reader()) && shown(&Identity::local()));
-    }
-
-    #[test]
-    fn the_name_of_a_secret_needs_observe() {
-        for given in [
-            HoldReason::StartFailed("secret \"k4711\" is not set".to_owned()).to_string(),
-            "w1 uses a token that has no access to the secret \"k4711\"".to_owned(),
-            "w1 has a token without the secret \"k4711\"".to_owned(),
-            "w1 failed to start the process (secret \"k4711\" is not set)".to_owned(),
-            "w1 failed to start it (secret \"k4711\" is not set)".to_owned(),
-        ] {
-            let mut text = given.clone();
-            hold_text(&Identity::local(), &mut text);
-            assert_eq!(text, given);
-            hold_text(&reader(), &mut text);
-            assert!(!text.contains("4711"), "{text}");
-        }
-    }
-
-    #[test]
-    fn the_error_of_a_database_needs_observe() {
-        let shown = |identity: &Identity| {
-            let error = ApiError::new(Code::DatabaseFailed, "db.test:5432");
-            database_error(identity, error).message.contains("db.test")
-        };
-        assert!(!shown(&reader()) && shown(&Identity::local()));
     }
 
     #[test]

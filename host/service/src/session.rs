@@ -21,7 +21,7 @@ use crate::journal::{Journal, Record};
 use crate::limits::Limits;
 use crate::need::{Need, Scope, printable};
 use crate::operation::{AtHome, Effect, Operation};
-use crate::redaction;
+use crate::redaction::errors;
 use crate::service::{Config, Service};
 
 /// One caller's access to the service, limited by that caller's rights. The operations are in
@@ -118,16 +118,15 @@ impl Session {
     /// Redacts an error for the caller. A "did you mean" suggestion is kept only if the caller may
     /// see the suggested object. A refused put does not name a queue that the caller may not see,
     /// such as the transmission queue for `QUEUE@MANAGER`.
+    #[cold]
     pub(crate) fn redact(&self, mut error: ApiError) -> ApiError {
+        let identity = self.identity();
         if let Some(advice) = error.advice.take() {
-            error.message =
-                ApiError::new(error.code, redaction::advice(self.identity(), &advice)).message;
+            error.message = ApiError::new(error.code, errors::advice(identity, &advice)).message;
         }
-        if matches!(
-            error.code,
-            Code::QueueFull | Code::DuplicateKey | Code::UnitTooLarge
-        ) {
-            redaction::handler_text(self.identity(), &mut error.message);
+        if !identity.may(Right::Observe) {
+            // The owner of a private queue may get from it without a grant.
+            errors::restrict(&mut error, |it| identity.sees(it) || self.may_receive_on(it));
         }
         error
     }

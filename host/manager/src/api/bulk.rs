@@ -142,9 +142,10 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
             error = ApiError::new(Code::Draining, fact);
         }
         let done = number_of(done, "message");
+        let cause = error.public_message();
         error.advice = None;
         error.changed_messages = u32::try_from(changed).unwrap_or(u32::MAX);
-        error.message = format!("the operation on queue \"{queue}\" stopped after {done}: {error}");
+        error.message = format!("the operation on queue \"{queue}\" stopped after {done}: {cause}");
         tracing::warn!("{error}");
     }
     error

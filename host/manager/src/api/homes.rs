@@ -163,7 +163,13 @@ impl Homes<'_> {
             let asked = self.ask_new_home(&queue, &order.to, needs).await;
             agreement = Some(asked.map_err(|why| {
                 let text = format!("queue \"{queue}\" cannot move: {why}");
-                ApiError::new(Code::MoveRefused, text)
+                // The cause is the channel's error, or a description of the other queue manager.
+                let summary = format!(
+                    "queue \"{queue}\" cannot move, because queue manager \"{to}\" refused it or \
+                     could not be reached",
+                    to = order.to
+                );
+                ApiError::restricted(Code::MoveRefused, summary, text)
             })?);
         }
     }

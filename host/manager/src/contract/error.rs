@@ -1,14 +1,17 @@
 //! The error that applications and operators see. It has a stable code, a message, and all
 //! validation errors of the input.
 //!
-//! An error message names only objects that the request named, so any caller may read it and it may
-//! be quoted in another message. A name that the manager adds, such as a suggestion, is kept
-//! separately in [`Advice`].
+//! An error message names only objects that the request named, so any caller may read it. A name
+//! that the manager adds, such as a suggestion, is kept separately in [`Advice`]. The exception is
+//! [`ApiError::restricted`], so use [`ApiError::public_message`] to quote one error in another.
 
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_store::{CommitError, StoreError};
+
+/// The text that replaces details which only a caller with the right `observe` may read.
+pub const NEEDS_OBSERVE: &str = "viewing the details requires the right \"observe\"";
 
 /// The error returned for a failed request.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -27,7 +30,7 @@ pub struct ApiError {
     pub changed_messages: u32,
 }
 
-/// An existing object that an error message names only to callers who may see it.
+/// The part of an error message that is shown only to callers who may see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Suggestion {
     /// A queue whose name is close to one that was not found.
@@ -36,6 +39,8 @@ pub enum Suggestion {
     Manager(ManagerName),
     /// The queue that has the problem, if the request reached it through an exchange.
     Cause(QueueName),
+    /// A complete message that describes the host, for example its channels or its workers.
+    Details(String),
 }
 
 /// The problem and the fix of an error message. It may also suggest a similar object name, which is
@@ -56,6 +61,7 @@ impl Advice {
             Some(Suggestion::Queue(name)) => name.as_str(),
             Some(Suggestion::Manager(name)) => name.as_str(),
             Some(Suggestion::Cause(name)) => return format!("{problem} (\"{name}\"); {fix}"),
+            Some(Suggestion::Details(message)) => return message.clone(),
             None => return format!("{problem}; {fix}"),
         };
         format!("{problem}; did you mean \"{name}\"? Otherwise, {fix}")
@@ -88,6 +94,28 @@ impl ApiError {
         let mut error = Self::new(code, advice.render(|_| false));
         error.advice = Some(Box::new(advice));
         error
+    }
+
+    /// Creates an error whose message needs the right `observe`. Other callers get `summary`, which
+    /// must name only objects that the request named.
+    #[must_use]
+    pub fn restricted(code: Code, summary: String, message: String) -> Self {
+        let mut error = Self::new(code, &message);
+        error.advice = Some(Box::new(Advice {
+            problem: summary,
+            suggestion: Some(Suggestion::Details(message)),
+            fix: NEEDS_OBSERVE.to_owned(),
+        }));
+        error
+    }
+
+    /// Returns the message without the parts that only some callers may read.
+    #[must_use]
+    pub fn public_message(&self) -> String {
+        match &self.advice {
+            Some(advice) => Self::new(self.code, advice.render(|_| false)).message,
+            None => self.message.clone(),
+        }
     }
 
     /// Creates an error that lists the validation errors of the input.

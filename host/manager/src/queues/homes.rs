@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use oncue_core::code::Code;
 use oncue_core::definition::{ProcessAttributes, QueueAttributes};
-use oncue_core::home::{Move, MovePhase};
+use oncue_core::home::Move;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
@@ -211,7 +211,7 @@ impl ManagerState {
             },
         );
         let sentence = match (&moving, &other) {
-            (Some(moving), _) => progress(&home, moving),
+            (Some(moving), _) => moving.describe(&home),
             (None, Some(other)) if queue.depth() > 0 => format!(
                 "the queue is stored at queue manager \"{home}\", but still has {messages} on this \
                  queue manager, which will be forwarded there once no consumer holds a lease on \
@@ -241,7 +241,8 @@ impl ManagerState {
 
     fn describe_route(&self, home: &ManagerName) -> String {
         let Some(channel) = self.channels.get(home) else {
-            return self.no_channel(home);
+            // Every caller who sees the queue reads this text, so it suggests no other manager.
+            return self.missing_channel(home).render(|_| false);
         };
         let depth = self.depth(&channel.queue);
         let state = channel.status.lock().word();
@@ -250,32 +251,4 @@ impl ManagerState {
             messages = number_of(depth, "message")
         )
     }
-}
-
-/// Describes a move: its state, then the cause of any delay, then the operator's next step.
-fn progress(from: &str, moving: &MoveView) -> String {
-    let state = match (moving.phase, moving.hindrance.is_some()) {
-        (MovePhase::Cancelling, true) => "cannot be cancelled yet",
-        (MovePhase::Cancelling, false) => "is being cancelled",
-        (_, true) => "is held up",
-        (MovePhase::Copying | MovePhase::Receiving, false) => "is in progress",
-        (_, false) => "is in its final stage",
-    };
-    let (to, moved) = (&moving.to, number_of(moving.moved, "message"));
-    let mut text = format!("the move from \"{from}\" to \"{to}\" {state} ({moved} moved");
-    text.extend(moving.left.map(|left| format!(", {left} left")));
-    text.push(')');
-    let Some(why) = &moving.hindrance else {
-        return text;
-    };
-    text.push_str(&format!(". Cause: {why}"));
-    // A cause that gives its own command must not be followed by a second, vaguer instruction.
-    let has_fix = why.contains("--force");
-    if !has_fix && matches!(moving.phase, MovePhase::Cancelling | MovePhase::Opening) {
-        text.push_str(
-            ". If one of the queue managers is permanently gone, end the move by running \
-             \"oncue queue move\" with --force",
-        );
-    }
-    text
 }

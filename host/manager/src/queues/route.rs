@@ -167,7 +167,7 @@ impl ManagerState {
         self.missing_channel(to).render(|_| true)
     }
 
-    fn missing_channel(&self, to: &ManagerName) -> Advice {
+    pub(super) fn missing_channel(&self, to: &ManagerName) -> Advice {
         let channels = self.channels.by_name.read();
         let names = channels.keys().map(ManagerName::as_str);
         let meant = nearest(to.as_str(), names.chain([self.name.as_str()]));

@@ -94,7 +94,7 @@ impl ManagerState {
         let error = queue.is_encoded().then(|| self.check_amqp().err())??;
         Some(Fault {
             path: Vec::new(),
-            message: format!("has an AMQP name, but {reason}", reason = error.message),
+            message: format!("has an AMQP name, but {reason}", reason = error.public_message()),
         })
     }
 
@@ -163,5 +163,9 @@ fn too_old(kind: &str, name: &str, version: &str) -> ApiError {
         "exchanges and AMQP cannot be used yet, because {kind} \"{name}\" runs oncue {version}, \
          which does not understand them; upgrade or stop that {kind}"
     );
-    ApiError::new(Code::NotSupported, text)
+    let summary = format!(
+        "exchanges and AMQP cannot be used until an outdated {kind} is upgraded or stopped (see \
+         \"oncue {kind}s\")"
+    );
+    ApiError::restricted(Code::NotSupported, summary, text)
 }

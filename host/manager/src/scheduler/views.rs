@@ -38,6 +38,10 @@ use crate::contract::status::{
 };
 use crate::queues::{ManagerState, Phase};
 
+/// The offset in an explanation at which the last failure's error belongs, that error, and the
+/// outcome of the failed task.
+type LastCause = (usize, String, Outcome);
+
 impl Manager {
     /// Answers a query.
     pub(super) fn answer(&mut self, question: Command, now: Timestamp) {
@@ -152,6 +156,9 @@ impl Manager {
         let oldest = self.shared.store.oldest(&entry.name, 0);
         let is_damaged = self.shared.store.damaged_messages(&entry.name) > 0;
         let damage = is_damaged.then_some(Alarm::StoreDamaged.as_str());
+        let catalog = &self.cx.catalog;
+        let unserved = unserved_warning(catalog, entry);
+        let unserved_reason = unserved.as_ref().and_then(|_| catalog.unserved(entry));
         QueueView {
             name: entry.name.clone(),
             depth: u64::try_from(entry.counts.depth()).unwrap_or(0),
@@ -173,7 +180,8 @@ impl Manager {
             stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
             alarms: self.cx.alarms.of_queue(&entry.name).chain(damage).collect(),
             next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),
-            warnings: queue_warnings(&self.cx.catalog, entry),
+            warnings: queue_warnings(catalog, entry, unserved),
+            unserved: unserved_reason.as_ref().map(reason_code),
             next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
             failures: self.shared.failures_of(&entry.name, &entry.counts),
             counts: *entry.counts,
@@ -205,7 +213,9 @@ impl Manager {
             verdict: word(&explained.verdict),
             reason: explained.verdict.reason().map(reason_code),
             sentence,
-            cause,
+            is_start_failure: matches!(cause, Some((.., Outcome::StartFailed))),
+            cause: cause.map(|(offset, text, _)| (offset, text)),
+            unserved: self.cx.catalog.unserved(entry).as_ref().map(reason_code),
             conditions: conditions
                 .chain(served_condition(&self.cx.catalog, entry))
                 .chain(self.machines.condition(&self.cx.catalog, entry, now))
@@ -241,7 +251,7 @@ impl Manager {
         verdict: &Verdict,
         seen: &VisibleQueues,
         now: Timestamp,
-    ) -> (String, Option<(usize, String)>) {
+    ) -> (String, Option<LastCause>) {
         let mut cause = None;
         let (reason, until) = match verdict {
             Verdict::Fire(cause) => {
@@ -274,17 +284,18 @@ impl Manager {
     }
 
     /// Appends the queue's last failure if its record is still in memory, and returns its cause.
-    fn append_last_failure(&self, queue: &QueueName, text: &mut String) -> Option<(usize, String)> {
+    fn append_last_failure(&self, queue: &QueueName, text: &mut String) -> Option<LastCause> {
         let records = self.shared.records.newest_first();
         let record = records.iter().find(|record| {
             record.queue == *queue && record.outcome.is_some_and(Outcome::is_failure)
         })?;
-        let (task, outcome) = (record.id, record.outcome?.as_str());
+        let (task, ending) = (record.id, record.outcome?);
+        let outcome = ending.as_str();
         let detail = record.detail.as_deref().unwrap_or_default();
         text.push_str(&format!(" (task {task} was the last to fail, {outcome}"));
         let offset = text.len();
         text.push_str(&format!("; see \"oncue task show {task}\" for details)"));
-        Some((offset, oncue_core::cause::summary(detail)))
+        Some((offset, oncue_core::cause::summary(detail), ending))
     }
 
     fn status_view(&self, now: Timestamp) -> StatusView {
@@ -433,11 +444,11 @@ pub(super) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessVi
     })
 }
 
-/// Returns the warnings about a queue definition that is valid but probably unintended.
-fn queue_warnings(catalog: &Catalog, entry: &QueueEntry) -> Vec<String> {
+/// Returns the warnings about a queue definition that is valid but probably unintended. The
+/// warning that no handler can run (`unserved`) comes first, where redaction expects it.
+fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String>) -> Vec<String> {
     let schedule = entry.attributes.schedule.as_deref();
     let cron = schedule.and_then(Schedule::warning);
-    let unserved = unserved_warning(catalog, entry);
     let control = control_warning(entry);
     let mut warnings: Vec<String> = unserved.into_iter().chain(cron).chain(control).collect();
     if let Some(state) = catalog.shared.queue_state(&entry.name)

@@ -132,6 +132,6 @@ fn port_error(error: ApiError) -> PortError {
     match error.code {
         Code::UnknownExchange => PortError::UnknownQueue(error.message),
         Code::FanOutTooLarge => PortError::TooLarge(error.message),
-        _ => PortError::Other(error.message),
+        _ => PortError::Other(error.public_message()),
     }
 }

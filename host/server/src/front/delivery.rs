@@ -209,7 +209,7 @@ fn is_rejected_before_key_check(response: &Response) -> bool {
     .contains(&response.status())
 }
 
-fn unknown(why: &str) -> Problem {
+pub(super) fn unknown(why: &str) -> Problem {
     let detail = format!(
         "it is not known whether the request was carried out: {why}; check its result before \
          you retry it, unless it has an idempotency key"

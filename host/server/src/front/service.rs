@@ -12,6 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
+use oncue_access::identity::{Identity, Right};
 use oncue_access::quota::{Holder, Share};
 use oncue_core::code::Code;
 use oncue_net::listener::Activity;
@@ -71,12 +72,12 @@ impl FrontService {
                 .site
                 .endpoints
                 .find(&parts.method, parts.uri.path(), parts.uri.query());
-        let known = front
+        let identity = front
             .options
             .security
             .access
             .peek(crate::credentials::bearer(&parts.headers));
-        let known = known.as_deref().map(Holder::of);
+        let known = identity.as_deref().map(Holder::of);
         let mut body = body.into_data_stream();
         let client = forwarded.as_ref().map_or(self.peer, |it| Peer(it.client));
         let received = self
@@ -116,7 +117,7 @@ impl FrontService {
             None if super::own::is_own(&request) => Box::pin(front.answer_own(&request)).await,
             None => front.deliver(&request, permit).await,
         };
-        let answer = answer.or_else(|problem| front.refuse(&request, known, problem));
+        let answer = answer.or_else(|problem| front.refuse(&request, identity.as_deref(), problem));
         let response = front.finish(&request.parts.headers, answer);
         if self.connection.should_give_way() {
             closing(response)
@@ -238,19 +239,24 @@ impl FrontService {
 
 impl Front {
     /// Builds the error response for a store that has no owner. A browser gets an HTML page. Host
-    /// names and addresses are hidden from unauthenticated clients.
+    /// names and addresses are shown only to a caller with the right `observe`.
     fn refuse(
         &self,
         request: &Buffered,
-        known: Option<Holder>,
+        identity: Option<&Identity>,
         mut problem: Problem,
     ) -> Result<Response, Problem> {
+        let shows_cause = identity.is_some_and(|it| it.may(Right::Observe));
+        if problem.code() == Code::CommitUnknown && !shows_cause {
+            let why = "the host that owns the store did not confirm it";
+            return Err(super::delivery::unknown(why));
+        }
         if problem.code() != Code::StoreMoved
             || request.endpoint.operation.admission() == Admission::Probe
         {
             return Err(problem);
         }
-        if known.is_none() {
+        if !shows_cause {
             let missing = match self.member.unreachable() {
                 Some(_) => "the database",
                 None => "an owner of the store",

@@ -94,10 +94,10 @@ impl Channels<'_> {
     /// Tests a channel without sending a message.
     pub async fn ping(self, name: &ManagerName) -> Result<PingView> {
         let work = self.unless_stopping(self.handle().channels().ping(name.clone()));
-        let result = self
+        let view = self
             .perform(PingChannel, OnObject(name.as_str()), work)
-            .await;
-        redaction::ping(self.identity(), result)
+            .await?;
+        Ok(redaction::ping(self.identity(), view))
     }
 
     /// Unbinds a sending manager's name from its token.

@@ -131,7 +131,16 @@ impl Receiver {
         max_bytes: usize,
         events: &mut Vec<ConsumerEvent>,
     ) -> Poll<()> {
-        self.inner.poll_events(cx, max_bytes, events)
+        let before = events.len();
+        let polled = self.inner.poll_events(cx, max_bytes, events);
+        for event in events.iter_mut().skip(before) {
+            if let ConsumerEvent::Cancelled { reason: error, .. } | ConsumerEvent::Failed(error) =
+                event
+            {
+                *error = self.session.redact(error.clone());
+            }
+        }
+        polled
     }
 
     /// Stages the outcome of one delivery, or of all deliveries up to `tag`.

@@ -7,7 +7,6 @@ use oncue_core::names::DatabaseName;
 use super::facet::facet;
 use crate::error::Result;
 use crate::operation::Operation::*;
-use crate::redaction;
 use crate::session::Subject::*;
 
 facet!(Databases, databases, "databases");
@@ -53,8 +52,7 @@ impl Databases<'_> {
     /// Tests the connection to a database.
     pub async fn ping(self, name: &DatabaseName) -> Result<DatabasePing> {
         let work = self.unless_stopping(self.handle().databases().ping(name.clone()));
-        let result = self.perform(PingDatabase, OnObject(name.as_str()), work);
-        let result = result.await;
-        result.map_err(|error| redaction::database_error(self.identity(), error))
+        self.perform(PingDatabase, OnObject(name.as_str()), work)
+            .await
     }
 }

@@ -102,7 +102,7 @@ impl Exchanges<'_> {
         let change = RoutingChange::Declare(name, definition);
         if is_seen {
             let impact = self.handle().exchanges().preview(&change, &self.creator());
-            if impact? == Impact::Nothing {
+            if impact.map_err(|error| self.redact(error))? == Impact::Nothing {
                 return Ok(false);
             }
         }

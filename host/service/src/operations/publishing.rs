@@ -33,7 +33,8 @@ impl Exchanges<'_> {
 
     /// Checks that a message is valid and that the caller may publish it, without publishing it.
     pub fn check_publish(self, publish: &Publish) -> Result<()> {
-        self.admit_publish(publish.clone()).map(drop)
+        let admitted = self.admit_publish(publish.clone());
+        admitted.map(drop).map_err(|error| self.redact(error))
     }
 
     /// Creates a publisher, which publishes many messages in order without waiting for each.
@@ -122,7 +123,10 @@ impl Publisher {
     /// `not-permitted`, `unknown-exchange`, `internal-exchange`, `invalid-message` or
     /// `fan-out-too-large`. The message is not added then.
     pub fn push(&mut self, publish: Publish) -> Result<()> {
-        self.inner.push(self.session.admit_publish(publish)?);
+        match self.session.admit_publish(publish) {
+            Ok(routed) => self.inner.push(routed),
+            Err(error) => return Err(self.session.redact(error)),
+        }
         Ok(())
     }
 

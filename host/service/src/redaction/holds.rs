@@ -6,7 +6,7 @@
 
 use oncue_access::identity::{Identity, Right};
 
-use super::{NEEDS_OBSERVE, hold_text};
+use super::{NEEDS_OBSERVE, handler_text};
 
 /// The reasons whose text describes only the queue itself, its process, its target or its database.
 const OPEN_REASONS: &[&str] = &[
@@ -47,8 +47,7 @@ const OPEN_REASONS: &[&str] = &[
 /// The reasons whose text is open, but which an explanation follows with the state of each worker.
 const SHORTAGES: &[&str] = &["insufficient-memory", "insufficient-fuel", "no-task-slot"];
 
-/// The conditions whose value is open in every state. The value of `process-serves` can end with
-/// the cause of a quarantine, which [`hold_text`] removes.
+/// The conditions whose value is open in every state.
 const OPEN_CONDITIONS: &[&str] = &[
     "store-writes",
     "host-runs",
@@ -68,11 +67,9 @@ const OPEN_CONDITIONS: &[&str] = &[
     "within-rate",
     "database-connection",
     "channel-sends",
-    "process-serves",
 ];
 
-/// The alarms about a queue whose description is open. That of `schedule-unserved` can end with the
-/// cause of a quarantine, which [`hold_text`] removes.
+/// The alarms about a queue whose description is open.
 const OPEN_ALARMS: &[&str] = &[
     "oldest-waiting",
     "service-interval",
@@ -85,8 +82,6 @@ const OPEN_ALARMS: &[&str] = &[
     "queue-failing",
     "no-progress",
     "alarms-undelivered",
-    "schedule-refused",
-    "schedule-unserved",
     "schedule-stopped",
     "channel-dead-letters",
     "home-disputed",
@@ -106,6 +101,8 @@ fn summary(code: &str) -> String {
         "component-quarantined" => "the component is quarantined",
         "start-failed" => "a task could not be started",
         "held-by-error" => "an error prevents tasks from starting",
+        "schedule-unserved" => "the queue has a schedule but no handler can run for it",
+        "schedule-refused" => "the scheduled put was refused",
         "no-worker" => "no machine can run a task for this queue",
         "channel-stopped" => "the channel is stopped",
         "channel-retrying" => "the channel is retrying",
@@ -120,9 +117,16 @@ fn summary(code: &str) -> String {
 /// Redacts the text of the reason with the given code.
 pub(crate) fn reason(identity: &Identity, code: &str, text: &mut String) {
     if identity.may(Right::Observe) || is_open(code) {
-        hold_text(identity, text);
+        handler_text(identity, text);
     } else {
         *text = summary(code);
+    }
+}
+
+/// Redacts the warning that no handler can run for a queue, for the reason with the given code.
+pub(crate) fn unserved_warning(identity: &Identity, queue: &str, code: &str, text: &mut String) {
+    if !identity.may(Right::Observe) && !is_open(code) {
+        *text = format!("no handler can run for queue \"{queue}\": {}", summary(code));
     }
 }
 
@@ -139,12 +143,12 @@ pub(crate) fn sentence(
         Some(code) if !identity.may(Right::Observe) => {
             *text = format!("queue \"{queue}\" is held: {}", summary(code));
         }
-        _ => hold_text(identity, text),
+        _ => handler_text(identity, text),
     }
 }
 
-/// Redacts the value of a condition. `reason` is the explanation's reason code if this condition
-/// decides, and otherwise `None`.
+/// Redacts the value of a condition. `reason` is the code of the reason why the condition is not
+/// met, if that is known.
 pub(crate) fn condition(
     identity: &Identity,
     name: &str,
@@ -153,14 +157,14 @@ pub(crate) fn condition(
     value: &mut String,
 ) {
     let is_shown = match name {
-        "start-not-held" | "resources" => is_met || reason.is_some_and(is_open),
+        "start-not-held" | "resources" | "process-serves" => is_met || reason.is_some_and(is_open),
         "at-home" => is_met || reason == Some("home-elsewhere"),
         // An open circuit names tasks, which may belong to other queues.
         "circuit-closed" => is_met,
         _ => OPEN_CONDITIONS.contains(&name),
     };
     if is_shown || identity.may(Right::Observe) {
-        hold_text(identity, value);
+        handler_text(identity, value);
     } else {
         let state = if is_met { "met" } else { "not met" };
         *value = format!("{state}; {NEEDS_OBSERVE}");
@@ -169,11 +173,8 @@ pub(crate) fn condition(
 
 /// Redacts the description of the alarm with the given name.
 pub(crate) fn alarm(identity: &Identity, queue: &str, name: &str, detail: &mut String) {
-    // The description of `held-by-error` ends with the reason's code in brackets.
-    let code = detail.strip_suffix(']').and_then(|it| it.rsplit_once('['));
-    let has_open_reason = name == "held-by-error" && code.is_some_and(|(_, code)| is_open(code));
-    if identity.may(Right::Observe) || OPEN_ALARMS.contains(&name) || has_open_reason {
-        hold_text(identity, detail);
+    if identity.may(Right::Observe) || OPEN_ALARMS.contains(&name) {
+        handler_text(identity, detail);
     } else {
         *detail = format!("queue \"{queue}\": {}", summary(name));
     }
@@ -229,8 +230,10 @@ mod tests {
                 is_shown(&|who, text| reason(who, code, text)),
                 is_shown(&|who, text| sentence(who, "a", Some(code), true, text)),
                 is_shown(&|who, text| condition(who, "start-not-held", false, Some(code), text)),
+                is_shown(&|who, text| condition(who, "process-serves", false, Some(code), text)),
+                is_shown(&|who, text| unserved_warning(who, "a", code, text)),
             ];
-            assert_eq!(shown, [wanted; 3], "{code}");
+            assert_eq!(shown, [wanted; 5], "{code}");
         }
         for has_workers in [false, true] {
             let code = Some("no-task-slot");
@@ -259,6 +262,7 @@ mod tests {
             "no-worker",
             "channel-retrying",
             "move-stalled",
+            "schedule-unserved",
         ] {
             assert!(
                 !is_shown(&|who, text| alarm(who, "a", name, text)),

@@ -162,7 +162,12 @@ pub(super) fn precautions_of(
                  channel show {0}\"",
                 channel.name
             );
-            return Err(refused(queue, why));
+            let summary = format!(
+                "queue \"{queue}\" cannot move, because a failing channel may still hold messages \
+                 that its handler put"
+            );
+            let text = format!("queue \"{queue}\" cannot move: {why}");
+            return Err(ApiError::restricted(Code::MoveRefused, summary, text));
         }
     }
     Ok(Precautions {

@@ -1,0 +1,123 @@
+//! Redacts errors, for every protocol. The code and the typed advice of an error decide what a
+//! caller without the right `observe` may read, so rewording a message cannot reveal it.
+
+use oncue_access::identity::{Identity, Right};
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use oncue_core::quantity::number_of;
+use oncue_core::redact;
+use oncue_manager::contract::error::{Advice, ApiError, NEEDS_OBSERVE, Suggestion};
+
+/// Renders the advice of an error. An object that it suggests is named only if the identity may see
+/// that object.
+pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
+    advice.render(|suggestion| match suggestion {
+        Suggestion::Queue(queue) | Suggestion::Cause(queue) => identity.sees(queue),
+        Suggestion::Manager(_) | Suggestion::Details(_) => identity.may(Right::Observe),
+    })
+}
+
+/// Returns the fixed text for a code whose messages describe the host. They can quote a file's
+/// path, a server's address, a secret's name, a worker's name or a manifest.
+const fn summary(code: Code) -> Option<&'static str> {
+    Some(match code {
+        Code::StoreStopped => "the store is not available; try again later",
+        Code::StoreCorrupt => "the store is damaged; report this to the host's operator",
+        Code::CommitUnknown => {
+            "it is unknown whether the request was carried out; check its result before you retry \
+             it, unless it has an idempotency key"
+        }
+        Code::ChannelFailed => "the channel cannot be used",
+        Code::DatabaseFailed => "the database cannot be used",
+        Code::PluginRefused => "that version of the plugin was refused",
+        Code::UnknownMachine => "no machine has that name",
+        _ => return None,
+    })
+}
+
+/// Returns whether a code reports that a queue refused a message. That queue may not be the one
+/// that the request named, but a transmission queue, a backout queue or a dead-letter queue.
+const fn is_refusal_by_queue(code: Code) -> bool {
+    matches!(
+        code,
+        Code::QueueFull
+            | Code::DuplicateKey
+            | Code::UnitTooLarge
+            | Code::TooLarge
+            | Code::PutDisabled
+            | Code::StoreFull
+    )
+}
+
+/// Removes from an error what a caller without the right `observe` may not read. `is_visible`
+/// selects the queues that the caller may know.
+pub(crate) fn restrict(error: &mut ApiError, is_visible: impl Fn(&QueueName) -> bool) {
+    if let Some(summary) = summary(error.code) {
+        let progress = match error.changed_messages {
+            0 => String::new(),
+            count => {
+                let done = number_of(u64::from(count), "message");
+                format!("the operation stopped after {done}: ")
+            }
+        };
+        let text = format!("{progress}{summary}; {NEEDS_OBSERVE}");
+        error.message = ApiError::new(error.code, text).message;
+        error.faults.clear();
+    } else if is_refusal_by_queue(error.code) {
+        error.message = redact::queues(&error.message, is_visible);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_core::names::ManagerName;
+
+    use super::super::tests::{name, reader};
+    use super::*;
+
+    #[test]
+    fn a_suggestion_needs_a_right_on_its_object_whatever_the_wording() {
+        let shown = |identity: &Identity, suggestion| {
+            let given = Advice {
+                problem: "-".to_owned(),
+                suggestion: Some(suggestion),
+                fix: "-".to_owned(),
+            };
+            advice(identity, &given) != given.render(|_| false)
+        };
+        let manager = || Suggestion::Manager(ManagerName::new("a").expect("a name"));
+        assert!(shown(&reader(), Suggestion::Queue(name("b"))));
+        assert!(!shown(&reader(), Suggestion::Queue(name("c"))));
+        assert!(!shown(&reader(), manager()));
+        assert!(shown(&Identity::local(), manager()));
+        let details = || Suggestion::Details("host \"old\"".to_owned());
+        assert!(!shown(&reader(), details()));
+        assert!(shown(&Identity::local(), details()));
+    }
+
+    #[test]
+    fn the_code_decides_what_is_withheld() {
+        for (code, given, is_shown) in [
+            (Code::DatabaseFailed, "k4711:5432", false),
+            (Code::StoreStopped, "/data/k4711", false),
+            (Code::CommitUnknown, "k4711:5432", false),
+            (Code::PluginRefused, "\"config.pin\" is k4711", false),
+            (Code::PutDisabled, "queue \"k4711\"", false),
+            (Code::TooLarge, "queue \"k4711\"", false),
+            (Code::NotPermitted, "queue \"k4711\"", true),
+        ] {
+            let mut error = ApiError::new(code, given);
+            restrict(&mut error, |_| false);
+            assert_eq!(error.message.contains("k4711"), is_shown, "{error}");
+            assert_eq!(Code::split(&error.message).1, Some(code));
+        }
+    }
+
+    #[test]
+    fn a_withheld_error_keeps_the_progress_of_a_bulk_operation() {
+        let mut error = ApiError::new(Code::StoreStopped, "-");
+        error.changed_messages = 7;
+        restrict(&mut error, |_| false);
+        assert!(error.message.contains("after 7 messages"), "{error}");
+    }
+}
