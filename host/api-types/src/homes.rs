@@ -60,7 +60,9 @@ impl MoveView {
         };
         text.push_str(&format!(". Cause: {why}"));
         // A cause that gives its own command must not be followed by a second, vaguer instruction.
-        if !peer_text_suggests_force(why) && matches!(self.phase, MovePhase::Cancelling | MovePhase::Opening) {
+        if !peer_text_suggests_force(why)
+            && matches!(self.phase, MovePhase::Cancelling | MovePhase::Opening)
+        {
             text.push_str(
                 ". If one of the queue managers is permanently gone, end the move by running \
                  \"oncue queue move\" with --force",

@@ -229,6 +229,15 @@ impl DeadLetter {
         }
     }
 
+    /// Hides exchange names in the error message and the log, unless `is_visible` returns true for
+    /// them.
+    #[cold]
+    pub fn hide_exchanges(&mut self, is_visible: &dyn Fn(&crate::exchange::ExchangeName) -> bool) {
+        for text in std::iter::once(&mut self.detail).chain(&mut self.log_tail) {
+            *text = crate::redact::exchanges(text, is_visible);
+        }
+    }
+
     /// Creates the record for a message that a channel could not deliver to `queue`.
     #[must_use]
     pub fn of_channel(

@@ -3,27 +3,38 @@
 //! In the host's own errors, the names that need redaction are separate fields. A handler, however,
 //! receives an error as a string, and may repeat it as plain text in its log or its failure reason.
 //! Every error that a handler can receive therefore writes a queue as the token `queue "NAME"`, and
-//! this module finds that token. The rest of a message may be reworded freely.
+//! an exchange as `exchange "NAME"`. This module finds those tokens. The rest of a message may be
+//! reworded freely.
 
+use crate::exchange::ExchangeName;
 use crate::names::QueueName;
 
-/// The placeholder for a queue name that the reader is not allowed to see.
+/// The placeholder for a name that the reader is not allowed to see.
 pub const HIDDEN: &str = "(hidden)";
-
-/// The text that precedes a quoted queue name in a message.
-const LABEL: &str = "queue ";
 
 /// Hides queue names in `text`. In each occurrence of `queue "NAME"`, the name is replaced with a
 /// placeholder unless `is_visible` returns true for it.
 #[must_use]
 pub fn queues(text: &str, is_visible: impl Fn(&QueueName) -> bool) -> String {
     let is_hidden = |name: &str| QueueName::new(name).is_ok_and(|queue| !is_visible(&queue));
-    let mut parts = text.split(LABEL);
+    hide_after("queue ", text, &is_hidden)
+}
+
+/// Hides exchange names in `text`, in the same way as [`queues`].
+#[must_use]
+pub fn exchanges(text: &str, is_visible: impl Fn(&ExchangeName) -> bool) -> String {
+    let is_hidden = |name: &str| !ExchangeName::new(name).is_ok_and(|it| is_visible(&it));
+    hide_after("exchange ", text, &is_hidden)
+}
+
+/// Replaces each hidden name that follows `label` in quotes.
+fn hide_after(label: &str, text: &str, is_hidden: &dyn Fn(&str) -> bool) -> String {
+    let mut parts = text.split(label);
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         match split_quoted(part) {
-            Some((name, rest)) if is_hidden(name) => shown.extend([LABEL, HIDDEN, rest]),
-            _ => shown.extend([LABEL, part]),
+            Some((name, rest)) if is_hidden(name) => shown.extend([label, HIDDEN, rest]),
+            _ => shown.extend([label, part]),
         }
     }
     shown
@@ -47,6 +58,15 @@ mod tests {
         assert_eq!(
             queues(text, |queue| queue.as_str() == "a"),
             r#"queue "a" and queue (hidden) hold {"b": 1}; queue "no name" queue "b"#
+        );
+    }
+
+    #[test]
+    fn only_invisible_exchanges_are_hidden() {
+        let text = r#"exchange "a" routes to exchange "b" and queue "b""#;
+        assert_eq!(
+            exchanges(text, |exchange| exchange.as_str() == "a"),
+            r#"exchange "a" routes to exchange (hidden) and queue "b""#
         );
     }
 

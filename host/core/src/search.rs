@@ -37,8 +37,8 @@ impl SearchText {
         }
     }
 
-    /// Stops the search from matching other queues' names in a dead letter's error message. A
-    /// caller could otherwise confirm a guess at a hidden name.
+    /// Stops the search from matching the names of other queues and of exchanges in a dead letter's
+    /// error message. A caller could otherwise confirm a guess at a hidden name.
     pub fn skip_queue_names(&mut self) {
         self.skips_queue_names = true;
     }
@@ -63,7 +63,10 @@ impl SearchText {
             || message.dead_letter.as_ref().is_some_and(|record| {
                 let (reason, outcome) = record.reason.words();
                 let is_in_detail = match self.skips_queue_names {
-                    true => has(&redact::queues(&record.detail, |it| *it == record.queue)),
+                    true => {
+                        let detail = redact::queues(&record.detail, |it| *it == record.queue);
+                        has(&redact::exchanges(&detail, |_| false))
+                    }
                     false => has(&record.detail),
                 };
                 is_in_detail || has(record.queue.as_str()) || has(outcome.unwrap_or(reason))

@@ -28,7 +28,6 @@ mod service;
 mod session;
 
 pub use blocking::run_blocking;
-pub use oncue_manager::contract::error::NEEDS_OBSERVE;
 pub use call::{Call, Reply};
 pub use connections::{ClientInfo, ConnectionCounters, Disconnect, Login, Registration};
 pub use doctor::{CheckState, Doctor, Finding, diagnose};
@@ -37,6 +36,7 @@ pub use homes::{Home, HomeLink};
 pub use hosts::view as hosts_view;
 pub use limits::{Bounds, Limits};
 pub use need::Need;
+pub use oncue_manager::contract::error::NEEDS_OBSERVE;
 pub use operation::{Admission, AnsweredBy, Effect, Operation};
 pub use service::{Backend, Config, Service};
 pub use session::{Session, Waiter};

@@ -26,11 +26,12 @@ use oncue_manager::observe::failed_units::FailedUnit;
 pub(crate) mod errors;
 pub(crate) mod holds;
 
-/// Masks the names of queues that the identity may not see in a handler's error message or in the
-/// reason why a queue's processing is suspended.
+/// Masks the names of queues and exchanges that the identity may not see, in a handler's error
+/// message or in the reason why a queue's processing is suspended.
 pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     if !identity.may(Right::Observe) {
         *text = redact::queues(text, |queue| identity.sees(queue));
+        *text = redact::exchanges(text, |exchange| identity.sees_exchange(exchange));
     }
 }
 
@@ -124,7 +125,9 @@ pub(crate) fn ping(identity: &Identity, mut view: PingView) -> PingView {
     if !identity.may(Right::Observe) {
         let text = format!("an address of the channel failed; {NEEDS_OBSERVE}");
         view.failing.fill(text);
-        view.mismatch = view.mismatch.map(|_| format!("it cannot send; {NEEDS_OBSERVE}"));
+        view.mismatch = view
+            .mismatch
+            .map(|_| format!("it cannot send; {NEEDS_OBSERVE}"));
     }
     view
 }
@@ -235,6 +238,7 @@ pub(crate) fn reveal_cause(identity: &Identity, failures: Option<&mut FailuresVi
 pub(crate) fn last_error(identity: &Identity, error: &mut LastFailure, names_no_other: bool) {
     if names_no_other {
         error.words = redact::queues(&error.words, |queue| *queue == error.queue);
+        error.words = redact::exchanges(&error.words, |_| false);
     }
     handler_text(identity, &mut error.words);
 }
@@ -246,6 +250,7 @@ pub(crate) fn message(identity: &Identity, message: &mut Message) {
         && !identity.may(Right::Observe)
     {
         record.hide_queues(&|queue| identity.sees(queue));
+        record.hide_exchanges(&|exchange| identity.sees_exchange(exchange));
     }
 }
 
@@ -391,9 +396,9 @@ mod tests {
 
     #[test]
     fn the_last_failure_names_no_queue_that_the_reader_does_not_see() {
-        let mut text = "retry: queue \"c\" is full".to_owned();
+        let mut text = "retry: queue \"c\" of exchange \"x\" is full".to_owned();
         remote_explanation(&reader(), &name("a"), Some("retry-delay"), &mut text);
-        assert_eq!(text, "retry: queue (hidden) is full");
+        assert_eq!(text, "retry: queue (hidden) of exchange (hidden) is full");
     }
 
     #[test]

@@ -126,7 +126,9 @@ impl Session {
         }
         if !identity.may(Right::Observe) {
             // The owner of a private queue may get from it without a grant.
-            errors::restrict(&mut error, |it| identity.sees(it) || self.may_receive_on(it));
+            errors::restrict(&mut error, |it| {
+                identity.sees(it) || self.may_receive_on(it)
+            });
         }
         error
     }

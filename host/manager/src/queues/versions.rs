@@ -94,7 +94,10 @@ impl ManagerState {
         let error = queue.is_encoded().then(|| self.check_amqp().err())??;
         Some(Fault {
             path: Vec::new(),
-            message: format!("has an AMQP name, but {reason}", reason = error.public_message()),
+            message: format!(
+                "has an AMQP name, but {reason}",
+                reason = error.public_message()
+            ),
         })
     }
 

@@ -40,7 +40,10 @@ impl Refusal {
     /// Decodes the line of text in which the compiler process reports its errors.
     pub(super) fn from_compiler(line: &str) -> Self {
         Self {
-            faults: split_joined_faults(line).into_iter().map(str::to_owned).collect(),
+            faults: split_joined_faults(line)
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
             has_code: Code::split(line).1.is_some(),
         }
     }

@@ -316,13 +316,15 @@ impl<'a> Forward<'a> {
                      it there"
                 ),
             ),
-            _ => Problem::from(self.to.redact(ApiError {
-                faults: faults
-                    .into_iter()
-                    .map(|it| Fault::new(&it.path, it.message))
-                    .collect(),
-                ..ApiError::verbatim(code, detail)
-            })),
+            _ => Problem::from(
+                self.to.redact(ApiError {
+                    faults: faults
+                        .into_iter()
+                        .map(|it| Fault::new(&it.path, it.message))
+                        .collect(),
+                    ..ApiError::verbatim(code, detail)
+                }),
+            ),
         }
     }
 

@@ -53,6 +53,7 @@ pub(crate) fn adapt_message(session: &Session, request: &HeaderMap, message: &mu
         && is_forwarded(request)
     {
         record.hide_queues(&|_| false);
+        record.hide_exchanges(&|_| false);
     }
 }
 

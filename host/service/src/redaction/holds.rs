@@ -126,7 +126,10 @@ pub(crate) fn reason(identity: &Identity, code: &str, text: &mut String) {
 /// Redacts the warning that no handler can run for a queue, for the reason with the given code.
 pub(crate) fn unserved_warning(identity: &Identity, queue: &str, code: &str, text: &mut String) {
     if !identity.may(Right::Observe) && !is_open(code) {
-        *text = format!("no handler can run for queue \"{queue}\": {}", summary(code));
+        *text = format!(
+            "no handler can run for queue \"{queue}\": {}",
+            summary(code)
+        );
     }
 }
 
