@@ -3,8 +3,10 @@
 //! since its last count.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use oncue_core::cause;
+use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
 
 use super::dead_letters::MAX_DEAD_LETTERS;
@@ -46,6 +48,24 @@ impl DeadLetters<'_> {
     #[must_use]
     pub fn backout_queue(self, queue: &QueueName) -> Option<QueueName> {
         self.shared.backout_queue(queue)
+    }
+
+    /// Returns the queues whose backout queue is `backout`.
+    #[must_use]
+    pub fn sources_of(self, backout: &QueueName) -> Vec<QueueName> {
+        let mut sources = Vec::new();
+        self.shared.each_queue_state(|state| {
+            if state.attributes.load().backout_queue.as_ref() == Some(backout) {
+                sources.push(state.name.clone());
+            }
+        });
+        sources
+    }
+
+    /// Returns a queue's current attributes, which decide where failed messages go.
+    #[must_use]
+    pub fn attributes(self, queue: &QueueName) -> Option<Arc<QueueAttributes>> {
+        Some(self.shared.queue_state(queue)?.attributes.load_full())
     }
 
     /// Returns the backout queues that are not empty.

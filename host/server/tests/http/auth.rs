@@ -362,6 +362,45 @@ async fn removing_a_backout_queue_reveals_no_failed_messages() {
 }
 
 #[tokio::test]
+async fn a_definer_cannot_make_failed_messages_fall_back_to_the_dead_letter_queue() {
+    let definer = |name, browse: &[&str]| {
+        let grants = Grants {
+            define: patterns(&["*"]),
+            browse: patterns(browse),
+            ..Grants::default()
+        };
+        (name, Role::Application, grants)
+    };
+    let tokens = [
+        definer("support", &["oncue.dead-letter"]),
+        definer("owner", &["oncue.dead-letter", "a"]),
+    ];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    let (source, backout) = ("/v1/queues/a", "/v1/queues/b");
+    let to_b = json!({"backout-queue": "b"});
+    let answer = guarded.json(&admin, "PATCH", source, to_b.clone()).await;
+    answer.is(200);
+    for (path, body, status) in [
+        (source, json!({"backout-queue": "missing"}), 403),
+        (source, json!({"default-expiry": "1s"}), 403),
+        (backout, json!({"put": "disabled"}), 403),
+        (backout, json!({"max-depth": 1}), 403),
+        (source, to_b, 200),
+        (source, json!({"max-depth": 1}), 200),
+        (backout, json!({"max-depth": 2_000_000}), 200),
+    ] {
+        guarded.json(&made[0], "PATCH", path, body).await.is(status);
+    }
+    for path in [source, backout] {
+        let answer = guarded.call(&made[0], "DELETE", path).await;
+        answer.problem(403, "not-permitted");
+    }
+    for path in [backout, source] {
+        guarded.call(&made[1], "DELETE", path).await.is(204);
+    }
+}
+
+#[tokio::test]
 async fn with_tokens_any_name_of_the_host_will_do_and_no_page_of_another() {
     let (guarded, admin) = Guarded::start().await;
     let bearer = format!("Bearer {admin}");

@@ -153,7 +153,7 @@ impl Definitions<'_> {
         {
             self.require_everywhere(Right::Define)?;
         }
-        Ok(())
+        self.check_fallback_of_deletion(queue)
     }
 
     /// Returns what a set of definitions would change, if the caller may make those changes.
@@ -321,20 +321,10 @@ impl Definitions<'_> {
         Ok(())
     }
 
-    /// Checks that removing the backout queue of `queue` would not let the caller read its failed
-    /// messages, which then go to the dead-letter queue.
-    fn check_backout_removal(self, queue: &QueueName) -> Result<()> {
-        let current = self.handle().dead_letters().backout_queue(queue);
-        let is_unreadable = current.is_some_and(|backout| !self.may_read(&backout));
-        if is_unreadable && self.may_read(&QueueName::dead_letter()) {
-            self.require_read_to_divert(queue)?;
-        }
-        Ok(())
-    }
-
     /// Checks that the caller has any right besides `define` that is needed to set this queue
     /// attribute. A null `value` resets the attribute.
     fn check_attribute(self, queue: &QueueName, attribute: &str, value: &Raw) -> Result<()> {
+        self.check_fallback_of_change(queue, attribute, value)?;
         match (attribute, value) {
             ("process", _) => self.require(Right::Bind, queue),
             // Requests go there under the token of a channel.
@@ -348,10 +338,6 @@ impl Definitions<'_> {
                 && self.handle().declared().declaration(queue).is_some() =>
             {
                 self.require_everywhere(Right::Define)
-            }
-            ("backout-queue", Raw::Null) => self.check_backout_removal(queue),
-            ("backout-queue", Raw::Text(text)) if text.is_empty() => {
-                self.check_backout_removal(queue)
             }
             (_, Raw::Null) => Ok(()),
             (_, Raw::Text(text)) if text.is_empty() => Ok(()),

@@ -3,6 +3,7 @@
 //! Each one fails with `not-permitted` unless the caller has the right that its
 //! [`Operation`](crate::Operation) needs. Its other errors are the queue manager's, redacted.
 
+mod backout_fallback;
 mod backups;
 mod channels;
 mod connections;

@@ -1,0 +1,98 @@
+//! Keeps the right `define` from revealing a queue's failed messages on the dead-letter queue.
+//!
+//! Failed messages fall back to the dead-letter queue if their backout queue is missing or refuses
+//! them, and when they expire there. A caller that may read the dead-letter queue may cause that
+//! only if it may already read those messages, on their queue or on its backout queue.
+
+use oncue_core::code::Code;
+use oncue_core::definition::{Patch as _, QueueAttributes, QueuePatch, Raw};
+use oncue_core::names::QueueName;
+use oncue_manager::ApiError;
+
+use super::Definitions;
+use crate::error::{Result, internal};
+
+/// The attributes that decide whether failed messages reach a backout queue and stay there.
+const ATTRIBUTES: [&str; 4] = ["backout-queue", "default-expiry", "max-depth", "put"];
+
+impl Definitions<'_> {
+    /// Checks that deleting a queue would reveal neither its own later failures, nor those of the
+    /// queues whose backout queue it is.
+    pub(super) fn check_fallback_of_deletion(self, queue: &QueueName) -> Result<()> {
+        if !self.gains_from_fallback(queue) {
+            return Ok(());
+        }
+        self.check_as_source(queue)?;
+        self.check_as_backout_queue(queue)
+    }
+
+    /// Checks that setting an attribute would reveal no failed messages. A null `value` resets it.
+    pub(super) fn check_fallback_of_change(
+        self,
+        queue: &QueueName,
+        attribute: &str,
+        value: &Raw,
+    ) -> Result<()> {
+        if !ATTRIBUTES.contains(&attribute) || !self.gains_from_fallback(queue) {
+            return Ok(());
+        }
+        if matches!(value, Raw::Null) {
+            // The caller does not choose the limit to which a reset returns.
+            return match attribute {
+                "backout-queue" => self.check_as_source(queue),
+                _ => Ok(()),
+            };
+        }
+        let Some(before) = self.handle().dead_letters().attributes(queue) else {
+            return Ok(());
+        };
+        let change = Raw::Table(vec![(attribute.to_owned(), value.clone())]);
+        let patch = QueuePatch::parse(&change).map_err(|_| internal())?;
+        let mut after = QueueAttributes::clone(&before);
+        patch.apply(&mut after);
+        let lifetime = |it: &QueueAttributes| it.default_expiry.unwrap_or(u64::MAX);
+        // Any other backout queue could be missing or full.
+        if after.backout_queue != before.backout_queue || lifetime(&after) < lifetime(&before) {
+            self.check_as_source(queue)?;
+        }
+        if after.max_depth < before.max_depth || (before.put && !after.put) {
+            self.check_as_backout_queue(queue)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the caller may read the dead-letter queue, but not `queue`.
+    fn gains_from_fallback(self, queue: &QueueName) -> bool {
+        self.may_read(&QueueName::dead_letter()) && !self.may_read(queue)
+    }
+
+    /// Refuses if an unreadable queue has a backout queue that the caller may not read either.
+    fn check_as_source(self, queue: &QueueName) -> Result<()> {
+        match self.handle().dead_letters().backout_queue(queue) {
+            Some(backout) if !self.may_read(&backout) => Err(self.fallback_refusal(queue)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses if an unreadable queue is the backout queue of another unreadable queue.
+    fn check_as_backout_queue(self, queue: &QueueName) -> Result<()> {
+        let sources = self.handle().dead_letters().sources_of(queue);
+        match sources.iter().all(|source| self.may_read(source)) {
+            true => Ok(()),
+            false => Err(self.fallback_refusal(queue)),
+        }
+    }
+
+    /// Returns the refusal. It names only the queue of the request, because the caller may not see
+    /// the others.
+    fn fallback_refusal(self, queue: &QueueName) -> ApiError {
+        let text = format!(
+            "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", and \
+             this change could send failed messages from a backout queue to the dead-letter \
+             queue, which the token may read; ask an administrator to make this change, or for a \
+             token that has the right",
+            token = self.identity().name
+        );
+        ApiError::new(Code::NotPermitted, text)
+    }
+}
