@@ -19,7 +19,7 @@ use super::overflow::Overflowing;
 use crate::contract::channel::SenderRights;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
-use crate::contract::reply::{self, NO_REQUEST};
+use crate::contract::reply::{self, NO_REQUEST, UNTAGGED};
 use crate::contract::transfer::{Batch, Carried};
 use crate::contract::{put, trace_headers};
 use crate::queues::ManagerState;
@@ -140,6 +140,7 @@ impl<'a> Arrivals<'a> {
             self.shared.check_no_switch(&carried.to)?;
             self.check_no_return(&carried.to)?;
             let (mut put, faults) = self.put_of(carried)?;
+            self.mark_request(&mut put);
             match self.direct(&mut put, carried.is_stray, faults) {
                 Ok(()) => {}
                 Err(Obstacle::Repeat) => continue,
@@ -324,9 +325,31 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Applies two restrictions on replies to a message received from another queue manager. A
-    /// reply expires no later than the reply queue's default expiry. A sender that may not put to
-    /// `oncue.replies` also cannot make a handler put a forged reply there.
+    /// Keeps a sender that may not put to a manager's `oncue.replies` from making a handler put a
+    /// forged reply there. Dead letters are marked too, because they can be redriven.
+    fn mark_request(&self, put: &mut Put) {
+        let Some(reply_to) = &put.header.reply_to else {
+            return;
+        };
+        if !reply::is_reply_queue(reply_to)
+            || put.queue == QueueName::replies()
+            || self.rights.queues.has(reply_to)
+        {
+            return;
+        }
+        let mark = match reply_to.manager() {
+            None => NO_REQUEST,
+            // The requester checks the tag itself.
+            Some(_) if reply::request_of(&put.header).is_some() => return,
+            // A manager of an older release sets no tag on its requests.
+            Some(it) if it == *self.from && self.rights.vouches_for(self.from) => return,
+            Some(_) => UNTAGGED,
+        };
+        reply::set_request(&mut put.header.properties, Some(mark));
+    }
+
+    /// Makes a reply from another queue manager expire no later than the reply queue's default
+    /// expiry.
     fn limit_reply(&self, put: &mut Put, attributes: &QueueAttributes) {
         let (replies, header) = (QueueName::replies(), &mut put.header);
         if put.queue == replies {
@@ -334,8 +357,6 @@ impl<'a> Arrivals<'a> {
                 .default_expiry
                 .map(|it| self.shared.now().after(it));
             header.expires = header.expires.into_iter().chain(latest).min();
-        } else if header.reply_to.as_ref() == Some(&replies) && !self.rights.queues.has(&replies) {
-            reply::set_request(&mut header.properties, Some(NO_REQUEST));
         }
     }
 

@@ -3,12 +3,13 @@
 //! Any producer may name `oncue.replies` as its reply-to queue, and a correlation id can be
 //! guessed. The manager therefore writes the property [`REQUEST`] on each message that asks for a
 //! reply there, and copies the property when that message is forwarded or answered. The value is
-//! the id of a handler's `request`, or `none` for any other put. Producers cannot choose the value.
+//! the tag of a handler's `request`, or `none` for any other put. Producers cannot choose the
+//! value. Another queue manager can, but it cannot guess a tag.
 //!
 //! A reply without the property is accepted, because it was put with permission for
 //! `oncue.replies`, or by a manager of an older release.
 
-use oncue_core::message::{Header, MessageId};
+use oncue_core::message::Header;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 
@@ -20,6 +21,10 @@ pub const REQUEST: &str = "oncue-request";
 
 /// The value of [`REQUEST`] for a message that did not originate from a handler's request.
 pub(crate) const NO_REQUEST: &str = "none";
+
+/// The value of [`REQUEST`] for a message that arrived over a channel without the property, from a
+/// manager that is not known to be the requester.
+pub(crate) const UNTAGGED: &str = "untagged";
 
 /// The default time to live of a message on `oncue.replies`, in milliseconds. A reply is kept for
 /// as long as a retry of its request is recognized as a duplicate.
@@ -41,9 +46,10 @@ pub(crate) fn set_request(properties: &mut Vec<(String, String)>, request: Optio
     properties.extend(request.map(|value| (REQUEST.to_owned(), value.to_owned())));
 }
 
-/// Returns whether `reply`, whose correlation id already matches, is a valid reply to `request`.
-pub(crate) fn answers(reply: &Header, request: MessageId) -> bool {
-    request_of(reply).is_none_or(|named| named.parse() == Ok(request))
+/// Returns whether `reply`, whose correlation id already matches, is a valid reply to the request
+/// with this `tag`. The tag is [`UNTAGGED`] if an older release put the request.
+pub(crate) fn answers(reply: &Header, tag: &str) -> bool {
+    request_of(reply).is_none_or(|named| named == tag)
 }
 
 /// Marks a message put by an external application, so that a reply to it cannot be mistaken for the

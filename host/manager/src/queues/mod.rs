@@ -26,6 +26,7 @@ pub(crate) mod own_name;
 pub mod pending;
 mod plugin_pins;
 mod recent;
+pub(crate) mod request_secret;
 pub(crate) mod revision_base;
 pub(crate) mod route;
 pub(crate) mod routing;
@@ -133,6 +134,7 @@ pub struct ManagerState {
     pub(crate) backups: backups::Backups,
     pub(crate) plugin_pins: plugin_pins::PluginPins,
     pub(crate) expiring_plugins: state_expiry::ExpiringPlugins,
+    request_secret: request_secret::RequestSecret,
     pub(crate) amqp_gate: versions::AmqpGate,
     pub(crate) database_definitions: database_definitions::DatabaseDefinitions,
     pub(crate) declared: declared::DeclaredQueues,
@@ -226,6 +228,7 @@ impl ManagerState {
             backups: backups::Backups::default(),
             plugin_pins: plugin_pins::PluginPins::default(),
             expiring_plugins: Default::default(),
+            request_secret: Default::default(),
             amqp_gate: Default::default(),
             database_definitions: Default::default(),
             declared: Default::default(),

@@ -25,6 +25,7 @@ use crate::contract::reply::{self, NO_REQUEST, REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::declared::OWN_EXPIRY;
+use crate::queues::request_secret::RequestTagger;
 use crate::queues::route::Route;
 
 /// The queue that receives a handler's output, and its size limit.
@@ -151,7 +152,7 @@ impl Task {
         }
         let inherited = (request.options.expiry).filter(|_| request.options.inherits_expiry);
         unit.has_delays |= request.options.delay.is_some();
-        let (mut put, sending) = self.build_put(&unit, route, request, false, next_id)?;
+        let (mut put, sending) = self.build_put(&unit, route, request, None, next_id)?;
         if put.queue == queue_state.name {
             // The depth above lacks the puts of submitted units, so the store checks it again. A
             // dead letter past the hop limit is always accepted.
@@ -178,13 +179,14 @@ impl Task {
         Ok(id)
     }
 
-    /// Builds a put for the unit of work, and its send span if the trace is sampled.
+    /// Builds a put for the unit of work, and its send span if the trace is sampled. `tagger` is
+    /// set if the put is a request.
     pub(crate) fn build_put(
         &self,
         unit: &OpenUnit,
         route: &Route,
         mut request: PutRequest,
-        is_request: bool,
+        tagger: Option<&RequestTagger>,
         next_id: impl FnOnce() -> MessageId,
     ) -> Result<(Put, Option<Sending>), PortError> {
         let attributes = &route.attributes;
@@ -195,7 +197,7 @@ impl Task {
         let now = self.shared.now();
         let id = next_id();
         if request.options.correlation_id.is_some() || request.options.reply_to.is_some() {
-            self.link_to_request(unit, route, &mut request, is_request.then_some(id));
+            self.link_to_request(unit, route, &mut request, tagger.map(|it| it.tag(id)));
         }
         let hop = match request.options.restarts_hops {
             true => 0,
@@ -220,15 +222,15 @@ impl Task {
         Ok((put, sending))
     }
 
-    /// Tags an outgoing message with the id of the request that it belongs to. This applies only to
-    /// replies, and to messages that ask for a reply on `oncue.replies`. `own_id` is set if the
+    /// Tags an outgoing message with the request that it belongs to. This applies only to
+    /// replies, and to messages that ask for a reply on `oncue.replies`. `own_tag` is set if the
     /// message is itself the request.
     fn link_to_request(
         &self,
         unit: &OpenUnit,
         route: &Route,
         put: &mut PutRequest,
-        own_id: Option<MessageId>,
+        own_tag: Option<String>,
     ) {
         let PutRequest { queue, options, .. } = put;
         let is_reply = is_reply_queue(queue);
@@ -240,8 +242,8 @@ impl Task {
         if let Some(longest) = route.attributes.default_expiry.filter(|_| is_reply) {
             options.expiry = options.expiry.map(|expiry| expiry.min(longest));
         }
-        if let Some(id) = own_id {
-            return reply::set_request(&mut options.properties, Some(&id.to_string()));
+        if let Some(tag) = own_tag {
+            return reply::set_request(&mut options.properties, Some(&tag));
         }
         let inputs = unit.taken.iter().filter(|taken| !taken.is_reply);
         let source = inputs

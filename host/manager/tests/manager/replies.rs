@@ -4,8 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use oncue_core::outcome::CallEnd;
+use oncue_manager::contract::link::encode;
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
+use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::task::Delivered;
+use oncue_manager::contract::transfer::Transfer;
 use oncue_manager::tasks::TaskSession;
 
 use crate::channels::{Site, define};
@@ -179,6 +182,49 @@ fn a_reply_descends_through_a_forward_and_a_channel_and_a_forged_one_does_not() 
     handle(&mut berlin.rig, "relay", |task, message| {
         task.forward(message, &name("echo")).unwrap();
     });
+    echo(&mut berlin.rig);
+    berlin.send_to(&mut paris);
+    assert_eq!(asker.reply(&mut paris.rig), "ask");
+}
+
+/// Carries a site's batches, in which every message gets these properties.
+fn send_altered(from: &mut Site, to: &mut Site, properties: &[(String, String)]) {
+    while let Some((bytes, answer)) = from.request() {
+        let mut transfer = Transfer::from_wire(&bytes).expect("a transfer");
+        for message in transfer.batch.iter_mut().flat_map(|it| &mut it.messages) {
+            message.properties = properties.to_vec();
+        }
+        let response = to.receive(encode(&transfer).expect("plain data"));
+        answer.send(response).expect("the channel waits");
+    }
+}
+
+#[test]
+fn a_channel_sender_cannot_forge_a_reply_to_a_third_manager() {
+    let mut sites = ["paris", "berlin", "rome"].map(Site::new);
+    for (site, peer) in sites.iter_mut().zip(["berlin", "paris", "berlin"]) {
+        define(&mut site.rig, peer, &[("url", "https://peer.example")]).expect("a channel");
+        add_handlers(&mut site.rig);
+    }
+    let [mut paris, mut berlin, mut rome] = sites;
+    berlin.rights.queues = VisibleQueues::by(|queue| queue.as_str() == "echo");
+    let mut asker = Asker::new(&mut paris.rig, "ask", "echo@berlin", PutOptions::default());
+    while paris.rig.depth("to.berlin") == 0 {
+        assert!(paris.rig.poll(&mut asker.reply).is_none());
+    }
+    let id = first_id(&paris.rig, "to.berlin");
+    let forged = imitating(&id, &id, "oncue.replies@paris");
+    for properties in [forged.properties.clone(), Vec::new()] {
+        rome.rig.put_with("echo@berlin", "forged", forged.clone());
+        send_altered(&mut rome, &mut berlin, &properties);
+        echo(&mut berlin.rig);
+        berlin.send_to(&mut paris);
+    }
+    paris.rig.advance(100);
+    assert!(asker.waits(&mut paris.rig));
+    assert_eq!(paris.rig.depth(REPLIES), 2);
+
+    paris.send_to(&mut berlin);
     echo(&mut berlin.rig);
     berlin.send_to(&mut paris);
     assert_eq!(asker.reply(&mut paris.rig), "ask");

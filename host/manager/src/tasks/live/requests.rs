@@ -26,6 +26,7 @@ use crate::contract::reply;
 use crate::contract::task::Delivered;
 use crate::observe::traces::{Sending, Span, What};
 use crate::queues::event::Event;
+use crate::queues::request_secret::RequestTagger;
 use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState};
 use crate::tasks::open_unit::OpenUnit;
@@ -48,7 +49,8 @@ const SEARCH_PAGE: usize = 64;
 struct Awaited<'a> {
     queue: &'a Arc<QueueState>,
     target: &'a QueueName,
-    request: MessageId,
+    /// The request's value of [`reply::REQUEST`].
+    tag: String,
     correlation: String,
 }
 
@@ -130,11 +132,11 @@ impl LiveSession {
             ))
         })?;
         let asked = request.options.correlation_id.clone();
-        let id = self.commit_request(&route, request).await?;
+        let (id, tag) = self.commit_request(&route, request).await?;
         let awaited = Awaited {
             queue: &reply_state,
             target: &target,
-            request: id,
+            tag,
             correlation: asked.unwrap_or_else(|| id.to_string()),
         };
         // An earlier attempt's request may already have its reply.
@@ -163,20 +165,26 @@ impl LiveSession {
         }
     }
 
-    /// Commits a request, unless an earlier attempt has done so, and returns its id.
+    /// Commits a request, unless an earlier attempt has done so, and returns its id and its tag.
     async fn commit_request(
         &self,
         route: &Route,
         request: PutRequest,
-    ) -> Result<MessageId, PortError> {
-        let (put, sending, mark) = match self.build_request(route, request)? {
+    ) -> Result<(MessageId, String), PortError> {
+        let tagger = RequestTagger::of(&self.shared)?;
+        let (prepared, is_untagged) = self.build_request(route, request, &tagger)?;
+        let tagged = |id: MessageId| match is_untagged {
+            true => (id, reply::UNTAGGED.to_owned()),
+            false => (id, tagger.tag(id)),
+        };
+        let (put, sending, mark) = match prepared {
             PreparedRequest::Put(put, sending, mark) => (*put, sending, mark),
-            PreparedRequest::Known(id) => return Ok(id),
+            PreparedRequest::Known(id) => return Ok(tagged(id)),
         };
         let span = sending.map(|sending| request_span(self, sending, &put));
         let unit = Unit {
             puts: vec![put],
-            writes: Vec::from_iter(mark),
+            writes: mark.into_iter().chain(tagger.write.clone()).collect(),
             ..Unit::default()
         };
         let receipt = self
@@ -199,16 +207,18 @@ impl LiveSession {
             .ok_or(PortError::Stopping)?;
         self.shared.history.confirm(id);
         emit_request_span(self, span, id);
-        Ok(id)
+        Ok(tagged(id))
     }
 
     /// Builds the put for a request. Its idempotency key is derived from the message being handled
-    /// and the request's sequence number within the call.
+    /// and the request's sequence number within the call. Also returns whether an older release
+    /// has already put the request, without a tag.
     fn build_request(
         &self,
         route: &Route,
         mut request: PutRequest,
-    ) -> Result<PreparedRequest, PortError> {
+        tagger: &RequestTagger,
+    ) -> Result<(PreparedRequest, bool), PortError> {
         let (queue_state, attributes) = (&route.queue, &route.attributes);
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
@@ -223,7 +233,7 @@ impl LiveSession {
             )));
         }
         let (mut put, sending) =
-            self.build_put(&unit, route, request, true, || self.next_put_id())?;
+            self.build_put(&unit, route, request, Some(tagger), || self.next_put_id())?;
         let name = self.next_request_name(&mut unit);
         let requester = Requester {
             process: self.spec.process.as_str(),
@@ -245,8 +255,9 @@ impl LiveSession {
             Some(input) if known.is_none() => self.check_mark(input, &requester)?,
             _ => None,
         };
+        let is_untagged = known.as_ref().is_some_and(|it| it.body_digest.is_none());
         match &known {
-            Some(known) if has_home => return Ok(PreparedRequest::Known(known.id)),
+            Some(known) if has_home => return Ok((PreparedRequest::Known(known.id), is_untagged)),
             // An earlier attempt may have put the request before the queue was altered.
             Some(_) => {}
             None => check_accepts(route, attributes, put.header.size)?,
@@ -267,7 +278,8 @@ impl LiveSession {
             // The key may expire before the commit, and a retry must never create a message.
             put.max_depth = Some(0);
         }
-        Ok(PreparedRequest::Put(Box::new(put), sending, mark))
+        let prepared = PreparedRequest::Put(Box::new(put), sending, mark);
+        Ok((prepared, is_untagged))
     }
 
     /// Counts a request, and returns the name that it also has in a retry.
@@ -319,7 +331,7 @@ impl LiveSession {
                 end => break end,
             };
             for message in page {
-                match reply.is_none() && reply::answers(&message.header, awaited.request) {
+                match reply.is_none() && reply::answers(&message.header, &awaited.tag) {
                     true => reply = Some(message),
                     false => others.push((queue.name.clone(), message.header.id.sequence)),
                 }

@@ -1,0 +1,60 @@
+//! The secret from which the value that ties a reply to its request is derived.
+//!
+//! A request's id can be guessed, so another queue manager could claim it for a message of its own.
+//! The derived value is known only to those who have seen the request. The secret is stored with
+//! the first request, so that a retry after a restart or failover recognizes its reply.
+
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use oncue_core::message::MessageId;
+use oncue_core::unit_of_work::StateWrite;
+use oncue_store::StoreError;
+use ring::hmac;
+
+use super::ManagerState;
+
+/// The namespace and key under which the secret is stored. No plugin can have this name.
+const NAMESPACE: &str = "oncue/manager";
+const KEY: &str = "request-secret";
+
+/// The secret to use while the store has none. Concurrent first requests all write this value.
+#[derive(Default)]
+pub(crate) struct RequestSecret(OnceLock<Bytes>);
+
+/// Derives the tags of requests.
+pub(crate) struct RequestTagger {
+    key: hmac::Key,
+    /// The write that must be committed with a request, if the secret is not stored yet.
+    pub(crate) write: Option<StateWrite>,
+}
+
+impl RequestTagger {
+    pub(crate) fn of(shared: &ManagerState) -> Result<Self, StoreError> {
+        let key_of = |secret: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, secret);
+        if let Some((secret, _)) = shared.store.state(NAMESPACE, KEY)? {
+            return Ok(Self {
+                key: key_of(&secret[..]),
+                write: None,
+            });
+        }
+        let generate = || Bytes::copy_from_slice(&shared.random.secret().to_le_bytes());
+        let secret = shared.request_secret.0.get_or_init(generate);
+        Ok(Self {
+            key: key_of(&secret[..]),
+            write: Some(StateWrite {
+                namespace: NAMESPACE.to_owned(),
+                key: KEY.to_owned(),
+                value: Some(secret.clone()),
+            }),
+        })
+    }
+
+    /// Returns the value of a request's `oncue-request` property, as 24 hexadecimal digits.
+    pub(crate) fn tag(&self, request: MessageId) -> String {
+        let mac = hmac::sign(&self.key, request.to_string().as_bytes());
+        let bytes = mac.as_ref().iter().take(12);
+        let number = bytes.fold(0_u128, |all, byte| (all << 8) | u128::from(*byte));
+        format!("{number:024x}")
+    }
+}
