@@ -24,6 +24,7 @@ mod need;
 mod operation;
 pub mod operations;
 mod redaction;
+mod reply_to;
 mod service;
 mod session;
 

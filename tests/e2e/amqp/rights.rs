@@ -75,10 +75,12 @@ fn a_token_that_can_only_look_up_a_direct_reply_address_cannot_reply() {
         "server --role application --get rpc --browse rpc",
         "monitor --role observer",
         "support --role application --get other --browse rpc",
+        "tester --role application --put rpc --browse rpc",
+        "relay --role application --put rpc --get rpc",
     ];
     let tokens = tokens.map(|it| token(&dirs, &Vec::from_iter(it.split(' '))));
     let (_host, address) = start(&dirs, &[]);
-    let [mut caller, mut server, monitor, support] =
+    let [mut caller, mut server, monitor, support, mut tester, mut relay] =
         tokens.map(|it| Client::login(&address, "", &it).expect("a login"));
     let pseudo_queue = "amq.rabbitmq.reply-to";
     caller.declare("rpc", Kind::Durable).expect("a queue");
@@ -101,6 +103,17 @@ fn a_token_that_can_only_look_up_a_direct_reply_address_cannot_reply() {
     server.put(&reply_to, "answer");
     server.flush();
     assert_eq!(caller.delivery().body, "answer");
+
+    // Naming the address as reply-to would make the queue's handler reply there.
+    let properties = Properties {
+        reply_to: Some(reply_to),
+        ..Properties::default()
+    };
+    tester.publish("", "rpc", &properties, "forged");
+    assert_refused(tester.declare("rpc", Kind::Passive));
+    relay.publish("", "rpc", &properties, "passed on");
+    relay.flush();
+    assert_eq!(server.delivery().body, "passed on");
 }
 
 #[test]

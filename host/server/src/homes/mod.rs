@@ -148,6 +148,7 @@ pub(crate) async fn put(
         && let Ok(Ok(reply_to)) = value.to_str().map(QueueName::new)
         && let Ok(abroad) = HeaderValue::from_str(session.name_abroad(&reply_to).as_str())
     {
+        session.check_reply_to(&reply_to)?;
         *value = abroad;
     }
     let answer = forward.send(&payload.bytes, 0).await;

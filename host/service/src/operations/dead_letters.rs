@@ -125,6 +125,9 @@ impl DeadLetters<'_> {
             for letter in &letters {
                 self.require(Right::Put, &letter.record.queue)?;
                 self.check_exchange_of(letter)?;
+                if let Some(address) = &letter.options.reply_to {
+                    self.check_reply_to(address)?;
+                }
             }
             let browsable = self.queues_with(Right::Browse);
             self.handle()

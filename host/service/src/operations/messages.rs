@@ -79,6 +79,7 @@ impl Messages<'_> {
                 .pop()
                 .ok_or_else(internal);
         };
+        self.check_reply_to_of(&put)?;
         put.options.reply_to = put.options.reply_to.map(|queue| self.name_abroad(&queue));
         let (queue, key) = (put.queue.clone(), put.options.idempotency_key.clone());
         let answer = self.config().home_link.put(home, put).await;
@@ -114,11 +115,20 @@ impl Messages<'_> {
     pub(super) fn authorize_puts(self, puts: &[PutRequest]) -> Result<()> {
         for put in puts {
             self.authorize(PutMessage, OnQueue(&put.queue))?;
+            self.check_reply_to_of(put)?;
             if let Some(key) = &put.options.idempotency_key {
                 self.check_key_reuse_here(put, key)?;
             }
         }
         Ok(())
+    }
+
+    #[inline]
+    fn check_reply_to_of(self, put: &PutRequest) -> Result<()> {
+        match &put.options.reply_to {
+            Some(address) => self.check_reply_to(address),
+            None => Ok(()),
+        }
     }
 
     /// Puts several messages atomically, and returns the result of each put.
@@ -318,6 +328,7 @@ impl Messages<'_> {
         let copy = self
             .blocking(move |it| it.messages().copy_of(&name, &source, edit))
             .await?;
+        self.check_reply_to_of(&copy)?;
         if let Some(key) = &copy.options.idempotency_key {
             self.check_key_reuse_here(&copy, key)?;
         }

@@ -7,7 +7,6 @@ use std::task::{Context, Poll};
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_core::amqp::names::DIRECT_REPLY;
-use oncue_core::definition::Pattern;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::port::PutRequest;
@@ -54,6 +53,9 @@ impl Session {
         if !is_default {
             self.require_on_exchange(ExchangeRight::Publish, &publish.exchange)?;
         }
+        if let Some(address) = &publish.options.reply_to {
+            self.check_reply_to(address)?;
+        }
         let routed = self.handle().exchanges().route(publish)?;
         let is_reply = |it: &QueueName| {
             it.as_str().starts_with(DIRECT_REPLY) && self.is_random(it) && !self.can_look_up(it)
@@ -75,21 +77,6 @@ impl Session {
         let declared = self.handle().declared();
         let is_missing = || declared.can_refuse_copies(address).is_none();
         !address.is_remote() && (declared.declaration(address).is_some() || is_missing())
-    }
-
-    /// Returns whether the caller could learn a direct reply address without the right to take the
-    /// request, by listing queues or by browsing. Knowing the address then proves nothing.
-    fn can_look_up(&self, address: &QueueName) -> bool {
-        let identity = self.identity();
-        if identity.may(Right::Get) {
-            return false;
-        }
-        let gets = identity.queues(Right::Get);
-        let may_get = |browsed: &Pattern| {
-            gets.contains(browsed)
-                || QueueName::new(browsed.as_str()).is_ok_and(|it| identity.may_on(Right::Get, &it))
-        };
-        identity.sees(address) || !identity.queues(Right::Browse).iter().all(may_get)
     }
 
     #[cold]

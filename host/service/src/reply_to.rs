@@ -1,0 +1,64 @@
+//! Decides who may use a reply queue whose name the host generated.
+//!
+//! Knowing such a random name normally shows that the caller has received the request, so handlers
+//! and AMQP clients need no grant to reply. That does not apply to a caller that can look it up.
+
+use oncue_access::identity::Right;
+use oncue_core::definition::Pattern;
+use oncue_core::names::QueueName;
+
+use crate::error::Result;
+use crate::session::Session;
+
+impl Session {
+    /// Checks that the caller may name `address` as a message's reply-to queue. Otherwise the
+    /// caller could have a handler put a reply on another client's reply queue.
+    ///
+    /// # Errors
+    /// Returns `not-permitted` if the caller could have looked the address up, and may not put
+    /// there.
+    pub fn check_reply_to(&self, address: &QueueName) -> Result<()> {
+        if !address.is_server_named() {
+            return Ok(());
+        }
+        let (handle, local) = (self.handle(), address.local());
+        let is_here = address
+            .manager()
+            .is_none_or(|it| it.as_str() == handle.manager_name());
+        if !is_here {
+            return match self.can_browse_others() {
+                true => self.require(Right::Put, address),
+                false => Ok(()),
+            };
+        }
+        let declared = handle.declared();
+        // A caller that may take the replies is the one that waits for them.
+        let is_own = self.identity().may_on(Right::Get, &local)
+            || declared.is_private_to(&local, &self.identity().name);
+        if is_own || !self.can_look_up(&local) || declared.declaration(&local).is_none() {
+            return Ok(());
+        }
+        self.require(Right::Put, &local)
+    }
+
+    /// Returns whether the caller could learn a reply address without the right to take the
+    /// request, by listing queues or by browsing. Knowing the address then proves nothing.
+    pub(crate) fn can_look_up(&self, address: &QueueName) -> bool {
+        let identity = self.identity();
+        !identity.may(Right::Get) && (identity.sees(address) || self.can_browse_others())
+    }
+
+    /// Returns whether the caller may browse a queue from which it may not get.
+    fn can_browse_others(&self) -> bool {
+        let identity = self.identity();
+        if identity.may(Right::Get) {
+            return false;
+        }
+        let gets = identity.queues(Right::Get);
+        let may_get = |browsed: &Pattern| {
+            gets.contains(browsed)
+                || QueueName::new(browsed.as_str()).is_ok_and(|it| identity.may_on(Right::Get, &it))
+        };
+        !identity.queues(Right::Browse).iter().all(may_get)
+    }
+}
