@@ -35,9 +35,27 @@ pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     }
 }
 
+/// Hides the message of a queue's schedule, unless the identity may read the queue's messages or
+/// work with its definition.
+fn scheduled_message(identity: &Identity, view: &mut QueueView) {
+    let Some(schedule) = &mut view.attributes.schedule else {
+        return;
+    };
+    let rights = [Right::Observe, Right::Define, Right::Get, Right::Browse];
+    if rights.iter().any(|it| identity.may_on(*it, &view.name)) {
+        return;
+    }
+    if !schedule.body.is_empty() {
+        HIDDEN.clone_into(&mut schedule.body);
+    }
+    schedule.properties.clear();
+}
+
 /// Redacts the reason why a queue does not start a task, and the warning that repeats it. The other
 /// warnings describe only the attributes that the view shows.
+/// Also redacts the message of the queue's schedule.
 pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
+    scheduled_message(identity, view);
     if let Some(text) = &mut view.reason_text {
         holds::reason(identity, view.reason.unwrap_or_default(), text);
     }

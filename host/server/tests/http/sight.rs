@@ -280,6 +280,29 @@ async fn a_schedule_is_a_put() {
 }
 
 #[tokio::test]
+async fn the_message_of_a_schedule_is_hidden_from_a_producer() {
+    let tokens = [
+        ("producer", Role::Application, grants(&["a"], &[], &[])),
+        ("consumer", Role::Application, grants(&[], &["a"], &[])),
+        ("observer", Role::Observer, Grants::default()),
+    ];
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    let schedule = json!({"cron": "0 3 * * *", "body": "pay it", "properties": {"to": "acme"}});
+    let body = json!({"schedule": schedule});
+    let answer = guarded.json(&admin, "PATCH", "/v1/queues/a", body).await;
+    answer.is(200);
+    for (token, is_shown) in made.iter().zip([false, true, true]) {
+        for path in ["/v1/queues/a", "/v1/queues"] {
+            let view = guarded.call(token, "GET", path).await.is(200).json();
+            let text = view.to_string();
+            assert!(text.contains("0 3 * * *"), "{text}");
+            assert_eq!(text.contains("pay it"), is_shown, "{text}");
+            assert_eq!(text.contains("acme"), is_shown, "{text}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn events_are_of_the_queues_that_are_seen() {
     let tokens = [
         ("shop", Role::Application, grants(&["a"], &[], &[])),
