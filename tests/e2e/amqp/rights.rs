@@ -80,8 +80,14 @@ fn a_token_that_can_only_look_up_a_direct_reply_address_cannot_reply() {
     ];
     let tokens = tokens.map(|it| token(&dirs, &Vec::from_iter(it.split(' '))));
     let (_host, address) = start(&dirs, &[]);
-    let [mut caller, mut server, monitor, support, mut tester, mut relay] =
-        tokens.map(|it| Client::login(&address, "", &it).expect("a login"));
+    let [
+        mut caller,
+        mut server,
+        monitor,
+        support,
+        mut tester,
+        mut relay,
+    ] = tokens.map(|it| Client::login(&address, "", &it).expect("a login"));
     let pseudo_queue = "amq.rabbitmq.reply-to";
     caller.declare("rpc", Kind::Durable).expect("a queue");
     let consumed = caller.consume(pseudo_queue, "replies", [true, false]);

@@ -140,7 +140,7 @@ impl<'a> Arrivals<'a> {
             self.shared.check_no_switch(&carried.to)?;
             self.check_no_return(&carried.to)?;
             let (mut put, faults) = self.put_of(carried)?;
-            self.mark_request(&mut put);
+            self.mark_request(&mut put, carried.is_stray);
             match self.direct(&mut put, carried.is_stray, faults) {
                 Ok(()) => {}
                 Err(Obstacle::Repeat) => continue,
@@ -327,7 +327,7 @@ impl<'a> Arrivals<'a> {
 
     /// Keeps a sender that may not put to a manager's `oncue.replies` from making a handler put a
     /// forged reply there. Dead letters are marked too, because they can be redriven.
-    fn mark_request(&self, put: &mut Put) {
+    fn mark_request(&self, put: &mut Put, is_stray: bool) {
         let Some(reply_to) = &put.header.reply_to else {
             return;
         };
@@ -338,12 +338,13 @@ impl<'a> Arrivals<'a> {
             return;
         }
         let mark = match reply_to.manager() {
-            None => NO_REQUEST,
+            // This manager's own request can come back as a stray after a cancelled move.
+            None if !is_stray => NO_REQUEST,
             // The requester checks the tag itself.
-            Some(_) if reply::request_of(&put.header).is_some() => return,
+            _ if reply::request_of(&put.header).is_some() => return,
             // A manager of an older release sets no tag on its requests.
             Some(it) if it == *self.from && self.rights.vouches_for(self.from) => return,
-            Some(_) => UNTAGGED,
+            _ => UNTAGGED,
         };
         reply::set_request(&mut put.header.properties, Some(mark));
     }
