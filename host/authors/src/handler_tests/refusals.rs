@@ -27,7 +27,7 @@ pub(super) fn unexpected(plugin: &SinglePlugin, case: &Case, seen: &Observed) ->
         .map(|what| (what, format!("not granted: {what}; {}", hint(plugin, what))))
         .collect();
     let mut reasons = seen.messages.iter().filter_map(|it| it.detail.as_ref());
-    let invalid = reasons.find(|reason| reason.contains(&format!("[{INVALID_NAME}]")));
+    let invalid = reasons.find(|reason| handler_text_quotes_invalid_name(reason));
     found.extend(invalid.map(|reason| (INVALID_NAME, reason.clone())));
     for listed in case.refused().unwrap_or_default() {
         found.remove(listed.as_str());
@@ -41,6 +41,11 @@ pub(super) fn unexpected(plugin: &SinglePlugin, case: &Case, seen: &Observed) ->
         ));
     }
     lines
+}
+
+/// Returns whether a handler's failure reason quotes the host's error for an invalid queue name.
+fn handler_text_quotes_invalid_name(reason: &str) -> bool {
+    reason.contains(&format!("[{INVALID_NAME}]"))
 }
 
 fn hint(plugin: &SinglePlugin, what: &str) -> String {

@@ -84,12 +84,18 @@ impl DefinitionPatch {
     /// removal was then deliberate.
     pub(super) fn warn(&self, context: &Context, warnings: &[String]) {
         for warning in warnings {
-            let is_about = |name: &&str| warning.starts_with(&dropped_parts_prefix(name));
+            let is_about = |name: &&str| host_text_reports_dropped_parts(warning, name);
             if !self.by_parts.iter().any(is_about) {
                 context.screen.say(&format!("warning: {warning}"));
             }
         }
     }
+}
+
+/// Returns whether a warning reports that `attribute` lost some of its fields. The API has warnings
+/// only as finished sentences.
+fn host_text_reports_dropped_parts(warning: &str, attribute: &str) -> bool {
+    warning.starts_with(&dropped_parts_prefix(attribute))
 }
 
 fn part_of<O: AttributeOwner>(name: &str) -> Option<(&'static str, &str)> {

@@ -194,9 +194,7 @@ fn config_error(url: &str, failed: &CallError) -> Option<(Code, String)> {
     };
     Some(match code {
         Code::NotFound | Code::MethodNotAllowed => no_route(),
-        // A host requires the right `admin` for unknown routes. Only released hosts lack this
-        // route, so the text that is matched here cannot change.
-        Code::NotPermitted if fact.contains("right \"admin\"") => no_route(),
+        Code::NotPermitted if released_text_means_unknown_route(fact) => no_route(),
         Code::NotAuthorized | Code::NotPermitted => {
             let cause = fact.split(';').next().unwrap_or(fact);
             let why = format!(
@@ -210,4 +208,10 @@ fn config_error(url: &str, failed: &CallError) -> Option<(Code, String)> {
         }
         _ => return None,
     })
+}
+
+/// Returns whether a refusal means that the host has no route for workers. A host requires the
+/// right `admin` for unknown routes. Only released hosts lack this route, so the text is stable.
+fn released_text_means_unknown_route(refusal: &str) -> bool {
+    refusal.contains("right \"admin\"")
 }

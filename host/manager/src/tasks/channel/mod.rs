@@ -78,11 +78,17 @@ fn reason(error: &LinkError) -> String {
     format!("{:.MAX_REASON$}", error.to_string())
 }
 
+/// Returns whether a receiver could not decode a batch because it predates AMQP. Such a release
+/// reports this only with the text of its JSON decoder.
+fn released_text_means_no_amqp(message: &str) -> bool {
+    message.contains("missing field")
+}
+
 /// Explains the error with which a receiver without AMQP refuses a request that needs it.
 fn with_upgrade_hint(error: LinkError, to: &ManagerName) -> RequestError {
     match error {
         LinkError::Refused { code, message }
-            if code == Code::InvalidMessage.as_str() && message.contains("missing field") =>
+            if code == Code::InvalidMessage.as_str() && released_text_means_no_amqp(&message) =>
         {
             let message = format!(
                 "a message was published to an exchange, and \"{to}\" runs a version of oncue \
