@@ -158,9 +158,8 @@ fn accept_loss_keeps_only_a_copy_with_lost_commits_even_if_the_loss_was_not_yet_
     assert!(!home.data().join("previous").exists());
     leave_behind(&primary, &standby);
     host.put("orders", b"lost");
-    // A host writes its newest commits to its copy only if it stops without the database.
-    fail_over(&primary, &standby);
     assert_eq!(host.stop(), 0);
+    fail_over(&primary, &standby);
 
     let host = join(&home, &standby.url(), "a", &["--accept-loss"]);
     owner([&host]);

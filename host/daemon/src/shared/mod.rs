@@ -211,6 +211,7 @@ impl<'a> SharedHost<'a> {
         let server = async {
             let ended = server.await;
             // A host without a listener is unreachable, so it must give up the store.
+            self.member.begin_shutdown();
             self.is_stopping.send_replace(true);
             server_result(ended)
         };
@@ -227,6 +228,7 @@ impl<'a> SharedHost<'a> {
         tracing::info!(signal, "stopping");
         notify::stopping();
         self.front.announce_leaving();
+        self.member.begin_shutdown();
         self.is_stopping.send_replace(true);
         forced_exit(signals.next(reload).await)
     }

@@ -78,6 +78,8 @@ pub(crate) struct HostState {
     /// Whether this host was started with `--accept-loss` while the database reports lost commits.
     /// Such a host may become the store's owner despite that report.
     pub(crate) accepts_loss: bool,
+    /// Whether the process is shutting down, so that it will not read the shared log again.
+    pub(crate) is_stopping: bool,
     pub(super) successor: Option<String>,
     pub(super) carry: Option<Carry>,
     pub(super) claim_check: Option<ClaimCheck>,
@@ -193,6 +195,12 @@ impl Member {
     /// store.
     pub fn name_successor(&self, name: &str) {
         self.host_state.lock().successor = Some(name.to_owned());
+    }
+
+    /// Records that the process is shutting down. An owner then flushes its local copy when it
+    /// closes the store.
+    pub fn begin_shutdown(&self) {
+        self.host_state.lock().is_stopping = true;
     }
 
     /// Registers a callback that produces data for the store's next owner. The data is saved in the

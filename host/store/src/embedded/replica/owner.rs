@@ -65,8 +65,10 @@ impl EmbeddedStore {
         }
         log.release();
         let is_sound = !log.member.host_state.lock().distrusts_copy;
-        // After a planned handover the database has every entry, and a flush would only add tables.
-        if is_cut_off && is_sound && !self.shared.options.stepped {
+        // A host that keeps running after a planned handover reads the entries from the database
+        // again. A stopped host does not, and the database may lose them in the meantime.
+        let is_stopping = log.member.host_state.lock().is_stopping;
+        if (is_cut_off || is_stopping) && is_sound && !self.shared.options.stepped {
             flush_before_closing(&self.shared.dir, engine);
         }
         if let Err(error) = log.checkpoint() {
