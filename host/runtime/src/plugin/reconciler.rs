@@ -121,7 +121,10 @@ impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
     pub(crate) async fn scan(&mut self, now: Moment) {
         if let Some(shared) = self.shared.clone() {
             self.read_shared(&shared);
-            return self.reconcile().await;
+            self.reconcile().await;
+            let actions = self.catalog.mark_uninstalled(&self.view.with_removals);
+            self.perform(actions).await;
+            return;
         }
         let listing = match scan::list(&self.directory, !self.keys.is_empty()) {
             Ok(listing) => listing,

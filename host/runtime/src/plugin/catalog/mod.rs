@@ -371,6 +371,20 @@ impl Catalog {
         actions
     }
 
+    /// Records the removal of the plugins that were uninstalled from a shared store while no owner
+    /// saw it. `with_removals` names the plugins of which the store lists a removed file. Call this
+    /// after [`Self::decide`], which takes the histories of the plugins that still have files.
+    pub(crate) fn mark_uninstalled(&mut self, with_removals: &BTreeSet<String>) -> Vec<Action> {
+        let mut actions = Vec::new();
+        for (plugin, record) in &mut self.records {
+            if !record.removed && with_removals.contains(plugin.as_str()) {
+                record.removed = true;
+                actions.push(Action::Remember(plugin.clone(), record.clone()));
+            }
+        }
+        actions
+    }
+
     /// Updates each plugin's desired state from the current files.
     fn refresh(&mut self) -> Vec<Action> {
         let derived = candidate::derive(&self.files, &self.unsettled);

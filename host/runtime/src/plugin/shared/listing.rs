@@ -110,6 +110,13 @@ impl Listing {
             .collect()
     }
 
+    /// Returns the plugins that have a file which is listed as removed.
+    pub(super) fn with_removals(&self) -> BTreeSet<String> {
+        let removed = self.files.iter().filter(|(_, it)| it.content.is_none());
+        let files = removed.filter_map(|(name, _)| plugin_file(name));
+        files.map(|(stem, _)| stem.to_owned()).collect()
+    }
+
     pub(super) fn needs(&self) -> BTreeSet<&Digest> {
         let files = self.files.values().flat_map(|entry| &entry.content);
         files

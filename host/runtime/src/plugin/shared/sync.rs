@@ -194,6 +194,7 @@ impl Synchronizer {
         });
         View {
             files: self.listing.present(),
+            with_removals: self.listing.with_removals(),
             kept: self.listing.kept.clone().unwrap_or_default(),
             writing: writing.flat_map(|stem| PluginName::new(&stem)).collect(),
             ignored: ignored.take(MAX_IGNORED).collect(),

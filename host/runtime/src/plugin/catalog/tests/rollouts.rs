@@ -236,6 +236,19 @@ fn a_removed_version_does_not_serve_again_after_a_restart() {
 }
 
 #[test]
+fn a_plugin_that_was_uninstalled_from_a_shared_store_without_an_owner_does_not_serve_again() {
+    let mut host = Host::new();
+    host.load("one");
+    host = Host::after_restart(host.records);
+    assert!(host.catalog.mark_uninstalled(&BTreeSet::new()).is_empty());
+    let actions = host.catalog.mark_uninstalled(&["p".to_owned()].into());
+    host.perform(actions);
+    host.load("two");
+    host.check("p", "ready two");
+    assert_eq!(host.next(), None);
+}
+
+#[test]
 fn a_file_that_has_not_settled_at_start_up_is_not_a_removal() {
     let mut host = Host::after_restart(Host::rolling_out().records);
     host.catalog.set_unsettled(["p.toml".to_owned()].into());
