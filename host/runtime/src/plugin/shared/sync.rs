@@ -176,7 +176,12 @@ impl Synchronizer {
         self.term = term;
         self.shared.show(self.view());
         if is_new_state {
-            self.shared.contents.keep_only(&self.listing.needs());
+            // A file that a restored store does not list yet may have no other copy.
+            let is_unlisted = |name: &String| !self.listing.files.contains_key(name);
+            let unlisted = self.seen.iter().filter(|&(name, _)| is_unlisted(name));
+            let mut wanted = self.listing.needs();
+            wanted.extend(unlisted.filter_map(|(_, seen)| seen.shared.as_ref()));
+            self.shared.contents.keep_only(&wanted);
         }
         self.write_back();
         Ok(())
@@ -234,12 +239,48 @@ impl Synchronizer {
         known.chain(here).filter(is_free).cloned().collect()
     }
 
+    /// Returns the files that the store does not list, and for which this host was using a shared
+    /// version or a removal in place of its own file. This happens after a restore if the plugins
+    /// directory is read-only. A plugin whose local files have changed since is left out.
+    fn overridden(&self) -> BTreeMap<String, Seen> {
+        let stem = |name: &str| plugin_file(name).map(|(stem, _)| stem.to_owned());
+        let is_unchanged = |name: &String| {
+            let before = self.seen.get(name).and_then(|seen| seen.local.as_ref());
+            self.local.files.get(name) == before
+        };
+        let is_redeployed = |name: &str| {
+            let mut all = self.seen.keys().chain(self.local.files.keys());
+            all.any(|other| !is_unchanged(other) && stem(other) == stem(name))
+        };
+        let mut files = BTreeMap::new();
+        for (name, seen) in &self.seen {
+            let contents = &self.shared.contents;
+            if seen.local != seen.shared
+                && !self.listing.files.contains_key(name)
+                && seen.shared.as_ref().is_none_or(|it| contents.has(it))
+                && !is_redeployed(name)
+            {
+                files.insert(name.clone(), seen.clone());
+            }
+        }
+        files
+    }
+
     /// Returns the list of shared plugin files with this host's changes applied, and the names of
     /// the changed files.
     fn changes(&mut self) -> (Listing, Vec<String>) {
         let (mut listing, mut changed) = (self.listing.clone(), Vec::new());
-        let mut verdicts = Vec::new();
+        let (mut verdicts, overridden) = (Vec::new(), self.overridden());
         for name in self.names() {
+            if let Some(seen) = overridden.get(&name)
+                && listing.files.len() < MAX_FILES
+            {
+                // List the local file as an earlier version, so that other hosts see it as stale.
+                listing.set(&name, seen.local.clone());
+                listing.set(&name, seen.shared.clone());
+                changed.push(name);
+                continue;
+            }
             let (local, entry) = (self.local.files.get(&name), self.listing.files.get(&name));
             let seen = self.seen.get(&name).cloned().unwrap_or_default();
             let found = self.local.found.get(&name).copied();
@@ -286,7 +327,10 @@ impl Synchronizer {
                 if let Some(digest) = listing.content(name)
                     && uploaded.insert(digest.clone())
                 {
-                    let bytes = self.local.read(name).ok_or(LOST_RACE)?;
+                    let bytes = match self.local.files.get(name) == Some(digest) {
+                        true => self.local.read(name).ok_or(LOST_RACE)?,
+                        false => self.shared.contents.read(digest)?.to_vec(),
+                    };
                     self.store.upload(digest.as_str(), &bytes)?;
                 }
             }

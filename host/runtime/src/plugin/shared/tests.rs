@@ -265,6 +265,19 @@ fn a_host_that_missed_a_removal_does_not_undo_it_in_a_restored_store() {
 }
 
 #[test]
+fn a_read_only_directory_does_not_undo_what_other_hosts_changed_before_a_restore() {
+    for newer in ["2", ""] {
+        let (store, mut a, mut b) = pair(READ_ONLY);
+        a.set(FILE, newer).set("q.wasm", "q").run(&store);
+        let restored = Memory::default();
+        b.run(&store).stop().run(&restored);
+        Host::new(READ_ONLY).set(FILE, "1").run(&restored);
+        assert_eq!(restored.text(FILE).unwrap_or_default(), newer);
+        assert_eq!(restored.text("q.wasm").as_deref(), Some("q"));
+    }
+}
+
+#[test]
 fn a_component_does_not_travel_without_its_oversized_manifest() {
     let (store, mut a, _) = pair(WRITABLE);
     a.set(FILE, "2")
