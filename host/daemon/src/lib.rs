@@ -41,3 +41,5 @@ pub mod signals;
 pub mod store_ids;
 mod store_settings;
 pub mod worker;
+
+pub use shared::{record_restore, saved_file_versions};

@@ -5,9 +5,12 @@ use std::fs;
 use super::database::Database;
 use super::hosts::{join, owner};
 use super::plugins::STEADY;
+use super::tokens::{revoke, status};
+use crate::auth::{run, token};
 use crate::backup::expect;
 use crate::host::{Dirs, Host};
 use crate::mount::contents;
+use crate::wait::until;
 use crate::work::sample;
 
 /// Has the plugin add one to its state, which must then be `total`.
@@ -103,4 +106,50 @@ fn the_copy_of_a_stopped_host_can_be_backed_up_without_its_database() {
     let single = home.start();
     assert_eq!(["first", "second"].map(|key| put_once(&single, key)), ids);
     assert_eq!(single.bodies("q"), ["first", "second"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_host_that_missed_changes_cannot_be_the_first_to_join_a_restored_store() {
+    let database = Database::start();
+    let (current, stale, url) = (Dirs::new(), Dirs::new(), database.url());
+    let [kept, gone] = ["kept", "gone"].map(|name| token(&current, &[name, "--role", "admin"]));
+    let old_tokens = fs::read(current.data().join("tokens.toml")).expect("read");
+    current.write("old.toml", "[queue.old]\n");
+    let a = join(&current, &url, "a", &STEADY);
+    owner([&a]);
+    assert_eq!(join(&stale, &url, "b", &STEADY).stop(), 0);
+    fs::remove_file(current.plugins().join("old.toml")).expect("removed");
+    until("the removal", || a.log().contains("removed for all hosts"));
+    assert_eq!(revoke(&current, "gone").0, 0);
+    let backup = ["backup", "out", "--url", a.url.as_str()];
+    let (code, _, error) = run(&current, &backup, &[("ONCUE_TOKEN", kept.as_str())]);
+    assert_eq!((code, a.stop()), (0, 0), "{error}");
+    let restore = |schema: &str| {
+        let url = format!("{url}?schema={schema}");
+        let line = format!("restore out --data-dir data --store {url}");
+        expect(&current, &line, 0, "restored to");
+        url
+    };
+
+    let url = restore("first");
+    let refused = stale.try_start(&["--store", &url, "--accept-loss"], &[]);
+    let log = refused.err().expect("refused");
+    assert!(log.contains("missed changes"), "{log}");
+    let a = join(&current, &url, "a", &["--accept-loss"]);
+    owner([&a]);
+    let b = join(&stale, &url, "b", &["--accept-loss"]);
+    until("the removal", || !stale.plugins().join("old.toml").exists());
+    assert_eq!((b.stop(), a.stop()), (0, 0));
+
+    // The operator may choose outdated files, but they bring back no revoked token.
+    let url = restore("second");
+    for folder in ["copy", "previous"] {
+        fs::remove_dir_all(stale.data().join(folder)).expect("removed");
+    }
+    fs::remove_file(stale.data().join("tokens-shared.json")).expect("removed");
+    fs::write(stale.data().join("tokens.toml"), old_tokens).expect("written");
+    let b = join(&stale, &url, "b", &["--accept-stale-files"]);
+    owner([&b]);
+    assert_eq!([status(&b, &kept), status(&b, &gone)], [200, 401]);
 }

@@ -9,13 +9,13 @@ use crate::auth::{run, token};
 use crate::host::{Dirs, Host};
 use crate::wait::until;
 
-fn status(host: &Host, token: &str) -> u16 {
+pub fn status(host: &Host, token: &str) -> u16 {
     let bearer = format!("Bearer {token}");
     let answer = host.request("GET", "/v1/queues", &[("authorization", &bearer)], &[]);
     answer.unwrap().status
 }
 
-fn revoke(home: &Dirs, name: &str) -> (i32, String, String) {
+pub fn revoke(home: &Dirs, name: &str) -> (i32, String, String) {
     run(home, &["token", "revoke", name, "--data-dir", "data"], &[])
 }
 

@@ -38,6 +38,17 @@ pub struct TokenSet {
 }
 
 impl TokenSet {
+    /// Returns the identifiers of the revoked tokens.
+    #[must_use]
+    pub fn revoked(&self) -> &BTreeSet<String> {
+        &self.revoked
+    }
+
+    /// Adds the revocations of a store that was backed up. The next merge removes those tokens.
+    pub fn add_revoked(&mut self, revoked: BTreeSet<String>) {
+        self.revoked.extend(revoked);
+    }
+
     /// Returns the tokens that this host should accept: the shared set, plus any changes made in
     /// the local tokens file at `path`. A local file that cannot be read is ignored.
     pub(crate) fn in_effect(&self, path: &Path) -> Option<Tokens> {
@@ -112,6 +123,12 @@ pub(super) fn is_revocation_pending(path: &Path, name: &str) -> bool {
     let mut tokens = set.tokens.iter().flatten();
     is_of_shared_store(path)
         && tokens.any(|it| it.name == name && set.revoked.contains(&hash_suffix(it)))
+}
+
+/// Returns whether the tokens file at `path` has ever been merged with a shared store's tokens.
+#[must_use]
+pub fn was_shared(path: &Path) -> bool {
+    merged_set_path(path).exists()
 }
 
 fn is_of_shared_store(path: &Path) -> bool {

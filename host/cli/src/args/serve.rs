@@ -197,6 +197,9 @@ pub(crate) struct ServeArgs {
     /// Open a damaged store and discard the damaged data
     #[arg(long)]
     accept_loss: bool,
+    /// Let a restored shared store take this host's possibly outdated files
+    #[arg(long)]
+    accept_stale_files: bool,
     /// OTLP collector to send traces to: http://HOST:PORT or https://HOST:PORT [default: off]
     #[arg(long, value_name = "URL")]
     otlp_endpoint: Option<String>,

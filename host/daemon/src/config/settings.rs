@@ -369,6 +369,13 @@ pub const SETTINGS: &[Setting] = &[
         "Open a damaged store, discarding the damaged data.",
     ),
     setting(
+        "accept-stale-files",
+        "false",
+        SettingKind::Switch,
+        "Let a restored shared store take this host's tokens and plugins, even if they may be \
+         outdated.",
+    ),
+    setting(
         "otlp-endpoint",
         "off",
         SettingKind::Text,

@@ -13,6 +13,7 @@ use oncue_server::Front;
 use oncue_store::cluster::{Database as _, Member, origin_of_copy};
 use oncue_terminal::exit::Failure;
 
+use super::files::versions::VERSIONS_FILE;
 use crate::home::COPY;
 use crate::notify;
 use crate::store_settings::{self, invalid};
@@ -141,6 +142,10 @@ pub(super) fn set_copy_aside(data: &Path) -> Result<(), Failure> {
             .open(copy.join("lock"))?;
         lock.try_lock()?;
         std::fs::create_dir_all(&previous)?;
+        // A backup of the old copy records the versions of the files that belong to it.
+        if data.join(VERSIONS_FILE).exists() {
+            std::fs::copy(data.join(VERSIONS_FILE), previous.join(VERSIONS_FILE))?;
+        }
         std::fs::rename(&copy, previous.join(COPY))?;
         File::open(&previous)?.sync_all()?;
         File::open(data)?.sync_all()

@@ -31,7 +31,10 @@ use oncue_terminal::exit::Failure;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{block_in_place, spawn_blocking};
 
-use self::files::{SharedFiles, SharedTokens};
+pub use self::files::restore::record_restore;
+use self::files::versions::VersionTracker;
+pub use self::files::versions::saved_file_versions;
+use self::files::{SharedFiles, SharedTokens, restore};
 use self::lost_commits::is_copy_at_risk;
 use super::capacity::TaskRuntime;
 use super::home::{self, Home, IN_FLIGHT_FILE};
@@ -117,6 +120,8 @@ impl<'a> SharedHost<'a> {
         let accepts_loss = config.is_on("accept-loss");
         let is_switching = joining::check_origin(database, &home.data, accepts_loss).await?;
         store_name::check(database, config, &home.data.join(home::COPY)).await?;
+        let accepts_stale = config.is_on("accept-stale-files");
+        let admission = restore::admit(database, &home.data, accepts_stale).await?;
         let tokens = SharedTokens::fetch(database, &home.data).await?;
         let security = security::of(config, &home.data)?;
         let listener = listen(config.text("listen"), &security)?;
@@ -144,20 +149,17 @@ impl<'a> SharedHost<'a> {
             )),
             ..server_options(config, security.clone())
         };
-        let front = Front::new(Arc::clone(&member), secret, roots, options);
-        let front = front.context(
-            "cannot set up the TLS client for connections to the other hosts \
-            of the shared store",
-        )?;
+        let front = Front::new(Arc::clone(&member), secret, roots, options)
+            .context("cannot set up the TLS client for connections to the store's other hosts")?;
         peers::follow_ca_file(config, front.trust());
         joining::register(database, &member, &front).await?;
-        database_watch::start(database, &member).context(
-            "cannot start the thread that vacuums the \
-            shared store's database",
-        )?;
+        database_watch::start(database, &member)
+            .context("cannot start the thread that vacuums the shared store's database")?;
         let directory = plugin_directory(config, home, &runtime)?;
         let tokens = (tokens, &security.access);
-        let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);
+        let versions = VersionTracker::new(&home.data, &member, admission);
+        let sandbox = &runtime.sandbox;
+        let share = || SharedFiles::start(database, &member, tokens, versions, &directory, sandbox);
         let files = block_in_place(share)?;
         let plugins = runtime.plugins.insert(files.plugins()).clone();
         front.await_files_with(move |plugin| plugins.check_sent(plugin));

@@ -20,7 +20,8 @@ impl Backups<'_> {
                 "a volatile host has no data on disk to back up; start the host without --volatile";
             ApiError::new(Code::NotSupported, message)
         })?;
-        let backup = Backup::new(snapshot, shared.wall(), &shared.random);
+        let files = shared.member().and_then(|member| member.file_versions());
+        let backup = Backup::new(snapshot, shared.wall(), &shared.random).with_shared_files(files);
         let summary = backup.summary().clone();
         shared.backups.hold(backup, shared.now())?;
         Ok(summary)

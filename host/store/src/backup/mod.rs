@@ -8,6 +8,7 @@ mod frame;
 mod load;
 mod reader;
 mod record;
+mod shared_files;
 mod writer;
 
 pub use frame::FileError;
@@ -15,6 +16,7 @@ pub use load::RestoreError;
 pub(crate) use load::{Target, load};
 pub use reader::Reader;
 pub use record::{Contents, Key, MessageRecord, Record, Status, Summary};
+pub use shared_files::{FileVersion, FileVersions};
 pub use writer::Backup;
 
 /// The name of the host record that a restore adds to the new store. Its value is the id of the

@@ -8,6 +8,8 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, LeaseToken, Put, RecordKind, Wait};
 use serde::{Deserialize, Serialize};
 
+use super::FileVersions;
+
 /// One record of a backup. Values and message bodies are stored separately, as the record's data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -40,6 +42,13 @@ pub struct Summary {
     pub time: Timestamp,
     /// The version of oncue that wrote the backup.
     pub version: String,
+    /// The versions of the tokens and plugin files, if the backup is of a shared store.
+    #[serde(
+        default,
+        rename = "shared-files",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub shared_files: Option<Box<FileVersions>>,
     #[serde(flatten)]
     pub contents: Contents,
 }

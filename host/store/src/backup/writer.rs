@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use oncue_core::time::Timestamp;
 
-use super::{Position, Record, Snapshot, Summary, frame};
+use super::{FileVersions, Position, Record, Snapshot, Summary, frame};
 use crate::StoreError;
 use crate::random::Random;
 
@@ -42,6 +42,7 @@ impl Backup {
             id: format!("{:032x}", random.secret()),
             time: wall,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            shared_files: None,
             contents: snapshot.contents(),
         };
         let pieces = BTreeMap::from([(0, Some(PieceStart::default()))]);
@@ -50,6 +51,13 @@ impl Backup {
             summary,
             pieces,
         }
+    }
+
+    /// Records the versions of a shared store's tokens and plugin files in the backup.
+    #[must_use]
+    pub fn with_shared_files(mut self, versions: Option<FileVersions>) -> Self {
+        self.summary.shared_files = versions.map(Box::new);
+        self
     }
 
     #[must_use]

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::database::{Connection, Database, Lease, State};
 use super::roster::{AMQP_IN_USE, AMQP_NOTE, Condition, HostReport, Roster, UNFIT};
+use crate::backup::FileVersions;
 use crate::clock::Clock;
 use crate::random::Random;
 
@@ -90,6 +91,7 @@ pub(crate) struct HostState {
     note_ends: BTreeMap<String, Duration>,
     roster: Option<Arc<Roster>>,
     unreachable: Option<String>,
+    file_versions: Option<FileVersions>,
 }
 
 pub struct Member {
@@ -224,6 +226,17 @@ impl Member {
     #[must_use]
     pub fn inherited(&self) -> Vec<u8> {
         self.host_state.lock().inherited.clone()
+    }
+
+    /// Records which versions of the shared tokens and plugin files this host is using.
+    pub fn set_file_versions(&self, versions: FileVersions) {
+        self.host_state.lock().file_versions = Some(versions);
+    }
+
+    /// Returns the versions of the shared tokens and plugin files that this host is using.
+    #[must_use]
+    pub fn file_versions(&self) -> Option<FileVersions> {
+        self.host_state.lock().file_versions.clone()
     }
 
     /// Sets or removes a short status note that all hosts can see.

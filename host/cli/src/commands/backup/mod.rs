@@ -56,7 +56,12 @@ impl BackupInfo {
     }
 
     fn report(&self, context: &Context, what: &str) -> Result<(), Failure> {
-        let mut answer = json!(self.summary);
+        // The versions of the shared files are of use only to a restored store.
+        let summary = Summary {
+            shared_files: None,
+            ..self.summary.clone()
+        };
+        let mut answer = json!(summary);
         answer["size"] = self.size.into();
         super::done(context, &answer, &format!("{what}: {}", self.sentence()))
     }

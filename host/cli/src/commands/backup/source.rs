@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_daemon::home::{COPY, STORE, check_user, store_path};
-use oncue_daemon::store_ids;
+use oncue_daemon::{saved_file_versions, store_ids};
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_store::backup::Backup;
 use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
@@ -134,7 +134,7 @@ impl<'a> Source<'a> {
             failure
         });
         let store = Box::new(Opened(opened?));
-        let backup = begin_backup(&store.0)?;
+        let backup = Box::new(begin_backup(&store.0)?);
         Ok(Self::Directory {
             backup,
             _store: store,
@@ -172,8 +172,9 @@ impl<'a> Source<'a> {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.
             let _ = writeln!(io::stderr(), "warning: {warning}");
         }
+        let backup = begin_backup(copy.store())?.with_shared_files(saved_file_versions(data));
         Ok(Self::Copy {
-            backup: begin_backup(copy.store())?,
+            backup: Box::new(backup),
             _copy: Box::new(copy),
         })
     }
@@ -198,11 +199,10 @@ impl<'a> Source<'a> {
     }
 }
 
-fn begin_backup(store: &EmbeddedStore) -> Result<Box<Backup>, Failure> {
+fn begin_backup(store: &EmbeddedStore) -> Result<Backup, Failure> {
     let snapshot = store.snapshot().map_err(failed)?;
     let snapshot = snapshot.expect("a store on disk has snapshots");
-    let backup = Backup::new(snapshot, SystemClock.now(), &Random::default());
-    Ok(Box::new(backup))
+    Ok(Backup::new(snapshot, SystemClock.now(), &Random::default()))
 }
 
 fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {

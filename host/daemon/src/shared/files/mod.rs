@@ -1,8 +1,10 @@
 //! Shares plugins, tokens and console sessions between the hosts of a store through the database.
 
 mod plugins;
+pub(super) mod restore;
 mod sessions;
 mod tokens;
+pub(super) mod versions;
 
 use std::io;
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use oncue_store::cluster::{Member, Role};
 use oncue_terminal::exit::{Exit, Failure};
 
 pub(super) use self::tokens::SharedTokens;
+use self::versions::VersionTracker;
 
 /// Synchronizes plugins, tokens and sessions with the database for the lifetime of the process. All
 /// its methods block.
@@ -31,13 +34,14 @@ impl SharedFiles {
         database: &Postgres,
         member: &Arc<Member>,
         (tokens, access): (SharedTokens, &Access),
+        versions: Arc<VersionTracker>,
         directory: &PluginDirectoryConfig,
         sandbox: &Sandbox,
     ) -> Result<Self, Failure> {
         tokens
-            .follow(member.clone(), access.clone())
+            .follow(member.clone(), access.clone(), Arc::clone(&versions))
             .context("cannot start the thread that synchronizes access tokens between hosts")?;
-        let store = plugins::store(database, member.clone());
+        let store = plugins::store(database, member.clone(), versions);
         let plugins = PluginSharing::start(directory, sandbox, store)
             .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;
         // Wait, so that a file copied in after the ready line is not mistaken for one found at

@@ -3,37 +3,55 @@
 use std::io;
 use std::sync::Arc;
 
+use oncue_core::time::Timestamp;
 use oncue_manager::contract::plugin::UNSHARED;
 use oncue_postgres::{Document, Files, Postgres};
 use oncue_runtime::plugin::{FileStore, NewListing};
 use oncue_store::cluster::Member;
 
+use super::versions::VersionTracker;
+
 const NAME: &str = "plugins";
 
-pub(super) fn store(database: &Postgres, member: Arc<Member>) -> Box<dyn FileStore> {
-    let files = Files::new(database);
-    Box::new(InDatabase { files, member })
+pub(super) fn store(
+    database: &Postgres,
+    member: Arc<Member>,
+    versions: Arc<VersionTracker>,
+) -> Box<dyn FileStore> {
+    Box::new(InDatabase {
+        files: Files::new(database),
+        member,
+        versions,
+        last_seen: Timestamp::default(),
+    })
 }
 
 struct InDatabase {
     files: Files,
     member: Arc<Member>,
+    versions: Arc<VersionTracker>,
+    /// The database's time when the list of plugin files was last read or written.
+    last_seen: Timestamp,
 }
 
 impl FileStore for InDatabase {
     fn read(&mut self, known: &str) -> io::Result<Option<(String, Vec<u8>)>> {
-        self.files.read(NAME, known)
+        let read = self.files.read(NAME, known)?;
+        self.last_seen = self.member.database_now().unwrap_or_default();
+        Ok(read)
     }
 
     fn write(&mut self, new: &NewListing<'_>) -> io::Result<Option<String>> {
-        self.files.write(&Document {
+        let written = self.files.write(&Document {
             name: NAME,
             body: new.bytes,
             needs: &new.needs,
             replaces: new.replaces,
             uploaded: &new.uploaded,
             owner: new.as_owner.then(|| self.member.nonce()),
-        })
+        })?;
+        self.last_seen = self.member.database_now().unwrap_or_default();
+        Ok(written)
     }
 
     fn upload(&mut self, digest: &str, bytes: &[u8]) -> io::Result<()> {
@@ -46,6 +64,16 @@ impl FileStore for InDatabase {
 
     fn prune(&mut self) -> io::Result<()> {
         self.files.prune()
+    }
+
+    fn synchronized(&mut self, version: &str, is_complete: bool) -> io::Result<()> {
+        self.versions
+            .note_plugins(version, self.last_seen, is_complete);
+        // The tokens were uploaded before the host started to share plugins.
+        match is_complete {
+            true => self.versions.finish_seeding(&mut self.files),
+            false => Ok(()),
+        }
     }
 
     fn report(&mut self, trouble: Option<String>) {

@@ -4,6 +4,7 @@
 //! The store's tokens take effect in memory even if the file cannot be written. Each host reports
 //! the revision that is in effect, and a revocation is complete once all running hosts have it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{io, thread};
@@ -17,6 +18,7 @@ use oncue_store::cluster::Member;
 use oncue_terminal::exit::{Exit, Failure};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
+use super::versions::VersionTracker;
 use crate::shared::fitness::TOKENS_FILE;
 use crate::shared::joining::with_retries;
 
@@ -38,9 +40,9 @@ struct Exchange {
     /// The state of the local tokens file at its last merge with the current revision of the tokens
     /// in the database.
     merged: Option<Local>,
-    /// The handles to the shared store's host list and to this host's access control. `None` until
-    /// startup is complete.
-    host: Option<(Arc<Member>, Access)>,
+    /// The handles to the shared store's host list, this host's access control and its record of
+    /// file versions. `None` until startup is complete.
+    host: Option<(Arc<Member>, Access, Arc<VersionTracker>)>,
     /// The token revision that this host last reported to the other hosts.
     reported: String,
 }
@@ -102,8 +104,13 @@ impl SharedTokens {
     }
 
     /// Starts the background thread that keeps the tokens synchronized.
-    pub(super) fn follow(&self, member: Arc<Member>, access: Access) -> io::Result<()> {
-        self.0.lock().host = Some((member.clone(), access));
+    pub(super) fn follow(
+        &self,
+        member: Arc<Member>,
+        access: Access,
+        versions: Arc<VersionTracker>,
+    ) -> io::Result<()> {
+        self.0.lock().host = Some((member.clone(), access, versions));
         let exchange = Arc::downgrade(&self.0);
         let follow = move || {
             let mut said = None;
@@ -153,8 +160,9 @@ impl Exchange {
                 break Some(behind);
             }
         };
-        if let Some((member, access)) = &self.host {
+        if let Some((member, access, versions)) = &self.host {
             access.apply_shared(behind.is_some().then_some(&self.set));
+            versions.note_tokens(&self.revision, &self.set, behind.is_none());
             let file_fault = match &behind {
                 Some(OutOfSync::File(error)) => Some(error.to_string()),
                 _ => None,
@@ -191,7 +199,7 @@ impl Exchange {
     /// Returns the name of another running host that is not yet using the current revision of the
     /// tokens.
     fn unconfirmed_host(&self) -> io::Result<Option<String>> {
-        let Some((member, _)) = &self.host else {
+        let Some((member, ..)) = &self.host else {
             return Ok(None);
         };
         let roster = member.refresh()?;
@@ -209,10 +217,7 @@ impl Exchange {
 
     fn read(&mut self) -> io::Result<()> {
         if let Some((revision, body)) = self.files.read(NAME, &self.revision)? {
-            self.set = match body.is_empty() {
-                true => TokenSet::default(),
-                false => serde_json::from_slice(&body).map_err(damaged)?,
-            };
+            self.set = parse(&body)?;
             (self.revision, self.merged) = (revision, None);
         }
         Ok(())
@@ -227,6 +232,28 @@ impl Exchange {
             ..Document::default()
         });
         written.map(drop)
+    }
+}
+
+/// Adds revocations to the tokens in the database.
+pub(super) fn add_revoked(files: &mut Files, revoked: BTreeSet<String>) -> io::Result<()> {
+    let (revision, body) = files.read(NAME, "")?.unwrap_or_default();
+    let mut set = parse(&body)?;
+    set.add_revoked(revoked);
+    let written = files.write(&Document {
+        name: NAME,
+        body: &serde_json::to_vec(&set)?,
+        replaces: &revision,
+        ..Document::default()
+    })?;
+    let in_use = "a host is changing the tokens in the database; stop all hosts of that database";
+    written.map(drop).ok_or_else(|| io::Error::other(in_use))
+}
+
+fn parse(body: &[u8]) -> io::Result<TokenSet> {
+    match body.is_empty() {
+        true => Ok(TokenSet::default()),
+        false => serde_json::from_slice(body).map_err(damaged),
     }
 }
 

@@ -35,6 +35,9 @@ pub(super) struct Synchronizer {
     revision: String,
     /// The latest revision of the shared file list for which this host has downloaded the files.
     fetched: Option<String>,
+    /// A digest of the shared files in that revision. Unlike the revision, it does not change with
+    /// the owner or the version archive.
+    version: Digest,
     /// The result of the last comparison of each file. A default value records a removal.
     seen: BTreeMap<String, Seen>,
     /// The sequence number of this host's current period as the store's owner, or `None` if it is
@@ -68,6 +71,7 @@ impl Synchronizer {
             listing: Listing::default(),
             revision: String::new(),
             fetched: None,
+            version: Digest::of(&[]),
             seen: serde_json::from_slice(&seen).unwrap_or_default(),
             term: None,
             lost: BTreeSet::new(),
@@ -171,6 +175,7 @@ impl Synchronizer {
         self.send_files()?;
         let is_new_state = self.fetched.as_ref() != Some(&self.revision);
         if is_new_state {
+            self.version = Digest::of(&serde_json::to_vec(&self.listing.files)?);
             self.fetch()?;
         }
         self.term = term;
@@ -184,7 +189,8 @@ impl Synchronizer {
             self.shared.contents.keep_only(&wanted);
         }
         self.write_back();
-        Ok(())
+        let is_complete = self.scan_error.is_none() && self.local.held().is_empty();
+        self.store.synchronized(self.version.as_str(), is_complete)
     }
 
     pub(super) fn view(&self) -> View {

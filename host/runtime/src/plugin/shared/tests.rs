@@ -58,6 +58,10 @@ impl FileStore for Memory {
         Ok(())
     }
 
+    fn synchronized(&mut self, _version: &str, _is_complete: bool) -> io::Result<()> {
+        Ok(())
+    }
+
     fn report(&mut self, _trouble: Option<String>) {}
 }
 

@@ -1,0 +1,133 @@
+//! Decides which host may supply the tokens and plugins of a restored store.
+//!
+//! A backup does not contain those files, so a restored store takes them from the first host that
+//! joins. The restore therefore leaves a record in the database. While it is there, a host of an
+//! earlier store may join only if its files are at least as new as the backup.
+
+use std::io;
+use std::path::Path;
+
+use oncue_access::tokens::Tokens;
+use oncue_access::tokens::shared::was_shared;
+use oncue_postgres::{Files, Postgres};
+use oncue_store::backup::{FileVersions, Summary};
+use oncue_store::cluster::{Database as _, origin_of_copy};
+use oncue_terminal::exit::Failure;
+
+use super::tokens;
+use super::versions::saved_file_versions;
+use crate::home::COPY;
+use crate::shared::joining::with_retries;
+use crate::store_settings::invalid;
+
+/// The name of the record. It holds the backup's summary, and is empty once a host has supplied the
+/// files.
+const FACT: &str = "restored-backup";
+
+/// Prepares an unused database for the restore of `backup`. The tokens that were revoked before the
+/// backup stay revoked, and hosts with older files than the backup's are refused.
+///
+/// # Errors
+/// Fails if the database cannot be written.
+pub fn record_restore(database: &Postgres, backup: &Summary) -> io::Result<()> {
+    let (mut files, mut backup) = (Files::new(database), backup.clone());
+    if let Some(versions) = &mut backup.shared_files {
+        tokens::add_revoked(&mut files, std::mem::take(&mut versions.revoked))?;
+    }
+    files.record_fact(FACT, &serde_json::to_string(&backup)?, true)
+}
+
+/// Ends the checks of [`admit`], because the store now has its tokens and plugins.
+pub(super) fn admit_all(files: &mut Files) -> io::Result<()> {
+    files.record_fact(FACT, "", true)
+}
+
+/// The terms on which a host joins a store.
+#[derive(Clone, Copy)]
+pub(in crate::shared) struct Admission {
+    /// The id of the store.
+    pub(super) origin: u32,
+    /// Whether this host supplies the tokens and plugins of a restored store.
+    pub(super) seeds_store: bool,
+}
+
+/// Fails if the store was restored and this host could give it outdated tokens or plugins. Call
+/// this before the host uploads those files or moves its copy aside.
+pub(in crate::shared) async fn admit(
+    database: &Postgres,
+    data: &Path,
+    accepts_stale_files: bool,
+) -> Result<Admission, Failure> {
+    let (origin, fact) = with_retries(database, |it| {
+        let origin = it.connect().look()?.origin;
+        Ok((origin, Files::new(&it).fact(FACT)?))
+    })
+    .await?;
+    let seeds_store = match fact.filter(|text| !text.is_empty()) {
+        None => false,
+        Some(_) if accepts_stale_files => {
+            tracing::warn!(
+                "the restored store takes this host's tokens and plugins without checking that \
+                 they are up to date, because of --accept-stale-files"
+            );
+            true
+        }
+        Some(text) => {
+            let backup: Summary = serde_json::from_str(&text).map_err(|error| {
+                let why = format!("the database's record of the backup is unreadable ({error})");
+                refusal(database, &why, CHOOSE)
+            })?;
+            is_up_to_date(database, origin, &backup, data)?
+        }
+    };
+    Ok(Admission {
+        origin,
+        seeds_store,
+    })
+}
+
+const CHOOSE: &str = "Start the host that was running most recently first, once with \
+    --accept-stale-files, and then start the other hosts";
+
+const WAIT: &str = "First start a host that was running when the backup was taken, and then this \
+    one. If no such host is left, check this host's tokens and plugins directory, and start it \
+    once with --accept-stale-files";
+
+/// Returns true if this host's files are at least as new as the backup, and false if they do not
+/// come from an earlier shared store. Fails if they may be outdated.
+fn is_up_to_date(
+    database: &Postgres,
+    origin: u32,
+    backup: &Summary,
+    data: &Path,
+) -> Result<bool, Failure> {
+    let (saved, copy) = (saved_file_versions(data), origin_of_copy(&data.join(COPY)));
+    let saved_origin = saved.as_ref().map(|saved| saved.origin);
+    let wanted: Option<&FileVersions> = backup.shared_files.as_deref();
+    let (why, fix) = match (wanted, &saved) {
+        (Some(wanted), Some(saved)) if saved.covers(wanted) => return Ok(true),
+        _ if copy.or(saved_origin) == Some(origin) => return Ok(false),
+        (Some(wanted), Some(saved)) if saved.origin == wanted.origin => {
+            ("this host missed changes to them before the backup", WAIT)
+        }
+        (Some(_), _) if copy.is_some() || was_shared(&Tokens::path(data)) => (
+            "this host has no record of having the backup's versions",
+            WAIT,
+        ),
+        // Without a copy, the host may have left a shared store for the local store in the backup.
+        (None, _) if copy.is_some() || saved_origin == Some(backup.contents.next_id.origin) => (
+            "the backup does not say which versions were current",
+            CHOOSE,
+        ),
+        _ => return Ok(false),
+    };
+    Err(refusal(database, why, fix))
+}
+
+fn refusal(database: &Postgres, why: &str, fix: &str) -> Failure {
+    invalid(format!(
+        "the store in {database} was restored from a backup and would take its tokens and plugins \
+         from this host, but {why}. Outdated files could bring back a removed plugin or a revoked \
+         token. {fix}"
+    ))
+}

@@ -1,0 +1,135 @@
+//! Tracks which versions of the shared tokens and plugin files this host has. A backup records the
+//! versions that the owner is using, and a restored store compares them with those that a host has
+//! saved in its data directory (see [`super::restore`]).
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use oncue_access::tokens::shared::TokenSet;
+use oncue_core::time::Timestamp;
+use oncue_postgres::Files;
+use oncue_store::backup::{FileVersion, FileVersions};
+use oncue_store::cluster::Member;
+use parking_lot::Mutex;
+
+use super::restore::{self, Admission};
+
+/// The name of the file in the data directory that holds the versions.
+pub(in crate::shared) const VERSIONS_FILE: &str = "shared-files.json";
+
+const DRAFT: &str = "shared-files.new";
+
+/// Returns the versions of the shared tokens and plugin files in the data directory `data`, or
+/// `None` if they are unknown.
+#[must_use]
+pub fn saved_file_versions(data: &Path) -> Option<FileVersions> {
+    serde_json::from_slice(&fs::read(data.join(VERSIONS_FILE)).ok()?).ok()
+}
+
+pub(in crate::shared) struct VersionTracker {
+    data: PathBuf,
+    member: Arc<Member>,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The versions that the host is using.
+    in_effect: FileVersions,
+    /// The versions that the host's own files have. They lag while a file cannot be updated.
+    on_disk: FileVersions,
+    /// Whether the host has yet to upload its files to a restored store. Until it has, the saved
+    /// versions stay those of the old store, so that the host is admitted again after a crash.
+    is_seeding: bool,
+}
+
+impl VersionTracker {
+    pub(in crate::shared) fn new(
+        data: &Path,
+        member: &Arc<Member>,
+        admission: Admission,
+    ) -> Arc<Self> {
+        let unknown = FileVersions {
+            origin: admission.origin,
+            ..FileVersions::default()
+        };
+        let saved = saved_file_versions(data).filter(|saved| saved.origin == admission.origin);
+        Arc::new(Self {
+            data: data.to_owned(),
+            member: Arc::clone(member),
+            state: Mutex::new(State {
+                on_disk: saved.unwrap_or_else(|| unknown.clone()),
+                in_effect: unknown,
+                is_seeding: admission.seeds_store,
+            }),
+        })
+    }
+
+    /// Records that the host is using the tokens `set`, which it has just read as `revision`.
+    pub(super) fn note_tokens(&self, revision: &str, set: &TokenSet, is_on_disk: bool) {
+        let seen = self.member.database_now().unwrap_or_default();
+        self.update(is_on_disk, |versions| {
+            let is_new = advance(&mut versions.tokens, revision, seen);
+            if is_new {
+                versions.revoked.clone_from(set.revoked());
+            }
+            is_new
+        });
+    }
+
+    /// Records that the host is using the plugin files `version`, which were current at `seen`.
+    pub(super) fn note_plugins(&self, version: &str, seen: Timestamp, is_on_disk: bool) {
+        self.update(is_on_disk, |it| advance(&mut it.plugins, version, seen));
+    }
+
+    /// Lets outdated hosts join a restored store, if it was waiting for this host's files. Call
+    /// this once all tokens and plugin files have been uploaded.
+    pub(super) fn finish_seeding(&self, files: &mut Files) -> io::Result<()> {
+        let is_seeding = self.state.lock().is_seeding;
+        if is_seeding {
+            restore::admit_all(files)?;
+            let mut state = self.state.lock();
+            state.is_seeding = false;
+            self.save(&state.on_disk);
+        }
+        Ok(())
+    }
+
+    /// Applies `change`, which returns whether it changed anything.
+    fn update(&self, is_on_disk: bool, change: impl Fn(&mut FileVersions) -> bool) {
+        let mut state = self.state.lock();
+        if change(&mut state.in_effect) {
+            self.member.set_file_versions(state.in_effect.clone());
+        }
+        if is_on_disk && change(&mut state.on_disk) && !state.is_seeding {
+            self.save(&state.on_disk);
+        }
+    }
+
+    fn save(&self, versions: &FileVersions) {
+        let write = || -> io::Result<()> {
+            let (path, draft) = (self.data.join(VERSIONS_FILE), self.data.join(DRAFT));
+            let mut file = fs::File::create(&draft)?;
+            file.write_all(&serde_json::to_vec(versions)?)?;
+            file.sync_data()?;
+            fs::rename(draft, path)
+        };
+        if let Err(error) = write() {
+            tracing::warn!(
+                "\"{VERSIONS_FILE}\" cannot be written ({error}), so a restored store would treat \
+                 this host's tokens and plugins as outdated; check this host's disk"
+            );
+        }
+    }
+}
+
+/// Replaces `version` if `id` is a different one. Returns whether it did.
+fn advance(version: &mut FileVersion, id: &str, seen: Timestamp) -> bool {
+    let is_new = version.id != id;
+    if is_new {
+        let id = id.to_owned();
+        *version = FileVersion { id, seen };
+    }
+    is_new
+}
