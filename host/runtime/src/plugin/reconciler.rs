@@ -124,7 +124,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
             self.reconcile().await;
             let actions = self.catalog.mark_uninstalled(&self.view.with_removals);
             self.perform(actions).await;
-            return;
+            return shared.touch();
         }
         let listing = match scan::list(&self.directory, !self.keys.is_empty()) {
             Ok(listing) => listing,
