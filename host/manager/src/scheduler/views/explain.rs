@@ -1,0 +1,187 @@
+//! Explains why a queue does or does not start a task.
+
+use oncue_core::definition::Origin;
+use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
+use oncue_core::queue_table::QueueEntry;
+use oncue_core::time::Timestamp;
+use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
+
+use crate::scheduler::homes::holds::explain_home;
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::unserved::{explain_declared, served_condition};
+use crate::contract::error::ApiError;
+use crate::contract::status::{ConditionView, Explanation, VisibleQueues};
+
+/// The offset in an explanation at which the last failure's error belongs, that error, and the
+/// outcome of the failed task.
+type LastCause = (usize, String, Outcome);
+
+impl Manager {
+    pub(super) fn explain(
+        &self,
+        name: &QueueName,
+        seen: &VisibleQueues,
+        now: Timestamp,
+    ) -> Result<Explanation, ApiError> {
+        let entry = self.cx.catalog.queue(name)?;
+        let explained = self.explanation(entry, now);
+        let note = self.notes.by_queue.get(name).cloned().unwrap_or_default();
+        let conditions = explained.conditions.into_iter();
+        let conditions = conditions.map(|condition| ConditionView {
+            name: condition.name.to_owned(),
+            holds: condition.holds,
+            decides: condition.decides,
+            value: condition.value,
+            source: source(entry, condition.source),
+        });
+        let (sentence, cause) = self.sentence(name, &explained.verdict, seen, now);
+        let mut view = Explanation {
+            queue: name.clone(),
+            verdict: word(&explained.verdict),
+            reason: explained.verdict.reason().map(reason_code),
+            sentence,
+            is_start_failure: matches!(cause, Some((.., Outcome::StartFailed))),
+            cause: cause.map(|(offset, text, _)| (offset, text)),
+            unserved: self.cx.catalog.unserved(entry).as_ref().map(reason_code),
+            conditions: conditions
+                .chain(served_condition(&self.cx.catalog, entry))
+                .chain(self.machines.condition(&self.cx.catalog, entry, now))
+                .chain(self.store_state.owner_condition(&self.shared))
+                .collect(),
+            consumers: Vec::new(),
+            last_trace: note.trace.numbers(),
+            last_fired: self.shared.to_wall(entry.gate.last_fired()),
+            next_check: self.shared.to_wall(note.next_check),
+            next_scheduled: self.schedules.next(name, self.shared.to_wall(now)),
+            next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
+            now: self.shared.to_wall(now),
+        };
+        explain_declared(&self.cx.catalog, entry, &mut view);
+        // The reason code stays the same, because it is the reason why no task starts.
+        let has_no_trigger = view.reason == Some(HoldReason::TriggerTypeNone.as_str());
+        // If get is disabled, gets over HTTP fail too, so the sentence below would mislead.
+        if has_no_trigger && entry.attributes.get && (entry.paused || self.cx.catalog.host.paused) {
+            let what = if entry.paused { "queue" } else { "host" };
+            view.sentence = format!(
+                "queue \"{name}\" is held: it has no trigger, and the {what} is paused, so AMQP \
+                 consumers receive no messages; gets over HTTP are not paused"
+            );
+        }
+        Ok(view)
+    }
+
+    /// Returns a sentence that explains why a queue does or does not start a task. Also returns the
+    /// cause of the last failure, for [`Explanation::cause`].
+    fn sentence(
+        &self,
+        name: &QueueName,
+        verdict: &Verdict,
+        seen: &VisibleQueues,
+        now: Timestamp,
+    ) -> (String, Option<LastCause>) {
+        let mut cause = None;
+        let (reason, until) = match verdict {
+            Verdict::Fire(cause) => {
+                let sentence = format!("queue \"{name}\" triggers now ({})", cause.as_str());
+                return (sentence, None);
+            }
+            Verdict::Hold { reason, until } => (reason, until),
+        };
+        let (cx, machines) = (&self.cx, &self.machines);
+        let why = self.store_state.reason_text(reason);
+        let mut sentence = format!("queue \"{name}\" is held: {why}");
+        sentence.extend(machines.describe(&cx.catalog, name, reason, now));
+        sentence.push_str(&machines.describe_holders(&cx.tasks, name, reason, seen, now));
+        if self.suspects.blocked.contains(name) {
+            sentence.push_str(
+                " (its next message was in flight when the host crashed; such messages run one \
+                 at a time, and another is running now)",
+            );
+        } else if matches!(
+            reason,
+            HoldReason::RetryDelay(_) | HoldReason::BackingOff { .. }
+        ) {
+            cause = self.append_last_failure(name, &mut sentence);
+        }
+        if let Some(until) = until {
+            let wait = oncue_core::quantity::format_duration(until.since(now));
+            sentence.push_str(&format!("; next check in {wait}"));
+        }
+        (sentence, cause)
+    }
+
+    /// Appends the queue's last failure if its record is still in memory, and returns its cause.
+    fn append_last_failure(&self, queue: &QueueName, text: &mut String) -> Option<LastCause> {
+        let records = self.shared.records.newest_first();
+        let record = records.iter().find(|record| {
+            record.queue == *queue && record.outcome.is_some_and(Outcome::is_failure)
+        })?;
+        let (task, ending) = (record.id, record.outcome?);
+        let outcome = ending.as_str();
+        let detail = record.detail.as_deref().unwrap_or_default();
+        text.push_str(&format!(" (task {task} was the last to fail, {outcome}"));
+        let offset = text.len();
+        text.push_str(&format!("; see \"oncue task show {task}\" for details)"));
+        Some((offset, oncue_core::cause::summary(detail), ending))
+    }
+
+    /// Returns every condition that decides whether a queue's trigger fires. This includes
+    /// conditions about the external service that its handler calls, and about which manager stores
+    /// the queue.
+    pub(super) fn explanation(&self, entry: &QueueEntry, now: Timestamp) -> trigger::Explanation {
+        let (catalog, stopped) = (&self.cx.catalog, self.store_state.stopped);
+        if let Some(explanation) = self.channels.explain(catalog, stopped, entry, now) {
+            return explanation;
+        }
+        let mut explanation = trigger::explain(&self.cx.catalog.facts(entry), now);
+        if let Some(target) = self.targets.of_queue(&entry.name) {
+            target.lock().explain(entry, &mut explanation, now);
+        }
+        self.databases.explain(catalog, entry, &mut explanation);
+        if self.shared.homes.is_used() {
+            explain_home(&self.cx.catalog, entry, &mut explanation);
+        }
+        explanation
+    }
+}
+
+pub(super) fn word(verdict: &Verdict) -> &'static str {
+    match verdict {
+        Verdict::Fire(_) => "fire",
+        Verdict::Hold { .. } => "hold",
+    }
+}
+
+/// Describes where a trigger condition's value comes from, including whether an attribute is a
+/// default or was set by a manifest or an operator.
+fn source(entry: &QueueEntry, source: ConditionSource) -> String {
+    match source {
+        ConditionSource::Attribute(name) => {
+            let layer = match entry.definition.origin(name) {
+                Origin::Default => "default",
+                Origin::Manifest => "manifest",
+                Origin::Operator => "operator",
+            };
+            format!("{name} ({layer})")
+        }
+        ConditionSource::Channel => "channel".to_owned(),
+        ConditionSource::Operator => "operator".to_owned(),
+        ConditionSource::Messages => "messages".to_owned(),
+        ConditionSource::Consumers => "consumers".to_owned(),
+        ConditionSource::Tasks => "tasks".to_owned(),
+        ConditionSource::Process => "process table".to_owned(),
+        ConditionSource::Ledger => "ledger".to_owned(),
+        ConditionSource::Target => "target".to_owned(),
+        ConditionSource::Host => "host".to_owned(),
+    }
+}
+
+/// Returns the code that clients see for a hold. The metrics count the hold after a restore as
+/// `home-elsewhere`, but a client must not be sent to another manager for it.
+pub(super) fn reason_code(reason: &HoldReason) -> &'static str {
+    match reason {
+        HoldReason::HomeUnconfirmed(_) => "home-disputed",
+        _ => reason.as_str(),
+    }
+}

@@ -1,0 +1,71 @@
+//! Builds the views of process definitions and plugins.
+
+use oncue_core::code::Code;
+use oncue_core::definition::{PROCESS_ATTRIBUTES, Style};
+use oncue_core::names::{PluginName, ProcessName};
+use oncue_core::process_table::{ComponentState, ProcessEntry};
+
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
+use crate::scheduler::failure_views::with_failures;
+use crate::contract::error::ApiError;
+use crate::contract::plugin::PluginView;
+use crate::contract::status::ProcessView;
+use super::origins;
+
+/// Returns the view of a process definition.
+pub(in crate::scheduler) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessView, ApiError> {
+    let entry = cx.catalog.process(name)?;
+    let (component, reason, digest) = match &entry.component {
+        ComponentState::Ready(version, _) => ("ready", None, Some(version.digest.clone())),
+        ComponentState::Compiling => ("compiling", None, None),
+        ComponentState::Missing => ("missing", None, None),
+        ComponentState::Quarantined(why) => ("quarantined", Some(why.clone()), None),
+    };
+    let queues = cx.catalog.queues.iter();
+    let bound = queues.filter(|entry| entry.attributes.process.as_ref() == Some(name));
+    let tasks = cx.tasks.running.values();
+    let running = tasks.filter(|task| task.process == *name).count();
+    let warnings = entry.definition.warnings();
+    let warnings = warnings.iter().map(ToString::to_string);
+    Ok(ProcessView {
+        name: name.clone(),
+        component,
+        component_reason: reason,
+        digest,
+        paused: entry.paused,
+        running: u32::try_from(running).unwrap_or(u32::MAX),
+        queues: bound.map(|entry| entry.name.clone()).collect(),
+        attributes: (*entry.attributes).clone(),
+        origins: origins(&entry.definition, PROCESS_ATTRIBUTES.iter().map(|a| a.name)),
+        warnings: warnings.chain(style_warning(entry)).collect(),
+    })
+}
+
+/// Returns a warning if a process's `style` attribute differs from the way its handler is actually
+/// invoked. A change of that attribute takes effect only when the plugin is reloaded.
+fn style_warning(entry: &ProcessEntry) -> Option<String> {
+    let ComponentState::Ready(version, _) = &entry.component else {
+        return None;
+    };
+    let (wanted, runs) = (entry.attributes.style, version.style);
+    (wanted != Style::Auto && wanted != runs).then(|| {
+        format!(
+            "style \"{wanted}\" in the process definition is ignored, because only a manifest can \
+             choose the style, and the component runs in style \"{runs}\"; set the style in the \
+             plugin's manifest"
+        )
+    })
+}
+
+pub(super) fn plugin_view(catalog: &Catalog, name: &PluginName) -> Result<PluginView, ApiError> {
+    if let Some(plugin) = catalog.plugins.get(name) {
+        return Ok(with_failures(catalog)(catalog.rollouts.plugin_view(plugin)));
+    }
+    let fact = match catalog.plugins_awaited {
+        true => "is not known yet: the plugins directory is still being read",
+        false => "is not in the plugins directory",
+    };
+    let text = format!("plugin \"{name}\" {fact}");
+    Err(ApiError::new(Code::UnknownPlugin, text))
+}

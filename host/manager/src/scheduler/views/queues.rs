@@ -1,0 +1,195 @@
+//! Builds the view of a queue, and pages of the list of queues.
+
+use oncue_core::alarm::Alarm;
+use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES, Rearm};
+use oncue_core::names::QueueName;
+use oncue_core::queue_table::QueueEntry;
+use oncue_core::schedule::Schedule;
+use oncue_core::time::Timestamp;
+use oncue_core::trigger::Control;
+
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::declared::warnings::declaration_warnings;
+use crate::scheduler::failure_views::{Urgency, urgency};
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::unserved::unserved_warning;
+use crate::contract::error::ApiError;
+use crate::contract::status::{QueueFilter, QueuePage, QueuePlace, QueueSort, QueueView};
+use crate::queues::ManagerState;
+use super::origins;
+use super::explain::{reason_code, word};
+
+impl Manager {
+    /// Returns the view of a queue.
+    pub(in crate::scheduler) fn queue_view(
+        &self,
+        name: &QueueName,
+        now: Timestamp,
+    ) -> Result<QueueView, ApiError> {
+        let entry = self.cx.catalog.queue(name)?;
+        Ok(self.view_of(entry, now))
+    }
+
+    /// Returns one page of the queues that match the filter. Full views are built only for that
+    /// page.
+    pub(super) fn queue_page(&self, filter: &QueueFilter, now: Timestamp) -> QueuePage {
+        let search = filter.search.to_ascii_lowercase();
+        let keeps_although_empty = |entry: &QueueEntry| {
+            filter.keeps_troubled
+                && (urgency(&self.shared, entry) >= Urgency::DeadLetters
+                    || self.cx.alarms.of_queue(&entry.name).next().is_some())
+        };
+        let wanted = |entry: &QueueEntry| {
+            (!filter.non_empty || entry.counts.depth() > 0 || keeps_although_empty(entry))
+                && !(filter.no_reserved && entry.name.is_reserved())
+                && (!filter.scheduled || entry.attributes.schedule.is_some())
+                && (!filter.troubled || urgency(&self.shared, entry) >= Urgency::DeadLetters)
+                && (search.is_empty() || entry.name.as_str().to_ascii_lowercase().contains(&search))
+        };
+        let (mut found, mut defined): (Vec<(u64, &QueueEntry)>, u64) = (Vec::new(), 0);
+        let queues = self.cx.catalog.queues.iter();
+        for entry in queues.filter(|it| filter.seen.has(&it.name)) {
+            defined += 1;
+            if wanted(entry) {
+                found.push((sort_key(&self.shared, entry, filter.sort), entry));
+            }
+        }
+        // The table is in the order of names, and a stable sort keeps it among equals.
+        match (filter.sort, filter.descending) {
+            (QueueSort::Name, false) => {}
+            (QueueSort::Name, true) => found.reverse(),
+            (_, false) => found.sort_by_key(|(key, _)| *key),
+            (_, true) => found.sort_by_key(|(key, _)| std::cmp::Reverse(*key)),
+        }
+        let matching = found.len() as u64;
+        let after = filter.after.as_ref();
+        let first = after.map_or(0, |after| {
+            found.partition_point(|(key, entry)| !comes_after(filter, after, *key, &entry.name))
+        });
+        let first = first.saturating_add(filter.offset).min(found.len());
+        let max = filter.max.unwrap_or(usize::MAX);
+        let last = first.saturating_add(max).min(found.len());
+        let part = &found[first..last];
+        let next = part.last().filter(|_| last < found.len());
+        QueuePage {
+            queues: part.iter().map(|(_, it)| self.view_of(it, now)).collect(),
+            next: next.map(|(key, entry)| QueuePlace {
+                key: *key,
+                name: entry.name.clone(),
+            }),
+            matching,
+            defined,
+        }
+    }
+
+    fn view_of(&self, entry: &QueueEntry, now: Timestamp) -> QueueView {
+        let verdict = self.explanation(entry, now).verdict;
+        let (counted, reason) = (entry.counted(), verdict.reason());
+        let queue_state = self.shared.queue_state(&entry.name);
+        let oldest = self.shared.store.oldest(&entry.name, 0);
+        let is_damaged = self.shared.store.damaged_messages(&entry.name) > 0;
+        let damage = is_damaged.then_some(Alarm::StoreDamaged.as_str());
+        let catalog = &self.cx.catalog;
+        let unserved = unserved_warning(catalog, entry);
+        let unserved_reason = unserved.as_ref().and_then(|_| catalog.unserved(entry));
+        QueueView {
+            name: entry.name.clone(),
+            depth: u64::try_from(entry.counts.depth()).unwrap_or(0),
+            declaration: (queue_state.as_ref()).and_then(|it| Some(it.declared.as_ref()?.view())),
+            puts: queue_state.map_or(0, |queue_state| queue_state.puts()),
+            counted,
+            running: entry.gate.running(),
+            owed: counted.saturating_sub(u64::from(entry.gate.starting())),
+            verdict: word(&verdict),
+            reason: reason.map(reason_code),
+            reason_text: reason.map(|reason| self.store_state.reason_text(reason)),
+            control: entry.gate.control().as_str(),
+            start_owed: entry.gate.start_owed(),
+            paused: entry.paused,
+            waiting_inputs: entry.waiting_inputs,
+            oldest_age: oldest.map(|oldest| now.since(oldest)),
+            oldest_message_age: None,
+            oldest_message_unread: None,
+            stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
+            alarms: self.cx.alarms.of_queue(&entry.name).chain(damage).collect(),
+            next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),
+            warnings: queue_warnings(catalog, entry, unserved),
+            unserved: unserved_reason.as_ref().map(reason_code),
+            next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
+            failures: self.shared.failures_of(&entry.name, &entry.counts),
+            counts: *entry.counts,
+            attributes: (*entry.attributes).clone(),
+            origins: origins(&entry.definition, QUEUE_ATTRIBUTES.iter().map(|a| a.name)),
+        }
+    }
+}
+
+/// Returns the key by which a queue is sorted in a list. The key does not change merely because
+/// time passes, so pagination cursors stay valid.
+fn sort_key(shared: &ManagerState, entry: &QueueEntry, sort: QueueSort) -> u64 {
+    match sort {
+        QueueSort::Name => 0,
+        QueueSort::Failures => urgency(shared, entry) as u64,
+        QueueSort::Depth => u64::try_from(entry.counts.depth()).unwrap_or(0),
+        QueueSort::Running => u64::from(entry.gate.running()),
+        // An empty queue has no oldest message, so skip the store lookup.
+        QueueSort::OldestAge if entry.counts.depth() <= 0 => 0,
+        QueueSort::OldestAge => {
+            let oldest = shared.store.oldest(&entry.name, 0);
+            // Older messages get larger keys, and every key is above that of an empty queue.
+            oldest.map_or(0, |oldest| u64::MAX - oldest.0)
+        }
+    }
+}
+
+/// Returns whether a queue sorts after the pagination cursor `after`.
+fn comes_after(filter: &QueueFilter, after: &QueuePlace, key: u64, name: &QueueName) -> bool {
+    let by_name = name.cmp(&after.name);
+    let order = match (filter.sort, filter.descending) {
+        (QueueSort::Name, false) => by_name,
+        (QueueSort::Name, true) => by_name.reverse(),
+        // Ties are in ascending name order in both directions.
+        (_, false) => key.cmp(&after.key).then(by_name),
+        (_, true) => after.key.cmp(&key).then(by_name),
+    };
+    order.is_gt()
+}
+
+/// Returns the warnings about a queue definition that is valid but probably unintended. The
+/// warning that no handler can run (`unserved`) comes first, where redaction expects it.
+fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String>) -> Vec<String> {
+    let schedule = entry.attributes.schedule.as_deref();
+    let cron = schedule.and_then(Schedule::warning);
+    let control = control_warning(entry);
+    let mut warnings: Vec<String> = unserved.into_iter().chain(cron).chain(control).collect();
+    if let Some(state) = catalog.shared.queue_state(&entry.name)
+        && let Some(declared) = &state.declared
+    {
+        warnings.extend(declaration_warnings(entry, &declared.declaration));
+    }
+    warnings
+}
+
+/// Returns a warning if the queue sets `trigger-control` but its trigger is in the other state.
+///
+/// Only a change of the attribute switches the trigger. Without the warning, setting the same value
+/// again would appear to succeed.
+fn control_warning(entry: &QueueEntry) -> Option<String> {
+    let is_on = match entry.gate.control() {
+        Control::On => true,
+        Control::OffByOperator => false,
+        // With automatic rearming, the trigger is off only until its task ends.
+        Control::OffByDepth => entry.attributes.rearm == Rearm::Auto,
+    };
+    if is_on == entry.attributes.trigger_control
+        || entry.definition.origin("trigger-control") == Origin::Default
+    {
+        return None;
+    }
+    let (actual, wanted) = if is_on { ("on", "off") } else { ("off", "on") };
+    let queue = &entry.name;
+    Some(format!(
+        "the trigger of queue \"{queue}\" is {actual} although trigger-control is {wanted}; to \
+         turn it {wanted}, run \"oncue trigger {wanted} {queue}\""
+    ))
+}
