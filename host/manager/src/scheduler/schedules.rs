@@ -8,57 +8,33 @@
 //! Unlike the rest of the scheduler, all timestamps in [`Schedules`] are wall-clock times.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::task::Poll;
 
-use bytes::Bytes;
 use oncue_core::alarm::Alarm;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
-use oncue_core::schedule::{DueTime, IN_TIME, Missed, Overlap, Position, Schedule, Timetable};
-use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{IdempotencyKey, Put, RecordChange, RecordKind, Unit};
+use oncue_core::schedule::{Position, Schedule, Timetable};
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::{Commit, Recovered};
-use serde::de::DeserializeOwned;
 
 use self::restored::{RestoredSchedules, delete_origin_row};
 use super::catalog::Catalog;
 use super::context::Context;
-use super::rows::{delete_row, host_rows, row};
+use super::rows::{delete_row, row};
 use super::unserved::{may_pass, unserved_warning};
-use crate::contract::error::ApiError;
-use crate::contract::port::{PutOptions, PutRequest};
-use crate::contract::put::SCHEDULE_KEY_PREFIX;
 use crate::queues::ManagerState;
+use self::stored::{RUN_ROW_PREFIX, last_run_row, read_rows, row_name};
 
+mod message;
+mod puts;
 mod restored;
 pub(super) mod runs;
 mod stopped;
+mod stored;
 
-const RUN_ROW_PREFIX: &str = "schedule-run/";
-
-/// The producer name in the `put-by` header of messages that a schedule puts.
-pub const PUT_BY: &str = "oncue.schedule";
-
-/// The message property that holds the scheduled time, in the schedule's time zone.
-pub const TIME_PROPERTY: &str = "oncue-schedule-time";
-
-/// The message property that holds the number of missed runs before this run. It is absent if no
-/// run was missed.
-pub const MISSED_PROPERTY: &str = "oncue-schedule-missed";
-
-/// The prefix of the store rows that hold each schedule's last completed time.
-const ROW_PREFIX: &str = "schedule/";
-
-/// The delay before a rejected or blocked scheduled put is retried, in milliseconds.
-const AGAIN: Millis = 1_000;
-
-/// The maximum number of scheduled puts per scheduler iteration. The rest wait for the next
-/// iteration.
-const MAX_PUTS: usize = 100;
-
-/// The minimum lifetime of a scheduled put's idempotency key, in milliseconds.
-const KEY_WINDOW: Millis = 86_400_000;
+pub use self::message::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
+pub(crate) use self::stored::positions;
 
 /// One queue's schedule.
 #[derive(Debug)]
@@ -214,156 +190,6 @@ impl Schedules {
         }
     }
 
-    /// Marks the scheduled time `at` as completed and waits for the next time.
-    fn done(&mut self, queue: &QueueName, at: Timestamp, now: Timestamp) {
-        let Some(entry) = self.entries.get_mut(queue) else {
-            return;
-        };
-        entry.position = entry.position.done(at).resumed(&entry.timetable, now, 0);
-        let next = entry.timetable.next(entry.position.last);
-        self.look_at(queue, next);
-    }
-
-    /// Schedules a retry after a scheduled put was rejected.
-    fn refused(&mut self, queue: &QueueName, now: Timestamp) {
-        if let Some(entry) = self.entries.get_mut(queue) {
-            entry.position = entry.position.resumed(&entry.timetable, now, 0);
-        }
-        self.look_at(queue, Some(now.after(AGAIN)));
-    }
-
-    /// Submits the scheduled puts that are due.
-    pub(super) fn put_due(&mut self, cx: &mut Context, now: Timestamp) {
-        self.poll(cx, now);
-        self.submit(cx, now);
-        // Poll again to register the waker, so that completions wake the scheduler.
-        self.poll(cx, now);
-    }
-
-    fn submit(&mut self, cx: &mut Context, now: Timestamp) {
-        let wall = cx.shared.to_wall(now);
-        for _ in 0..MAX_PUTS {
-            let due = self.looks.first().filter(|(look, _)| *look <= wall);
-            let Some((_, queue)) = due.cloned() else {
-                return;
-            };
-            match self.next_action(&cx.catalog, &queue, wall) {
-                ScheduleAction::Wait(look) => self.look_at(&queue, look),
-                ScheduleAction::Skip(at) => {
-                    tracing::info!(%queue, missed = at.0,
-                        "skipped a scheduled put, because its scheduled time was missed and the \
-                         schedule is set to skip missed puts");
-                    self.done(&queue, at, wall);
-                    if could_put(&cx.shared, &queue) {
-                        // Otherwise the alarm would stay active until the next run, although the
-                        // cause is gone.
-                        cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
-                    }
-                }
-                ScheduleAction::Refused(why) => {
-                    self.refused(&queue, wall);
-                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
-                }
-                ScheduleAction::Put(put, position) => {
-                    let mut records = vec![row(RecordKind::Host, &row_name(&queue), &position)];
-                    if let Some(id) = put.as_ref().map(|put| put.header.id) {
-                        records.push(last_run_row(&queue, Some(id)));
-                        self.last_runs.insert(queue.clone(), id);
-                    }
-                    let commit = cx.shared.store.commit(Unit {
-                        puts: Vec::from_iter(put.map(|put| *put)),
-                        records,
-                        ..Unit::default()
-                    });
-                    self.look_at(&queue, None);
-                    self.under_way.push((queue, position.last, commit));
-                }
-            }
-        }
-    }
-
-    fn next_action(&self, catalog: &Catalog, queue: &QueueName, now: Timestamp) -> ScheduleAction {
-        let known = catalog.queues.get(queue).zip(self.entries.get(queue));
-        let Some((entry, known)) = known else {
-            return ScheduleAction::Wait(None);
-        };
-        let Some(schedule) = entry.attributes.schedule.as_deref() else {
-            return ScheduleAction::Wait(None);
-        };
-        let host = &catalog.host;
-        let is_frozen = catalog.frozen.contains(queue) || catalog.shared.homes.holds_puts(queue);
-        if is_frozen || host.paused || entry.paused || host.draining || host.store_stopped {
-            return ScheduleAction::Wait(Some(now.after(AGAIN)));
-        }
-        let Some(due) = known.timetable.due(known.position.last, now) else {
-            return ScheduleAction::Wait(known.timetable.next(known.position.last.max(now)));
-        };
-        if entry.attributes.home_elsewhere(&host.manager).is_some() {
-            return ScheduleAction::Put(None, known.position.done(due.at));
-        }
-        if catalog.shared.check_confirmed(queue).is_err() {
-            // The queue may have moved after the backup, and its new home would make this run too.
-            return ScheduleAction::Wait(Some(now.after(AGAIN)));
-        }
-        if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
-            return ScheduleAction::Skip(due.at);
-        }
-        if schedule.overlap == Overlap::Skip && self.is_last_run_unfinished(&catalog.shared, queue)
-        {
-            tracing::info!(%queue,
-                "a scheduled put was skipped, because the previous run has not finished");
-            return ScheduleAction::Put(None, known.position.done(due.at));
-        }
-        if !entry.attributes.put {
-            return ScheduleAction::Refused(format!(
-                "queue \"{queue}\": put is disabled, so the put scheduled for {time} cannot be \
-                 made",
-                time = known.timetable.written(due.at)
-            ));
-        }
-        match scheduled_put(&catalog.shared, entry, schedule, &known.timetable, due) {
-            Ok(put) => {
-                let put = self.restored.divert(catalog, due.at, put);
-                ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at))
-            }
-            Err(error) => ScheduleAction::Refused(format!(
-                "queue \"{queue}\": the scheduled put is not valid: {error}",
-                error = error.message
-            )),
-        }
-    }
-
-    /// Handles the scheduled puts that have completed.
-    fn poll(&mut self, cx: &mut Context, now: Timestamp) {
-        if self.under_way.is_empty() {
-            return;
-        }
-        let mut answered = Vec::new();
-        self.under_way
-            .retain_mut(|(queue, at, commit)| match cx.shared.inbox.poll(commit) {
-                Poll::Pending => true,
-                Poll::Ready(answer) => {
-                    answered.push((queue.clone(), *at, answer));
-                    false
-                }
-            });
-        let wall = cx.shared.to_wall(now);
-        for (queue, at, answer) in answered {
-            match answer {
-                Ok(_) => {
-                    self.done(&queue, at, wall);
-                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
-                }
-                Err(error) => {
-                    self.refused(&queue, wall);
-                    cx.shared.note_refusal(&error);
-                    let why = format!("queue \"{queue}\": the scheduled put was refused: {error}");
-                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
-                }
-            }
-        }
-    }
-
     /// Raises or clears `schedule-stopped` and `schedule-unserved`. This is a separate check
     /// because the scheduler's periodic check skips empty queues.
     pub(super) fn check_alarms(&mut self, cx: &mut Context, now: Timestamp) {
@@ -411,13 +237,6 @@ impl Schedules {
         self.last_runs = read_rows(recovered, RUN_ROW_PREFIX);
         self.restored.recover(recovered, &self.last_runs);
     }
-
-    /// Returns whether the message from the schedule's latest run is still on the queue, in any
-    /// state.
-    fn is_last_run_unfinished(&self, shared: &ManagerState, queue: &QueueName) -> bool {
-        let last = self.last_runs.get(queue);
-        last.is_some_and(|id| matches!(shared.store.find(queue, *id), Ok(Some(_))))
-    }
 }
 
 impl ScheduleEntry {
@@ -446,92 +265,4 @@ impl ScheduleEntry {
                  skipped; put a message manually if one is needed");
         }
     }
-}
-
-fn row_name(queue: &QueueName) -> String {
-    format!("{ROW_PREFIX}{queue}")
-}
-
-/// The action to take after checking a schedule.
-enum ScheduleAction {
-    /// Nothing is due. Check again at the given time, if any.
-    Wait(Option<Timestamp>),
-    /// Marks the scheduled time as completed without putting a message.
-    Skip(Timestamp),
-    /// The put is not possible now, for the given reason.
-    Refused(String),
-    /// Commits the scheduled put and records the run as done. There is no put if another manager
-    /// stores the queue, or if the previous run's message is still unprocessed.
-    Put(Option<Box<Put>>, Position),
-}
-
-fn could_put(shared: &ManagerState, queue: &QueueName) -> bool {
-    let queue_state = shared.queue_state(queue);
-    queue_state.is_some_and(|queue_state| {
-        let attributes = queue_state.attributes.load();
-        attributes.put && queue_state.depth() < attributes.max_depth
-    })
-}
-
-fn scheduled_put(
-    shared: &ManagerState,
-    entry: &QueueEntry,
-    schedule: &Schedule,
-    timetable: &Timetable,
-    due: DueTime,
-) -> Result<Put, ApiError> {
-    let (queue, attributes, now) = (&entry.name, &entry.attributes, shared.now());
-    let own = schedule.properties.iter();
-    let mut properties: Vec<_> = own.map(|(n, v)| (n.clone(), v.clone())).collect();
-    properties.push((TIME_PROPERTY.to_owned(), timetable.written(due.at)));
-    if due.missed > 0 {
-        properties.push((MISSED_PROPERTY.to_owned(), due.missed.to_string()));
-    }
-    let request = PutRequest {
-        queue: queue.clone(),
-        body: Bytes::from(schedule.body.clone()),
-        options: PutOptions {
-            content_type: schedule.content_type.clone(),
-            properties,
-            ..PutOptions::default()
-        },
-    };
-    let id = shared.store.next_id();
-    let mut put =
-        crate::contract::put::build(request, attributes, now, id, Some(PUT_BY.to_owned()))?;
-    put.max_depth = Some(attributes.max_depth);
-    // The key prevents a duplicate if the commit's result is lost. It includes the skew, because a
-    // time that repeats after a clock change is a new run.
-    let key = match shared.time.skew().0 {
-        0 => format!("{SCHEDULE_KEY_PREFIX}{}", due.at.0),
-        skew => format!("{SCHEDULE_KEY_PREFIX}{}{skew:+}", due.at.0),
-    };
-    put.key = Some(IdempotencyKey {
-        key,
-        body_digest: None,
-        until: now.after(KEY_WINDOW.max(attributes.idempotency_window)),
-    });
-    Ok(put)
-}
-
-/// Returns the store row that holds the message id of a schedule's latest run. If `message` is
-/// `None`, the row is deleted.
-pub(super) fn last_run_row(queue: &QueueName, message: Option<MessageId>) -> RecordChange {
-    RecordChange {
-        kind: RecordKind::Host,
-        name: format!("{RUN_ROW_PREFIX}{queue}"),
-        value: message.map(|id| format!("\"{id}\"").into()),
-    }
-}
-
-/// Returns the stored progress of each queue's schedule, which includes the time of its last run.
-pub(crate) fn positions(recovered: &Recovered) -> BTreeMap<QueueName, Position> {
-    read_rows(recovered, ROW_PREFIX)
-}
-
-/// Returns the values of the rows with this prefix by queue, skipping those that cannot be read.
-fn read_rows<T: DeserializeOwned>(recovered: &Recovered, prefix: &str) -> BTreeMap<QueueName, T> {
-    host_rows(recovered, prefix)
-        .filter_map(|(queue, _, bytes)| Some((queue, serde_json::from_slice(bytes).ok()?)))
-        .collect()
 }

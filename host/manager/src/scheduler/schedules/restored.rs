@@ -11,7 +11,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Put, RecordChange, RecordKind};
 use oncue_store::Recovered;
 
-use super::read_rows;
+use super::stored::read_rows;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::databases::relays;
 use crate::scheduler::rows::{delete_row, row};

@@ -11,7 +11,8 @@ use oncue_core::schedule::DueTime;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 
-use super::{last_run_row, scheduled_put};
+use super::message::scheduled_put;
+use super::stored::last_run_row;
 use crate::contract::error::ApiError;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::staged::Staged;

@@ -1,0 +1,66 @@
+//! Builds the message that one run of a schedule puts.
+
+use bytes::Bytes;
+use oncue_core::queue_table::QueueEntry;
+use oncue_core::schedule::{DueTime, Schedule, Timetable};
+use oncue_core::time::Millis;
+use oncue_core::unit_of_work::{IdempotencyKey, Put};
+
+use crate::contract::error::ApiError;
+use crate::contract::port::{PutOptions, PutRequest};
+use crate::contract::put::SCHEDULE_KEY_PREFIX;
+use crate::queues::ManagerState;
+
+/// The producer name in the `put-by` header of messages that a schedule puts.
+pub const PUT_BY: &str = "oncue.schedule";
+
+/// The message property that holds the scheduled time, in the schedule's time zone.
+pub const TIME_PROPERTY: &str = "oncue-schedule-time";
+
+/// The message property that holds the number of missed runs before this run. It is absent if no
+/// run was missed.
+pub const MISSED_PROPERTY: &str = "oncue-schedule-missed";
+
+/// The minimum lifetime of a scheduled put's idempotency key, in milliseconds.
+const KEY_WINDOW: Millis = 86_400_000;
+
+pub(super) fn scheduled_put(
+    shared: &ManagerState,
+    entry: &QueueEntry,
+    schedule: &Schedule,
+    timetable: &Timetable,
+    due: DueTime,
+) -> Result<Put, ApiError> {
+    let (queue, attributes, now) = (&entry.name, &entry.attributes, shared.now());
+    let own = schedule.properties.iter();
+    let mut properties: Vec<_> = own.map(|(n, v)| (n.clone(), v.clone())).collect();
+    properties.push((TIME_PROPERTY.to_owned(), timetable.written(due.at)));
+    if due.missed > 0 {
+        properties.push((MISSED_PROPERTY.to_owned(), due.missed.to_string()));
+    }
+    let request = PutRequest {
+        queue: queue.clone(),
+        body: Bytes::from(schedule.body.clone()),
+        options: PutOptions {
+            content_type: schedule.content_type.clone(),
+            properties,
+            ..PutOptions::default()
+        },
+    };
+    let id = shared.store.next_id();
+    let mut put =
+        crate::contract::put::build(request, attributes, now, id, Some(PUT_BY.to_owned()))?;
+    put.max_depth = Some(attributes.max_depth);
+    // The key prevents a duplicate if the commit's result is lost. It includes the skew, because a
+    // time that repeats after a clock change is a new run.
+    let key = match shared.time.skew().0 {
+        0 => format!("{SCHEDULE_KEY_PREFIX}{}", due.at.0),
+        skew => format!("{SCHEDULE_KEY_PREFIX}{}{skew:+}", due.at.0),
+    };
+    put.key = Some(IdempotencyKey {
+        key,
+        body_digest: None,
+        until: now.after(KEY_WINDOW.max(attributes.idempotency_window)),
+    });
+    Ok(put)
+}

@@ -1,0 +1,204 @@
+//! Decides what to do at a scheduled time, submits the put and handles its result.
+
+use std::task::Poll;
+
+use oncue_core::alarm::Alarm;
+use oncue_core::names::QueueName;
+use oncue_core::schedule::{IN_TIME, Missed, Overlap, Position};
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{Put, RecordKind, Unit};
+
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
+use crate::scheduler::rows::row;
+use crate::queues::ManagerState;
+use super::Schedules;
+use super::message::scheduled_put;
+use super::stored::{last_run_row, row_name};
+
+/// The delay before a rejected or blocked scheduled put is retried, in milliseconds.
+const AGAIN: Millis = 1_000;
+
+/// The maximum number of scheduled puts per scheduler iteration. The rest wait for the next
+/// iteration.
+const MAX_PUTS: usize = 100;
+
+/// The action to take after checking a schedule.
+enum ScheduleAction {
+    /// Nothing is due. Check again at the given time, if any.
+    Wait(Option<Timestamp>),
+    /// Marks the scheduled time as completed without putting a message.
+    Skip(Timestamp),
+    /// The put is not possible now, for the given reason.
+    Refused(String),
+    /// Commits the scheduled put and records the run as done. There is no put if another manager
+    /// stores the queue, or if the previous run's message is still unprocessed.
+    Put(Option<Box<Put>>, Position),
+}
+
+impl Schedules {
+    /// Submits the scheduled puts that are due.
+    pub(in crate::scheduler) fn put_due(&mut self, cx: &mut Context, now: Timestamp) {
+        self.poll(cx, now);
+        self.submit(cx, now);
+        // Poll again to register the waker, so that completions wake the scheduler.
+        self.poll(cx, now);
+    }
+
+    fn submit(&mut self, cx: &mut Context, now: Timestamp) {
+        let wall = cx.shared.to_wall(now);
+        for _ in 0..MAX_PUTS {
+            let due = self.looks.first().filter(|(look, _)| *look <= wall);
+            let Some((_, queue)) = due.cloned() else {
+                return;
+            };
+            match self.next_action(&cx.catalog, &queue, wall) {
+                ScheduleAction::Wait(look) => self.look_at(&queue, look),
+                ScheduleAction::Skip(at) => {
+                    tracing::info!(%queue, missed = at.0,
+                        "skipped a scheduled put, because its scheduled time was missed and the \
+                         schedule is set to skip missed puts");
+                    self.done(&queue, at, wall);
+                    if could_put(&cx.shared, &queue) {
+                        // Otherwise the alarm would stay active until the next run, although the
+                        // cause is gone.
+                        cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
+                    }
+                }
+                ScheduleAction::Refused(why) => {
+                    self.refused(&queue, wall);
+                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
+                }
+                ScheduleAction::Put(put, position) => {
+                    let mut records = vec![row(RecordKind::Host, &row_name(&queue), &position)];
+                    if let Some(id) = put.as_ref().map(|put| put.header.id) {
+                        records.push(last_run_row(&queue, Some(id)));
+                        self.last_runs.insert(queue.clone(), id);
+                    }
+                    let commit = cx.shared.store.commit(Unit {
+                        puts: Vec::from_iter(put.map(|put| *put)),
+                        records,
+                        ..Unit::default()
+                    });
+                    self.look_at(&queue, None);
+                    self.under_way.push((queue, position.last, commit));
+                }
+            }
+        }
+    }
+
+    fn next_action(&self, catalog: &Catalog, queue: &QueueName, now: Timestamp) -> ScheduleAction {
+        let known = catalog.queues.get(queue).zip(self.entries.get(queue));
+        let Some((entry, known)) = known else {
+            return ScheduleAction::Wait(None);
+        };
+        let Some(schedule) = entry.attributes.schedule.as_deref() else {
+            return ScheduleAction::Wait(None);
+        };
+        let host = &catalog.host;
+        let is_frozen = catalog.frozen.contains(queue) || catalog.shared.homes.holds_puts(queue);
+        if is_frozen || host.paused || entry.paused || host.draining || host.store_stopped {
+            return ScheduleAction::Wait(Some(now.after(AGAIN)));
+        }
+        let Some(due) = known.timetable.due(known.position.last, now) else {
+            return ScheduleAction::Wait(known.timetable.next(known.position.last.max(now)));
+        };
+        if entry.attributes.home_elsewhere(&host.manager).is_some() {
+            return ScheduleAction::Put(None, known.position.done(due.at));
+        }
+        if catalog.shared.check_confirmed(queue).is_err() {
+            // The queue may have moved after the backup, and its new home would make this run too.
+            return ScheduleAction::Wait(Some(now.after(AGAIN)));
+        }
+        if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
+            return ScheduleAction::Skip(due.at);
+        }
+        if schedule.overlap == Overlap::Skip && self.is_last_run_unfinished(&catalog.shared, queue)
+        {
+            tracing::info!(%queue,
+                "a scheduled put was skipped, because the previous run has not finished");
+            return ScheduleAction::Put(None, known.position.done(due.at));
+        }
+        if !entry.attributes.put {
+            return ScheduleAction::Refused(format!(
+                "queue \"{queue}\": put is disabled, so the put scheduled for {time} cannot be \
+                 made",
+                time = known.timetable.written(due.at)
+            ));
+        }
+        match scheduled_put(&catalog.shared, entry, schedule, &known.timetable, due) {
+            Ok(put) => {
+                let put = self.restored.divert(catalog, due.at, put);
+                ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at))
+            }
+            Err(error) => ScheduleAction::Refused(format!(
+                "queue \"{queue}\": the scheduled put is not valid: {error}",
+                error = error.message
+            )),
+        }
+    }
+
+    /// Handles the scheduled puts that have completed.
+    fn poll(&mut self, cx: &mut Context, now: Timestamp) {
+        if self.under_way.is_empty() {
+            return;
+        }
+        let mut answered = Vec::new();
+        self.under_way
+            .retain_mut(|(queue, at, commit)| match cx.shared.inbox.poll(commit) {
+                Poll::Pending => true,
+                Poll::Ready(answer) => {
+                    answered.push((queue.clone(), *at, answer));
+                    false
+                }
+            });
+        let wall = cx.shared.to_wall(now);
+        for (queue, at, answer) in answered {
+            match answer {
+                Ok(_) => {
+                    self.done(&queue, at, wall);
+                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
+                }
+                Err(error) => {
+                    self.refused(&queue, wall);
+                    cx.shared.note_refusal(&error);
+                    let why = format!("queue \"{queue}\": the scheduled put was refused: {error}");
+                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
+                }
+            }
+        }
+    }
+
+    /// Marks the scheduled time `at` as completed and waits for the next time.
+    fn done(&mut self, queue: &QueueName, at: Timestamp, now: Timestamp) {
+        let Some(entry) = self.entries.get_mut(queue) else {
+            return;
+        };
+        entry.position = entry.position.done(at).resumed(&entry.timetable, now, 0);
+        let next = entry.timetable.next(entry.position.last);
+        self.look_at(queue, next);
+    }
+
+    /// Schedules a retry after a scheduled put was rejected.
+    fn refused(&mut self, queue: &QueueName, now: Timestamp) {
+        if let Some(entry) = self.entries.get_mut(queue) {
+            entry.position = entry.position.resumed(&entry.timetable, now, 0);
+        }
+        self.look_at(queue, Some(now.after(AGAIN)));
+    }
+
+    /// Returns whether the message from the schedule's latest run is still on the queue, in any
+    /// state.
+    fn is_last_run_unfinished(&self, shared: &ManagerState, queue: &QueueName) -> bool {
+        let last = self.last_runs.get(queue);
+        last.is_some_and(|id| matches!(shared.store.find(queue, *id), Ok(Some(_))))
+    }
+}
+
+fn could_put(shared: &ManagerState, queue: &QueueName) -> bool {
+    let queue_state = shared.queue_state(queue);
+    queue_state.is_some_and(|queue_state| {
+        let attributes = queue_state.attributes.load();
+        attributes.put && queue_state.depth() < attributes.max_depth
+    })
+}
