@@ -19,12 +19,12 @@ use oncue_core::unit_of_work::{RecordChange, RecordKind};
 use oncue_store::{Commit, Recovered};
 
 use self::restored::{RestoredSchedules, delete_origin_row};
+use self::stored::{RUN_ROW_PREFIX, last_run_row, read_rows, row_name};
 use super::catalog::Catalog;
 use super::context::Context;
 use super::rows::{delete_row, row};
 use super::unserved::{may_pass, unserved_warning};
 use crate::queues::ManagerState;
-use self::stored::{RUN_ROW_PREFIX, last_run_row, read_rows, row_name};
 
 mod message;
 mod puts;

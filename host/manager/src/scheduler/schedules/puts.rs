@@ -8,13 +8,13 @@ use oncue_core::schedule::{IN_TIME, Missed, Overlap, Position};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Put, RecordKind, Unit};
 
-use crate::scheduler::catalog::Catalog;
-use crate::scheduler::context::Context;
-use crate::scheduler::rows::row;
-use crate::queues::ManagerState;
 use super::Schedules;
 use super::message::scheduled_put;
 use super::stored::{last_run_row, row_name};
+use crate::queues::ManagerState;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
+use crate::scheduler::rows::row;
 
 /// The delay before a rejected or blocked scheduled put is retried, in milliseconds.
 const AGAIN: Millis = 1_000;

@@ -36,7 +36,10 @@ pub(crate) fn positions(recovered: &Recovered) -> BTreeMap<QueueName, Position> 
 }
 
 /// Returns the values of the rows with this prefix by queue, skipping those that cannot be read.
-pub(super) fn read_rows<T: DeserializeOwned>(recovered: &Recovered, prefix: &str) -> BTreeMap<QueueName, T> {
+pub(super) fn read_rows<T: DeserializeOwned>(
+    recovered: &Recovered,
+    prefix: &str,
+) -> BTreeMap<QueueName, T> {
     host_rows(recovered, prefix)
         .filter_map(|(queue, _, bytes)| Some((queue, serde_json::from_slice(bytes).ok()?)))
         .collect()

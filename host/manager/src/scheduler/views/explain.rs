@@ -7,11 +7,11 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
 
+use crate::contract::error::ApiError;
+use crate::contract::status::{ConditionView, Explanation, VisibleQueues};
 use crate::scheduler::homes::holds::explain_home;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::unserved::{explain_declared, served_condition};
-use crate::contract::error::ApiError;
-use crate::contract::status::{ConditionView, Explanation, VisibleQueues};
 
 /// The offset in an explanation at which the last failure's error belongs, that error, and the
 /// outcome of the failed task.

@@ -5,16 +5,19 @@ use oncue_core::definition::{PROCESS_ATTRIBUTES, Style};
 use oncue_core::names::{PluginName, ProcessName};
 use oncue_core::process_table::{ComponentState, ProcessEntry};
 
-use crate::scheduler::catalog::Catalog;
-use crate::scheduler::context::Context;
-use crate::scheduler::failure_views::with_failures;
+use super::origins;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginView;
 use crate::contract::status::ProcessView;
-use super::origins;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
+use crate::scheduler::failure_views::with_failures;
 
 /// Returns the view of a process definition.
-pub(in crate::scheduler) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessView, ApiError> {
+pub(in crate::scheduler) fn process_view(
+    cx: &Context,
+    name: &ProcessName,
+) -> Result<ProcessView, ApiError> {
     let entry = cx.catalog.process(name)?;
     let (component, reason, digest) = match &entry.component {
         ComponentState::Ready(version, _) => ("ready", None, Some(version.digest.clone())),

@@ -8,16 +8,16 @@ use oncue_core::schedule::Schedule;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::Control;
 
+use super::explain::{reason_code, word};
+use super::origins;
+use crate::contract::error::ApiError;
+use crate::contract::status::{QueueFilter, QueuePage, QueuePlace, QueueSort, QueueView};
+use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::declared::warnings::declaration_warnings;
 use crate::scheduler::failure_views::{Urgency, urgency};
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::unserved::unserved_warning;
-use crate::contract::error::ApiError;
-use crate::contract::status::{QueueFilter, QueuePage, QueuePlace, QueueSort, QueueView};
-use crate::queues::ManagerState;
-use super::origins;
-use super::explain::{reason_code, word};
 
 impl Manager {
     /// Returns the view of a queue.

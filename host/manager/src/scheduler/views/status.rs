@@ -7,13 +7,15 @@ use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 
+use crate::contract::numbers::{
+    LoopView, MAX_QUEUES, QueueNumbers, QueuesView, QueuesWanted, TRIGGER_TYPES,
+};
+use crate::contract::status::StatusView;
+use crate::queues::Phase;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::definitions::databases::database_views;
 use crate::scheduler::failure_views::queue_failures;
 use crate::scheduler::main_loop::Manager;
-use crate::contract::numbers::{LoopView, MAX_QUEUES, QueueNumbers, QueuesView, QueuesWanted, TRIGGER_TYPES};
-use crate::contract::status::StatusView;
-use crate::queues::Phase;
 use crate::scheduler::unserved::awaits_clients;
 
 impl Manager {
@@ -84,10 +86,7 @@ impl Manager {
         for entry in self.cx.catalog.queues.iter() {
             view.waiting_inputs += u64::from(entry.waiting_inputs);
             if !entry.is_idle() {
-                view.add(
-                    entry,
-                    awaits_clients(&self.cx.catalog, entry),
-                );
+                view.add(entry, awaits_clients(&self.cx.catalog, entry));
             }
         }
         for plugin in self.cx.catalog.plugins.values() {
