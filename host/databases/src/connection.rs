@@ -33,6 +33,8 @@ pub(crate) struct Facts {
     /// The time at which the server started, or `None` for a standby. It changes if a connection
     /// pooler switches to another server.
     pub(crate) started: Option<String>,
+    /// The identity of the database, or `None` if the server cannot supply the marks of commits.
+    pub(crate) identity: Option<String>,
     /// The inbox table, which records the messages that were handled, or `None` until this
     /// connection has looked it up.
     pub(crate) inbox: Option<Inbox>,

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use oncue_core::definition::DatabaseAttributes;
-use oncue_core::sql::{Rows, Scalar};
+use oncue_core::sql::Scalar;
 use oncue_postgres::{ConnectError, Endpoint};
 
 use crate::Passwords;
 use crate::connection::{Connection, Facts, HOST_TIMEOUT, field, text};
 use crate::fault::{Fault, VERSION_MIN};
+use crate::session_settings;
 use crate::values::parameter;
 
 const FACTS: &str = "SELECT current_setting('server_version'),
@@ -16,12 +17,6 @@ const FACTS: &str = "SELECT current_setting('server_version'),
     current_setting('transaction_read_only')::boolean,
     CASE WHEN NOT pg_is_in_recovery()
     THEN extract(epoch FROM pg_postmaster_start_time())::text END";
-
-/// The query for the settings that decide which data a handler reaches and how safely it commits.
-const SETTINGS: &str = "SELECT current_user::text AS role,
-    pg_catalog.current_schemas(false)::text AS search_path,
-    pg_catalog.current_setting('synchronous_commit') AS synchronous_commit,
-    pg_catalog.current_setting('default_transaction_isolation') AS default_transaction_isolation";
 
 /// The statement that terminates a server session if the session is still in the same transaction.
 /// It returns whether the session was computing or waiting for a lock. A commit that waits for a
@@ -66,7 +61,7 @@ impl Connector {
             match self.open(server).await {
                 Ok((_, true)) if count > 1 => {}
                 Ok((mut connection, _)) => {
-                    refuse_session_settings(&mut connection).await?;
+                    session_settings::check_new(&mut connection).await?;
                     return Ok(connection);
                 }
                 Err(failed) => fault = failed,
@@ -102,6 +97,7 @@ impl Connector {
         connection.facts = Facts {
             version,
             started: text(facts, 3)?,
+            identity: None,
             inbox: None,
         };
         Ok((connection, *field(facts, 2)? == Scalar::Boolean(true)))
@@ -120,29 +116,4 @@ impl Connector {
             Ok(Scalar::Boolean(true))
         ))
     }
-}
-
-/// Fails if a pooler supplies a session whose settings `DISCARD ALL` would change. Only the first
-/// unit of work would have those settings, and the pooler's other clients would lose them too.
-async fn refuse_session_settings(connection: &mut Connection) -> Result<(), Fault> {
-    connection.command("BEGIN")?;
-    connection.query(SETTINGS, &[], 0)?;
-    connection.command("RESET ROLE")?;
-    connection.command("RESET ALL")?;
-    connection.query(SETTINGS, &[], 0)?;
-    connection.command("ROLLBACK")?;
-    let results = connection.run(HOST_TIMEOUT).await?;
-    let [_, supplied, _, _, reset, _] = &results[..] else {
-        return Err(Fault::Unexpected);
-    };
-    compare_settings(supplied, reset)
-}
-
-fn compare_settings(supplied: &Rows, reset: &Rows) -> Result<(), Fault> {
-    for (index, column) in supplied.columns.iter().enumerate() {
-        if field(Some(supplied), index)? != field(Some(reset), index)? {
-            return Err(Fault::SessionSetting(column.name.clone()));
-        }
-    }
-    Ok(())
 }

@@ -7,7 +7,8 @@
 //! | `transaction` | the transaction of one unit of work |
 //! | `guard`, `savepoints` | which statements are sent; the savepoints that a handler may name |
 //! | `inbox`, `maintenance` | the inbox table's SQL; lookups, checks and pruning |
-//! | `recent_commits` | detection of commits that the database has lost |
+//! | `recent_commits`, `plain_commits` | detection of commits that the database has lost |
+//! | `session_settings` | detection of settings that a reset of the session would undo |
 //! | `connection`, `reply`, `wire` | pipelined statements with time limits; results; framing |
 //! | `values` | conversion of parameters and fields |
 //! | `fault` | which failures are not the message's fault |
@@ -25,12 +26,14 @@ mod fault;
 mod guard;
 mod inbox;
 mod maintenance;
+mod plain_commits;
 mod pool;
 mod reactor;
 mod recent_commits;
 mod replication;
 mod reply;
 mod savepoints;
+mod session_settings;
 mod transaction;
 mod values;
 mod wire;
@@ -129,6 +132,7 @@ impl Databases for PostgresDatabases {
             // An operator may have changed the URL to that of a promoted standby.
             if let Some(previous) = pools.get(name) {
                 pool.commits = Arc::clone(&previous.commits);
+                pool.plain_commits = Arc::clone(&previous.plain_commits);
                 pool.replication = Arc::clone(&previous.replication);
                 pool.pruned = Arc::clone(&previous.pruned);
             }
@@ -182,6 +186,23 @@ impl Databases for PostgresDatabases {
     }
 
     fn lost_commits(&self, name: &DatabaseName) -> Option<String> {
-        self.find(name).ok()?.commits.loss()
+        let pool = self.find(name).ok()?;
+        let losses = [pool.commits.loss(), pool.plain_commits.loss()];
+        losses.into_iter().flatten().reduce(|a, b| format!("{a}; {b}"))
+    }
+
+    fn take_plain_commit(&self, name: &DatabaseName) -> Option<String> {
+        self.find(name).ok()?.plain_commits.take_unsaved()
+    }
+
+    fn expect_plain_commit(&self, name: &DatabaseName, mark: String) {
+        if let Ok(pool) = self.find(name) {
+            pool.plain_commits.record(mark);
+        }
+    }
+
+    fn expects_commits(&self, name: &DatabaseName) -> bool {
+        let pool = self.find(name);
+        pool.is_ok_and(|it| !it.commits.is_empty() || !it.plain_commits.is_empty())
     }
 }

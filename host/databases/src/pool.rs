@@ -18,8 +18,10 @@ use crate::connection::{Connection, HOST_TIMEOUT};
 use crate::connector::{Backend, Connector};
 use crate::fault::Fault;
 use crate::inbox::{self, Inbox, Pruned};
+use crate::plain_commits::PlainCommits;
 use crate::recent_commits::RecentCommits;
 use crate::replication::Replication;
+use crate::session_settings::CheckedSessions;
 use crate::{Passwords, reactor};
 
 /// How long a connection may be idle and still be reused. Firewalls silently drop idle connections.
@@ -40,6 +42,8 @@ pub(crate) struct Pool {
     pub(crate) name: DatabaseName,
     pub(crate) attributes: Arc<DatabaseAttributes>,
     pub(crate) commits: Arc<RecentCommits>,
+    pub(crate) plain_commits: Arc<PlainCommits>,
+    pub(crate) sessions: CheckedSessions,
     pub(crate) replication: Arc<Replication>,
     pub(crate) pruned: Arc<Pruned>,
     connector: Connector,
@@ -60,6 +64,8 @@ impl Pool {
         Self {
             name,
             commits: Arc::default(),
+            plain_commits: Arc::default(),
+            sessions: CheckedSessions::default(),
             replication: Arc::default(),
             pruned: Arc::default(),
             connector: Connector::new(&attributes, passwords),
@@ -116,6 +122,7 @@ impl Pool {
         reactor::run(async move {
             let mut connection = pool.connector.clone().connect().await?;
             pool.commits.verify(&pool.name, &mut connection).await?;
+            (pool.plain_commits.verify(&pool.name, &mut connection)).await?;
             Ok(Lease::new(pool, permit, connection, false))
         })
         .await

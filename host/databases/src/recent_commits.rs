@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use oncue_core::names::DatabaseName;
-use oncue_core::sql::{Scalar, Value};
+use oncue_core::sql::{Scalar, ServerError, Value};
 use oncue_core::time::Millis;
 use oncue_manager::contract::database::InboxKey;
 use parking_lot::Mutex;
@@ -20,10 +20,10 @@ use crate::fault::Fault;
 use crate::inbox;
 
 /// The number of commits that are remembered.
-const REMEMBERED: usize = 256;
+pub(crate) const REMEMBERED: usize = 256;
 
 /// How long a loss is reported as an alarm.
-const ALARM_TIME: Duration = Duration::from_secs(3_600);
+pub(crate) const ALARM_TIME: Duration = Duration::from_secs(3_600);
 
 struct Commit {
     key: InboxKey,
@@ -113,6 +113,10 @@ impl RecentCommits {
         state.inbox == inbox && state.commits.iter().any(|it| it.key == *key)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().commits.is_empty()
+    }
+
     /// Returns the description of a loss that was found within the last hour.
     pub(crate) fn loss(&self) -> Option<String> {
         let state = self.0.lock();
@@ -135,7 +139,10 @@ impl RecentCommits {
         inbox::missing(connection, &table, &inbox, &keys)?;
         let results = match connection.run(HOST_TIMEOUT).await {
             // The URL may now lead to a table that the user cannot read.
-            Err(Fault::Server(_)) => return Ok(()),
+            Err(Fault::Server(error)) => {
+                warn_unchecked(database, &error);
+                return Ok(());
+            }
             results => results?,
         };
         let rows = &results.last().ok_or(Fault::Unexpected)?.rows;
@@ -183,6 +190,12 @@ impl RecentCommits {
         tracing::error!(%database, %messages, "{description}");
         state.loss = Some((description, Instant::now()));
     }
+}
+
+/// Logs that the server refused a check for lost commits.
+pub(crate) fn warn_unchecked(database: &DatabaseName, error: &ServerError) {
+    tracing::warn!(%database, %error, "could not check that the database still has its latest \
+        commits; fix the error, and run \"oncue database ping\" to repeat the check");
 }
 
 #[cfg(test)]

@@ -102,9 +102,37 @@ fn lost_commits_are_reported_behind_a_pooler_and_after_a_restart() {
     scene.server.psql(lose_commits);
     let secret = [("ONCUE_SECRET_APP", PASSWORD)];
     scene.host = scene.home.start_with(&[], &secret);
-    succeed(&scene.host, &["database", "ping", "main"]);
     until("both losses to be reported", || {
         scene.host.log().contains("has lost at least 2 of")
+    });
+    a_lost_at_least_once_commit_is_reported(&mut scene);
+}
+
+fn a_lost_at_least_once_commit_is_reported(scene: &mut Scene) {
+    define(&scene.host, "other", scene.server.port, "other", &[]);
+    let grant = "grants.databases-at-least-once=other";
+    succeed(&scene.host, &["process", "alter", QUEUE, grant]);
+    let standby = scene.server.standby();
+    standby.promote();
+    scene.run(json!([{"sql": "CREATE TABLE lost ()", "database": "other"}]));
+    succeed(&scene.host, &["database", "ping", "other"]);
+    let report = "of the at-least-once transactions";
+    assert!(!scene.host.log().contains(report));
+
+    scene.host.signal("KILL");
+    until("the host to end", || !scene.host.is_running());
+    let secret = [("ONCUE_SECRET_APP", PASSWORD)];
+    scene.host = scene.home.start_with(&[], &secret);
+    // The new primary reuses the lost transaction's id.
+    standby.psql("CREATE TABLE filler AS SELECT generate_series(1, 9999)");
+    standby.psql(
+        "DO $$BEGIN FOR i IN 1..30 LOOP INSERT INTO filler VALUES (i); COMMIT; END LOOP; END$$",
+    );
+    let url = format!("url=postgres://app@127.0.0.1:{}/other", standby.port);
+    succeed(&scene.host, &["database", "alter", "other", &url]);
+    succeed(&scene.host, &["database", "ping", "other"]);
+    until("the loss to be reported", || {
+        scene.host.log().contains(report)
     });
 }
 

@@ -37,11 +37,11 @@ fn an_operator_checks_withdraws_and_finally_deletes_a_database() {
     // A login trigger changes each new session, as the `connect_query` of a pooler does.
     scene.server.psql(
         "CREATE FUNCTION on_login() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN
-             IF session_user = 'app' THEN SET synchronous_commit = remote_apply; END IF; END$$;
+             IF session_user = 'app' THEN SET lock_timeout = 4711; END IF; END$$;
          CREATE EVENT TRIGGER on_login ON login EXECUTE FUNCTION on_login()",
     );
     let (_, _, talk) = oncue(&scene.host, &["database", "ping", "main"]);
-    assert!(talk.contains("synchronous_commit was changed"), "{talk}");
+    assert!(talk.contains("lock_timeout was changed"), "{talk}");
     scene.server.psql("DROP EVENT TRIGGER on_login");
 
     succeed(

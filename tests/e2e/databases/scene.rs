@@ -27,7 +27,8 @@ pub fn server() -> Database {
          GRANT CREATE ON SCHEMA public TO app"
     ));
     server.psql("CREATE DATABASE other OWNER app");
-    let rules = "host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n";
+    let rules = "host all,replication postgres 127.0.0.1/32 trust\n\
+                 host all all 127.0.0.1/32 scram-sha-256\n";
     server.write("pg_hba.conf", rules);
     // This also reloads the rules.
     server.set("log_disconnections", "on");

@@ -44,7 +44,7 @@ pub(crate) async fn begin(pool: &Arc<Pool>, begin: &Begin) -> Result<Begun, Faul
     // A pooled connection may have broken, lost its primary, or remember a table that is gone.
     let is_stale = match &fault {
         Fault::Lost(_) | Fault::Timeout(_) | Fault::ReadOnly => true,
-        Fault::InboxReplaced | Fault::ServerReplaced => true,
+        Fault::InboxReplaced | Fault::ServerReplaced | Fault::SessionSetting(_) => true,
         Fault::Server(error) => error.sqlstate == UNDEFINED_TABLE,
         _ => false,
     };
@@ -107,24 +107,21 @@ impl OpenTransaction {
         else {
             return Err(Fault::Unexpected);
         };
-        self.lease.backend = Some(Backend {
+        let backend = Backend {
             server: connection.server,
             process: *process,
             started: started.clone(),
-        });
+        };
+        self.lease.backend = Some(backend.clone());
         self.is_read_only = text(session, 3)?.as_deref() == Some("on");
         self.is_serializable = text(session, 4)?.as_deref() == Some("serializable");
         self.synchronous_commit = text(session, 5)?;
+        self.check_session(&backend, text(session, 6)?).await?;
         let Some(inbox) = inbox else {
             return Ok((String::new(), Vec::new()));
         };
         if *field(session, 2)? != inbox.file {
             return Err(Fault::InboxReplaced);
-        }
-        // A pooler keeps connections open through a failover, but only a new connection checks for
-        // lost commits.
-        if self.lease.is_reused && text(session, 6)? != self.lease.connection()?.facts.started {
-            return Err(Fault::ServerReplaced);
         }
         let claimed = results.get(claim_step);
         let completed = match keys {
@@ -140,6 +137,29 @@ impl OpenTransaction {
         };
         self.inbox = Some(inbox.table);
         Ok((inbox.identity, completed))
+    }
+
+    /// Fails if a pooler has put an unsuitable session behind the connection. `started` is the
+    /// start time of the session's server.
+    async fn check_session(
+        &mut self,
+        backend: &Backend,
+        started: Option<String>,
+    ) -> Result<(), Fault> {
+        let (pool, is_reused) = (Arc::clone(&self.lease.pool), self.lease.is_reused);
+        let connection = self.lease.connection()?;
+        // A pooler keeps connections open through a failover, but only a new connection checks for
+        // lost commits.
+        let is_still_standby = self.is_read_only && connection.facts.started.is_none();
+        if is_reused && !is_still_standby && started != connection.facts.started {
+            return Err(Fault::ServerReplaced);
+        }
+        let checked = pool.sessions.check(connection, backend).await;
+        if matches!(checked, Err(Fault::SessionSetting(_))) {
+            // Resetting the session would hide the problem.
+            self.lease.close();
+        }
+        checked
     }
 
     fn into_begun(self, inbox: String, completed: Vec<InboxKey>) -> Begun {

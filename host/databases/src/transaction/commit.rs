@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
-use oncue_core::sql::SqlError;
+use oncue_core::sql::{Rows, SqlError};
 use oncue_manager::contract::database::Completion;
 
 use super::{Failure, OpenTransaction, host_timeout};
-use crate::connection::Connection;
+use crate::connection::{Connection, Facts, text};
 use crate::fault::{self, Fault};
 use crate::inbox;
+use crate::pool::Pool;
 use crate::replication::WRITE_WAL;
 
 impl OpenTransaction {
@@ -33,10 +34,14 @@ impl OpenTransaction {
         }
         // An exactly-once commit that is in doubt is confirmed by its lookup instead.
         let attempt = self.inbox.is_none().then(|| pool.replication.attempt());
-        let writes_wal = attempt.as_ref().is_some_and(|it| it.must_write());
-        if writes_wal {
+        if attempt.as_ref().is_some_and(|it| it.must_write()) {
             connection.query(WRITE_WAL, &[], 0)?;
         }
+        let mark_step = match attempt {
+            Some(_) => pool.plain_commits.queue_mark(&pool.name, connection)?,
+            None => None,
+        };
+        let plain_steps = attempt.is_some().then_some(inbox_step..connection.queued());
         connection.require_durability(self.synchronous_commit.as_deref())?;
         connection.command("COMMIT")?;
         if self.is_serializable {
@@ -48,12 +53,9 @@ impl OpenTransaction {
         let sent = connection.send(&mut reply, timeout).await;
         if reply.has_committed {
             // An unreplicated commit leaves its messages in doubt, so losing it does no harm.
-            if !reply.is_unreplicated
-                && let Some(inbox) = &connection.facts.inbox
-                && let Some((key, _)) = completion.rows.first()
-            {
-                (pool.commits).record(&pool.name, &inbox.identity, key, completion.keep_for, 0);
-                (pool.commits).committed_on(connection.facts.started.as_deref());
+            if !reply.is_unreplicated {
+                let mark = mark_step.and_then(|step| reply.results.get(step));
+                remember(&pool, &connection.facts, &completion, mark);
             }
             if sent.is_ok() && reply.error.is_none() {
                 self.lease.backend = None;
@@ -79,10 +81,22 @@ impl OpenTransaction {
         if let Some(attempt) = attempt {
             attempt.rolled_back();
         }
-        if writes_wal && reply.results.len() == inbox_step {
+        if plain_steps.is_some_and(|steps| steps.contains(&reply.results.len())) {
             // The host's own statement failed, which must not count against the message.
             return Err(Fault::from(error).into());
         }
         Err(self.abort(error))
     }
+}
+
+/// Remembers a commit by its inbox row or by its `mark`, so that its loss can be detected.
+fn remember(pool: &Pool, facts: &Facts, completion: &Completion, mark: Option<&Rows>) {
+    if let (Some(inbox), Some((key, _))) = (&facts.inbox, completion.rows.first()) {
+        (pool.commits).record(&pool.name, &inbox.identity, key, completion.keep_for, 0);
+    } else if let Ok(Some(mark)) = text(mark, 0) {
+        pool.plain_commits.record(mark);
+    } else {
+        return;
+    }
+    pool.commits.committed_on(facts.started.as_deref());
 }

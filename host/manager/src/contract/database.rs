@@ -214,6 +214,20 @@ pub trait Databases: Send + Sync + 'static {
     /// block.
     fn expect_commits(&self, _name: &DatabaseName, _commits: Vec<PastCommit>) {}
 
+    /// Returns an opaque mark of the newest plain commit, unless it has been returned before. This
+    /// must not block.
+    fn take_plain_commit(&self, _name: &DatabaseName) -> Option<String> {
+        None
+    }
+
+    /// Makes [`Self::lost_commits`] cover a stored result of [`Self::take_plain_commit`].
+    fn expect_plain_commit(&self, _name: &DatabaseName, _mark: String) {}
+
+    /// Returns whether there are commits whose loss a new connection would detect.
+    fn expects_commits(&self, _name: &DatabaseName) -> bool {
+        false
+    }
+
     /// Returns the description for an alarm if the database has recently been found to have lost
     /// transactions that it had committed.
     fn lost_commits(&self, _name: &DatabaseName) -> Option<String> {

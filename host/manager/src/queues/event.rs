@@ -58,7 +58,8 @@ pub enum Event {
     /// It is unknown whether the database transactions of these messages committed. The scheduler
     /// must settle the messages by reading their inbox rows.
     InDoubt(Vec<Doubt>),
-    /// A task could not begin a transaction on this database.
+    /// This database must be checked, because a task could not begin a transaction on it, or
+    /// because it may have lost commits while the host was down.
     DatabaseFailed(DatabaseName),
     /// A declared queue is to be emptied and deleted. The answer is sent once it is gone.
     DeleteDeclared(Arc<QueueState>, Option<Answer<Result<(), ApiError>>>),

@@ -2,15 +2,18 @@
 //!
 //! The unit of work that settles a message keeps a copy of the message's intent in one of a fixed
 //! number of slots, so this needs no commit of its own and no cleanup. The connection pools compare
-//! the records with the database.
+//! the records with the database. For at-least-once transactions, one more record holds the mark of
+//! the newest commit.
 
 use oncue_core::names::DatabaseName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::StateWrite;
+use oncue_store::StoreError;
 
 use super::intent::Intent;
-use crate::contract::database::PastCommit;
+use crate::contract::database::{Databases, PastCommit};
 use crate::queues::ManagerState;
+use crate::queues::event::Event;
 
 /// The key-value namespace of the records. No plugin can have this name.
 const NAMESPACE: &str = "oncue/commits";
@@ -32,8 +35,44 @@ pub(crate) fn record(intent: &Intent) -> StateWrite {
     }
 }
 
-/// Returns the recorded commits of a database, oldest first.
-pub(crate) fn read(shared: &ManagerState, database: &DatabaseName) -> Vec<PastCommit> {
+fn plain_record_name(database: &DatabaseName) -> String {
+    format!("{database}/plain")
+}
+
+/// Returns the write that records a database's newest at-least-once commit, if there is a new one.
+pub(crate) fn record_plain(shared: &ManagerState, database: &DatabaseName) -> Option<StateWrite> {
+    let pools = shared.databases.pools.as_ref()?;
+    let mark = pools.take_plain_commit(database)?;
+    Some(StateWrite {
+        namespace: NAMESPACE.to_owned(),
+        key: plain_record_name(database),
+        value: Some(mark.into()),
+    })
+}
+
+/// Passes a database's recorded commits to its pool, and has them checked without waiting for a
+/// task.
+pub(crate) fn restore(shared: &ManagerState, pools: &dyn Databases, database: &DatabaseName) {
+    pools.expect_commits(database, read(shared, database));
+    match shared.store.state(NAMESPACE, &plain_record_name(database)) {
+        Ok(Some((mark, _))) => {
+            pools.expect_plain_commit(database, String::from_utf8_lossy(&mark).into_owned());
+        }
+        Ok(None) => {}
+        Err(error) => warn_unreadable(database, &error),
+    }
+    if pools.expects_commits(database) {
+        shared.inbox.push(Event::DatabaseFailed(database.clone()));
+    }
+}
+
+fn warn_unreadable(database: &DatabaseName, error: &StoreError) {
+    tracing::warn!(%database, %error, "could not read the database's last commits from the store, \
+        so a loss of those commits may not be detected");
+}
+
+/// Returns the recorded exactly-once commits of a database, oldest first.
+fn read(shared: &ManagerState, database: &DatabaseName) -> Vec<PastCommit> {
     let mut intents = Vec::<Intent>::new();
     for slot in 0..SLOTS {
         match shared.store.state(NAMESPACE, &record_name(database, slot)) {
@@ -42,8 +81,7 @@ pub(crate) fn read(shared: &ManagerState, database: &DatabaseName) -> Vec<PastCo
                 intents.extend(parsed.and_then(Result::ok));
             }
             Err(error) => {
-                tracing::warn!(%database, %error, "could not read the database's last commits \
-                    from the store, so a loss of those commits may not be detected");
+                warn_unreadable(database, &error);
                 break;
             }
         }

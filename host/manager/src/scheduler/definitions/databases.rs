@@ -178,7 +178,7 @@ fn install(cx: &mut Context, name: &DatabaseName, definition: Option<DatabaseDef
     if let Some(pools) = &cx.shared.databases.pools {
         pools.define(name, after);
         if before.is_none() {
-            pools.expect_commits(name, last_commits::read(&cx.shared, name));
+            last_commits::restore(&cx.shared, pools.as_ref(), name);
         }
     }
     // Tasks end after their unit of work, and their successors start under the new definition.

@@ -95,6 +95,8 @@ impl LiveSession {
         sql: &SqlWork,
     ) -> Result<bool, PortError> {
         let mut state = sql.state.lock().await;
+        let plain = state.transactions.at_least_once.iter();
+        let plain: Vec<DatabaseName> = plain.map(|open| open.database.clone()).collect();
         let committed = self.commit_databases(sql, &mut state).await;
         state.transactions.roll_back(self);
         let doubts = match committed {
@@ -112,6 +114,9 @@ impl LiveSession {
             .flat_map(|doubt| doubt.records.iter().cloned());
         writes.extend(records.map(deletion));
         writes.extend(doubts.first().map(|it| last_commits::record(&it.intent)));
+        for database in &plain {
+            writes.extend(last_commits::record_plain(&self.shared, database));
+        }
         drop(state);
         if is_certain {
             (self.unit.lock().puts.iter_mut()).for_each(|put| put.max_depth = None);

@@ -1,0 +1,179 @@
+//! Detects that a database has lost at-least-once commits, which leave no inbox row.
+//!
+//! The host remembers each commit's transaction id and position in the write-ahead log (WAL). A
+//! server that lost the commit does not know the id as committed, or, if it has reused the id,
+//! ended its recovery before that position. A logical restore into the same database changes
+//! neither, and is therefore not detected.
+
+use std::collections::VecDeque;
+
+use oncue_core::names::DatabaseName;
+use oncue_core::sql::{Scalar, Value};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::connection::{Connection, HOST_TIMEOUT, text};
+use crate::fault::Fault;
+use crate::recent_commits::{ALARM_TIME, REMEMBERED, warn_unchecked};
+use crate::values::{encode, parameter};
+
+/// The query for the identity of a database, which its physical copies share. It also calls the
+/// functions of the other queries, because some hosted services lack them.
+const IDENTITY: &str = "SELECT system_identifier || '/' || oid, pg_current_wal_insert_lsn()::text,
+    pg_last_wal_replay_lsn()::text, pg_current_xact_id_if_assigned()::text
+    FROM pg_control_system(), pg_database WHERE datname = current_database()";
+
+/// The query for the open transaction's *mark*, which has no row if the transaction wrote nothing.
+/// The fields of a mark are the database's identity, the transaction id, the WAL position before
+/// the commit, the server's start time and the current time. Marks are stored, so the fields must
+/// not change. Names are qualified, because the handler may have changed the search path.
+const MARK: &str = "SELECT pg_catalog.concat_ws(' ', $1::pg_catalog.text, id,
+    pg_catalog.pg_current_wal_insert_lsn(),
+    extract(epoch FROM pg_catalog.pg_postmaster_start_time()),
+    pg_catalog.to_json(pg_catalog.clock_timestamp()))
+    FROM pg_catalog.pg_current_xact_id_if_assigned() id WHERE id IS NOT NULL";
+
+/// The query for those marks whose commits the server lacks. `pg_xact_status` fails for an id that
+/// is not yet assigned, and returns NULL for a very old one.
+const MISSING: &str = "SELECT mark FROM unnest($1::text[]) mark,
+    LATERAL (SELECT split_part(mark, ' ', 2)::xid8 AS id, split_part(mark, ' ', 3)::pg_lsn AS lsn,
+        split_part(mark, ' ', 4) AS started) fields
+    WHERE NOT pg_is_in_recovery() AND CASE
+        WHEN id >= pg_snapshot_xmax(pg_current_snapshot()) THEN true
+        WHEN lsn >= pg_current_wal_insert_lsn() THEN true
+        WHEN started <> extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text
+            AND lsn >= pg_last_wal_replay_lsn() THEN true
+        ELSE pg_xact_status(id) = 'aborted' END";
+
+#[derive(Default)]
+struct State {
+    /// The marks of the latest commits, oldest first.
+    marks: VecDeque<String>,
+    /// The newest mark, until the manager takes it to store it.
+    unsaved: Option<String>,
+    /// The description of the last loss, and when it was found.
+    loss: Option<(String, Instant)>,
+    has_warned: bool,
+}
+
+/// The latest at-least-once commits of handlers to one database.
+#[derive(Default)]
+pub(crate) struct PlainCommits(Mutex<State>);
+
+impl PlainCommits {
+    /// Queues the query for the open transaction's mark. Returns the position of its result, or
+    /// `None` if the server cannot supply marks.
+    pub(crate) fn queue_mark(
+        &self,
+        database: &DatabaseName,
+        connection: &mut Connection,
+    ) -> Result<Option<usize>, Fault> {
+        let Some(identity) = connection.facts.identity.clone() else {
+            let is_primary = connection.facts.started.is_some();
+            if is_primary && !std::mem::replace(&mut self.0.lock().has_warned, true) {
+                tracing::warn!(%database, "the host cannot detect lost at-least-once commits, \
+                    because the database refuses pg_control_system, pg_current_wal_insert_lsn or \
+                    pg_last_wal_replay_lsn; grant EXECUTE on them, or use grants.database");
+            }
+            return Ok(None);
+        };
+        let step = connection.queued();
+        connection.query(MARK, &[parameter(identity)], 0)?;
+        Ok(Some(step))
+    }
+
+    /// Remembers a commit by its mark.
+    pub(crate) fn record(&self, mark: String) {
+        let mut state = self.0.lock();
+        if state.marks.len() >= REMEMBERED {
+            state.marks.pop_front();
+        }
+        state.marks.push_back(mark.clone());
+        state.unsaved = Some(mark);
+    }
+
+    pub(crate) fn take_unsaved(&self) -> Option<String> {
+        self.0.lock().unsaved.take()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().marks.is_empty()
+    }
+
+    /// Returns the description of a loss that was found within the last hour.
+    pub(crate) fn loss(&self) -> Option<String> {
+        let state = self.0.lock();
+        let (description, found) = state.loss.as_ref()?;
+        (found.elapsed() < ALARM_TIME).then(|| description.clone())
+    }
+
+    /// Reads the identity of a new connection's database, and checks that it has the remembered
+    /// commits. A standby is not checked, because it may lag.
+    pub(crate) async fn verify(
+        &self,
+        database: &DatabaseName,
+        connection: &mut Connection,
+    ) -> Result<(), Fault> {
+        if connection.facts.started.is_none() {
+            return Ok(());
+        }
+        connection.query(IDENTITY, &[], 0)?;
+        let identity = match connection.run(HOST_TIMEOUT).await {
+            Err(Fault::Server(error)) => {
+                if !self.is_empty() {
+                    warn_unchecked(database, &error);
+                }
+                return Ok(());
+            }
+            results => text(results?.last(), 0)?.ok_or(Fault::Unexpected)?,
+        };
+        let marks = self.expected(database, &identity);
+        connection.facts.identity = Some(identity);
+        if marks.is_empty() {
+            return Ok(());
+        }
+        let marks = Value::Array(marks);
+        connection.query(MISSING, &[encode(&marks)], 0)?;
+        match connection.run(HOST_TIMEOUT).await {
+            Err(Fault::Server(error)) => warn_unchecked(database, &error),
+            results => self.report(database, &results?.last().ok_or(Fault::Unexpected)?.rows),
+        }
+        Ok(())
+    }
+
+    /// Returns the marks that the database `identity` must have, and logs and forgets the others.
+    /// Those raise no alarm, because an operator may have moved the data on purpose.
+    fn expected(&self, database: &DatabaseName, identity: &str) -> Vec<Scalar> {
+        let marks = &mut self.0.lock().marks;
+        let count = marks.len();
+        marks.retain(|mark| mark.split(' ').next() == Some(identity));
+        if marks.len() < count {
+            tracing::warn!(%database, "the URL leads to another database than before, so the host \
+                cannot check that it has the earlier at-least-once transactions; unless that is \
+                intended, the database may have been restored or recreated, so reconcile its data");
+        }
+        marks.iter().cloned().map(Scalar::Text).collect()
+    }
+
+    /// Logs and forgets the lost commits that another connection has not reported already.
+    fn report(&self, database: &DatabaseName, missing: &[Vec<Value>]) {
+        let is_missing = |mark: &String| {
+            let mut fields = missing.iter().flatten();
+            fields.any(|it| matches!(it, Value::Single(Scalar::Text(text)) if text == mark))
+        };
+        let mut state = self.0.lock();
+        let Some(first) = state.marks.iter().find(|mark| is_missing(mark)) else {
+            return;
+        };
+        let description = format!(
+            "database \"{database}\" has lost at least {count} of the at-least-once transactions \
+             that it had committed, including one at {time}, probably in a failover or a restore; \
+             their messages were already removed and are not handled again, so reconcile the data",
+            count = state.marks.iter().filter(|mark| is_missing(mark)).count(),
+            time = first.rsplit(' ').next().unwrap_or_default()
+        );
+        tracing::error!(%database, "{description}");
+        state.marks.retain(|mark| !is_missing(mark));
+        state.loss = Some((description, Instant::now()));
+    }
+}
