@@ -138,6 +138,10 @@ impl TaskHost for WasmTaskHost {
         self.workers.waiting()
     }
 
+    fn is_same_secret_file(&self, one: &str, other: &str) -> bool {
+        self.secrets.share_a_file(one, other)
+    }
+
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
         let component = &session.spec().component;
         let Some(loaded) = self.components.get(&component.digest) else {

@@ -6,6 +6,7 @@
 //! example by putting it to a queue.
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use oncue_core::text::read_text;
@@ -64,8 +65,7 @@ impl HostFiles {
             })?;
             own.extend(keys.into_iter().map(|key| (client_certs::SETTING, key)));
         }
-        let is_same = |path: &Path| path.canonicalize().ok() == file.canonicalize().ok();
-        match own.iter().find(|(_, path)| is_same(path.as_path())) {
+        match own.iter().find(|(_, path)| is_same_file(path, file)) {
             None => Ok(()),
             Some((setting, _)) => Err(SecretError(format!(
                 "secret \"{name}\" is a key or password of the setting {setting}, which no handler \
@@ -74,6 +74,12 @@ impl HostFiles {
             ))),
         }
     }
+}
+
+/// Returns whether two paths lead to one existing file, through any kind of link.
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    identity(one).is_some_and(|one| identity(other) == Some(one))
 }
 
 impl Secrets {
@@ -93,6 +99,14 @@ impl Secrets {
     #[must_use]
     pub fn directories(&self) -> &[PathBuf] {
         &self.directories
+    }
+
+    /// Returns whether two secrets are stored in the same file.
+    pub(crate) fn share_a_file(&self, one: &str, other: &str) -> bool {
+        let directories = || self.directories.iter();
+        directories().any(|first| {
+            directories().any(|second| is_same_file(&first.join(one), &second.join(other)))
+        })
     }
 
     /// Makes the lookup refuse the host's own keys and passwords.
@@ -291,6 +305,15 @@ mod tests {
         assert!(refusal("server").contains("setting tls-key"));
         assert!(refusal("client").contains("setting handler-client-certs"));
         assert!(secrets.find("copy").is_ok());
+        let path = |name: &str| folder.path().join(name);
+        std::fs::hard_link(path("server"), path("hard")).expect("a hard link");
+        std::os::unix::fs::symlink(path("server"), path("soft")).expect("a symbolic link");
+        for link in ["hard", "soft"] {
+            assert!(refusal(link).contains("setting tls-key"));
+            assert!(secrets.share_a_file(link, "server"));
+        }
+        assert!(!secrets.share_a_file("copy", "server"));
+        assert!(!secrets.share_a_file("absent", "unset"));
         write("certs.toml", "[[");
         assert!(refusal("client").contains("may be the key"));
     }

@@ -22,7 +22,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::ManagerState;
-use super::database_definitions::is_same_secret;
 use crate::contract::channel::{ChannelLink, ChannelView, InDoubtView};
 use crate::contract::error::ApiError;
 
@@ -81,10 +80,10 @@ impl Channels {
         self.by_name.read().values().cloned().collect()
     }
 
-    /// Returns a channel whose token is in the given secret.
-    pub(crate) fn with_token(&self, secret: &str) -> Option<ManagerName> {
+    /// Returns a channel whose token is in a secret whose name satisfies `matches`.
+    pub(crate) fn with_token(&self, matches: &dyn Fn(&str) -> bool) -> Option<ManagerName> {
         let mut all = self.all().into_iter();
-        let channel = all.find(|it| is_same_secret(&it.attributes().token_secret, secret))?;
+        let channel = all.find(|it| matches(&it.attributes().token_secret))?;
         Some(channel.name.clone())
     }
 }

@@ -63,11 +63,11 @@ impl DatabaseDefinitions {
         }
     }
 
-    /// Returns a database whose password is in the given secret.
-    pub(crate) fn with_password(&self, secret: &str) -> Option<DatabaseName> {
+    /// Returns a database whose password is in a secret whose name satisfies `matches`.
+    pub(crate) fn with_password(&self, matches: &dyn Fn(&str) -> bool) -> Option<DatabaseName> {
         let by_name = self.by_name.read();
         let mut all = by_name.iter();
-        let (name, _) = all.find(|(_, (_, it))| is_same_secret(&it.password_secret, secret))?;
+        let (name, _) = all.find(|(_, (_, it))| matches(&it.password_secret))?;
         Some(name.clone())
     }
 
@@ -95,7 +95,7 @@ impl DatabaseDefinitions {
 
 /// Returns whether two names can refer to one secret. A secret may be an environment variable,
 /// whose name has neither case nor punctuation.
-pub(super) fn is_same_secret(one: &str, other: &str) -> bool {
+pub(crate) fn is_same_secret(one: &str, other: &str) -> bool {
     let folded = |byte: u8| {
         byte.is_ascii_alphanumeric()
             .then(|| byte.to_ascii_uppercase())

@@ -39,6 +39,11 @@ pub trait TaskHost: Send + Sync + 'static {
     /// never called for the host's own sandbox.
     fn cut_off(&self, _task: TaskId) {}
 
+    /// Returns whether two secrets are stored in the same file, through any kind of link.
+    fn is_same_secret_file(&self, _one: &str, _other: &str) -> bool {
+        false
+    }
+
     /// Starts the task that `session` describes. The task lives until the session is finished. If
     /// the session is dropped without being finished, the task is reported as lost.
     ///

@@ -16,6 +16,7 @@ use oncue_core::trigger::{self, End, HoldReason, TaskId, Verdict, evaluate};
 use super::{Machines, Worker};
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
+use crate::queues::database_definitions::is_same_secret;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::rollouts::Rollouts;
@@ -51,6 +52,8 @@ pub(crate) struct Site<'a> {
 /// Starts a task on one machine.
 pub(crate) struct Starter<'a> {
     task_host: &'a dyn TaskHost,
+    /// The host's own sandbox, which knows the files of secrets.
+    local: &'a dyn TaskHost,
     worker: Option<(&'a Arc<WorkerSession>, &'a Terms)>,
 }
 
@@ -64,7 +67,7 @@ impl Starter<'_> {
         rollouts: &Rollouts,
     ) -> Result<(), StartError> {
         for secret in &session.spec.attributes.grants.secrets {
-            check_grant(&session.shared, secret)?;
+            check_grant(&session.shared, self.local, secret)?;
         }
         let Some((seat, terms)) = self.worker else {
             rollouts.enrol(&session);
@@ -80,15 +83,16 @@ impl Starter<'_> {
 }
 
 /// Fails if the host itself uses the secret, as a database's credential or a channel's token.
-fn check_grant(shared: &ManagerState, secret: &str) -> Result<(), StartError> {
+fn check_grant(shared: &ManagerState, host: &dyn TaskHost, secret: &str) -> Result<(), StartError> {
+    let is_same = |own: &str| is_same_secret(own, secret) || host.is_same_secret_file(own, secret);
     let pools = shared.databases.pools.as_ref();
-    let purpose = if let Some(database) = shared.database_definitions.with_password(secret) {
+    let purpose = if let Some(database) = shared.database_definitions.with_password(&is_same) {
         format!("the password of database \"{database}\"")
     } else if let Some(database) = shared.database_definitions.with_key_file(secret) {
         format!("named like the sslkey file of database \"{database}\"")
     } else if let Some(database) = pools.and_then(|it| it.with_client_key(secret)) {
         format!("the client key of database \"{database}\"")
-    } else if let Some(channel) = shared.channels.with_token(secret) {
+    } else if let Some(channel) = shared.channels.with_token(&is_same) {
         format!("the token of channel \"{channel}\"")
     } else {
         return Ok(());
@@ -111,6 +115,7 @@ impl Machines {
             unplaced: None,
             starter: Starter {
                 task_host: self.task_host.as_ref(),
+                local: self.task_host.as_ref(),
                 worker: None,
             },
         };
@@ -123,6 +128,7 @@ impl Machines {
                     (site.place, site.ledger) = (*place, &mut worker.ledger);
                     site.starter = Starter {
                         task_host: worker.task_host.as_ref(),
+                        local: self.task_host.as_ref(),
                         worker: Some((&worker.seat, &worker.terms)),
                     };
                 }
