@@ -53,6 +53,11 @@ fn a_client_certificate_is_presented_only_for_its_processes_and_origins() {
         assert_eq!(get(&host, "guest", &origins[0]), "200 10 identified");
         host.log().contains("previous certificates")
     });
+    assign_certificate(&home, &scope("guest"));
+    fs::remove_file(home.path().join("client.key")).expect("the key is removed");
+    until("the deleted key to be withdrawn", || {
+        get(&host, "guest", &origins[0]) == "200 9 anonymous"
+    });
 }
 
 #[test]

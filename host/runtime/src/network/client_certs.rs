@@ -1,6 +1,7 @@
 //! Reads the file that assigns client certificates to processes and servers.
 
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use oncue_core::definition::{SocketGrant, WebOrigin};
@@ -93,10 +94,19 @@ pub(crate) fn key_files(path: &Path) -> Result<Vec<PathBuf>, NetworkError> {
 }
 
 /// Reads the file, and the certificates and keys that it names.
-pub(super) fn read(path: &Path) -> Result<Vec<ClientCertificate>, NetworkError> {
-    let document = parse(path)?;
+///
+/// In a reload, a deleted file withdraws its certificates instead of being an error.
+pub(super) fn read(path: &Path, is_reload: bool) -> Result<Vec<ClientCertificate>, NetworkError> {
+    let is_withdrawn = |error: &NetworkError| match error {
+        NetworkError::Unreadable { source, .. } => is_reload && source.kind() == ErrorKind::NotFound,
+        _ => false,
+    };
+    let document = match parse(path) {
+        Err(error) if is_withdrawn(&error) => return Ok(Vec::new()),
+        parsed => parsed?,
+    };
     let folder = path.parent().unwrap_or(Path::new(""));
-    let load = |(entry, number): (Entry, usize)| {
+    let load = |(entry, number): (Entry, usize)| -> Result<ClientCertificate, NetworkError> {
         let scope = scope(&entry).map_err(|problem| {
             invalid(
                 path,
@@ -112,7 +122,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<ClientCertificate>, NetworkError> 
         })
     };
     let entries = document.certificate.into_iter();
-    entries.zip(1..).map(load).collect()
+    let loaded = entries.zip(1..).map(load);
+    loaded.filter(|it| !it.as_ref().is_err_and(is_withdrawn)).collect()
 }
 
 fn scope(entry: &Entry) -> Result<Scope, String> {
@@ -196,7 +207,7 @@ mod tests {
         ] {
             let text = format!("[[certificate]]\ncert = 'c.pem'\nkey = 'k.pem'\n{rest}");
             std::fs::write(&path, text).expect("written");
-            let error = read(&path).map(drop).expect_err(rest).to_string();
+            let error = read(&path, false).map(drop).expect_err(rest).to_string();
             assert!(error.contains(words), "{error}");
         }
     }

@@ -140,14 +140,14 @@ impl Paths {
             authorities = read_certificates(CA_SETTING, path)?;
         }
         if let Some(path) = &self.client_certs {
-            certificates = client_certs::read(path)?;
+            certificates = client_certs::read(path, previous.is_some())?;
         }
         let generation = previous.as_ref().map_or(0, |it| it.generation) + 1;
-        if let Some(previous) = previous
+        if let Some(previous) = &previous
             && previous.authorities == authorities
             && previous.clients.iter().map(|it| &it.0).eq(&certificates)
         {
-            return Ok(previous);
+            return Ok(Arc::clone(previous));
         }
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()?
@@ -162,6 +162,12 @@ impl Paths {
                 client_certs::invalid(&certificate.path, problem)
             })?;
             clients.push((certificate, Arc::new(config)));
+        }
+        for (old, _) in previous.iter().flat_map(|it| &it.clients) {
+            if clients.iter().all(|(new, _)| new.path != old.path) {
+                tracing::warn!(certificate = %old.path.display(), "handlers no longer present a \
+                    client certificate, because its entry, its file or its key was removed");
+            }
         }
         Ok(Arc::new(TlsConfigs {
             generation,
