@@ -60,6 +60,16 @@ fn samples_pass_their_cases_under_every_fault() {
 }
 
 #[test]
+fn an_unused_reply_fails_the_case() {
+    let replies = json!([{"queue": "quotes", "text": "17"}]);
+    let input = json!({"messages": texts(&["a"]), "replies": replies});
+    let cases = Cases::with("one", &input);
+    cases
+        .test("echo", &["--bless"])
+        .is(1, &["used only 0 of the 1 replies"]);
+}
+
+#[test]
 fn a_case_is_blessed_and_then_compared() {
     let cases = Cases::with("one", &json!({"messages": texts(&["a", "b"])}));
     cases.test("echo", &[]).is(

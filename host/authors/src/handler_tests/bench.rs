@@ -14,9 +14,10 @@ use oncue_core::exchange::ExchangeName;
 use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::unit_of_work::{StateWrite, Unit};
-use oncue_manager::api::{DEFAULT_LEASE, GetRequest, TaskFilter};
+use oncue_manager::api::{DEFAULT_LEASE, GetRequest, MAX_TASKS, TaskFilter};
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::port::{MAX_WAIT, PutOptions, PutRequest};
+use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::{Clock as _, Handle, ManagerConfig, ManualClock, QueueManager};
 use oncue_runtime::network::intercept::Interceptor;
 use oncue_runtime::plugin::SinglePlugin;
@@ -305,12 +306,7 @@ impl<'a> ActiveRun<'a> {
                 .get(self.queue.clone())
                 .await
                 .map_err(refused)?;
-            let filter = TaskFilter {
-                queue: Some(self.queue.clone()),
-                ..TaskFilter::default()
-            };
-            let tasks = self.handle.tasks().list(filter).await.map_err(refused)?;
-            Ok::<_, Failure>((queue, tasks))
+            Ok::<_, Failure>((queue, self.task_records().await?))
         })?;
         let find = |queue: &QueueName, id: MessageId| Found {
             id,
@@ -332,6 +328,25 @@ impl<'a> ActiveRun<'a> {
             queue,
             self.begun.elapsed(),
         ))
+    }
+
+    /// Returns the records of the run's tasks, newest first.
+    async fn task_records(&self) -> Result<Vec<TaskRecord>, Failure> {
+        let mut records = Vec::<TaskRecord>::new();
+        loop {
+            let filter = TaskFilter {
+                queue: Some(self.queue.clone()),
+                before: records.last().map(|record| record.id),
+                max: MAX_TASKS,
+                ..TaskFilter::default()
+            };
+            let page = self.handle.tasks().list(filter).await.map_err(refused)?;
+            let is_last = page.len() < MAX_TASKS;
+            records.extend(page);
+            if is_last {
+                return Ok(records);
+            }
+        }
     }
 
     /// Returns whether the test's planned fault has been injected yet.

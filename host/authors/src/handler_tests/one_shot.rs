@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use oncue_core::definition::Raw;
 use oncue_manager::{Clock as _, SystemClock};
@@ -20,7 +20,7 @@ use super::body::InputBody;
 use super::case::{self, CaseMessage, Fields, Input, Reply};
 use super::job::Job;
 use super::probe::InjectedFault;
-use super::responses::{Mode, Responses};
+use super::responses::{Mode, Responses, Sources};
 use super::saved::secret_warnings;
 use super::{live, plugin, profile, refusals, report};
 use crate::args::handler_tests::RunArgs;
@@ -90,10 +90,15 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
             queue: Some(job.queue.clone()),
             ..input
         };
-        let (replaces, expected) = (case::is_case(folder), observed.expected());
+        let (mut responses, mut expected) = (running.outside.responses(), observed.expected());
+        drop(running);
+        if responses.has_redacted_value() {
+            (responses, expected) = with_redacted(screen, &bench, &mut job, responses)?;
+        }
+        let replaces = case::is_case(folder);
         case::write_case(folder, &input, &expected)?;
         warn_of_secrets(screen, &bench, &input, &expected);
-        save_responses(screen, folder, &running.outside.responses())?;
+        case::write_responses(folder, &responses)?;
         screen.say(&format!("saved the test case in \"{}\"", folder.display()));
         if replaces {
             screen.say("warning: this replaced the test case that was already in that folder");
@@ -119,16 +124,32 @@ fn load(screen: &Screen, args: &RunArgs, network: Network) -> Result<Bench, Fail
     plugin::load(screen, &project.component, manifest, network, secrets)
 }
 
-/// Saves the recorded responses, and warns if they differ from those that the handler received.
-fn save_responses(screen: &Screen, folder: &Path, responses: &Responses) -> Result<(), Failure> {
-    case::write_responses(folder, responses)?;
-    if responses.has_redacted_body() {
+/// Runs the handler again on the redacted recording, as `oncue test` will, so that the saved
+/// results contain no credential from a response. Returns the responses and the results to save.
+fn with_redacted(
+    screen: &Screen,
+    bench: &Bench,
+    job: &mut Job,
+    responses: Responses,
+) -> Result<(Responses, case::Expected), Failure> {
+    // Traffic on sockets is not recorded, so a second run would repeat it.
+    if !bench.plugin.attributes.grants.sockets.is_empty() {
+        let message = "the test case was not saved, because its results may contain a credential \
+            from an HTTP response, and the handler's sockets rule out a second run; write the \
+            case's input.json, and run \"oncue test --record --bless\"";
+        return Err(Failure::new(Exit::Failed, message));
+    }
+    job.sources = Sources::new(Some(responses), PathBuf::from("."));
+    job.sources.switch(Mode::Play, Mode::Loosen);
+    let running = bench.run(job, InjectedFault::None)?;
+    let observed = running.observe()?;
+    if !running.outside.problems().is_empty() {
         screen.say(
-            "warning: a value is redacted in responses.json, but expected.json may contain the \
-             real value; run \"oncue test --bless\" on this case before you commit it",
+            "warning: the handler behaves differently with the redacted responses; replace the \
+             redacted values in responses.json with dummy ones, and run \"oncue test --bless\"",
         );
     }
-    Ok(())
+    Ok((running.outside.responses(), observed.expected()))
 }
 
 fn warn_of_secrets(screen: &Screen, bench: &Bench, input: &Input, expected: &case::Expected) {

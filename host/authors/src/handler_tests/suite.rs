@@ -241,10 +241,11 @@ fn first_run(
     }
     loop {
         let running = bench.run(&mut job, InjectedFault::None)?;
-        let (seen, problems) = (running.observe()?, running.outside.problems());
+        let (seen, mut problems) = (running.observe()?, running.outside.problems());
         if let Some(reason) = seen.start_failure() {
             return Ok(Err(vec![format!("the handler did not run: {reason}")]));
         }
+        problems.extend(unused_replies(&job, &seen));
         if !problems.is_empty() {
             return Ok(Err([problems, report::diagnostic_lines(&seen)].concat()));
         }
@@ -259,6 +260,22 @@ fn first_run(
             return Ok(Ok((job, seen)));
         }
     }
+}
+
+/// Describes each queue for which the case has more replies than the handler made requests.
+fn unused_replies(job: &Job, seen: &Observed) -> Vec<String> {
+    let unused = job.replies.iter().filter_map(|(queue, replies)| {
+        let requests = seen.requests.iter().filter(|put| put.queue == *queue);
+        let (used, listed) = (requests.count(), replies.len());
+        (used < listed).then(|| {
+            format!(
+                "the handler used only {used} of the {listed} replies for queue \"{queue}\"; if \
+                 that is correct, remove the others from {file}",
+                file = case::INPUT
+            )
+        })
+    });
+    unused.collect()
 }
 
 fn observe(bench: &Bench, job: &mut Job) -> Result<Observed, Failure> {

@@ -41,9 +41,9 @@ pub(super) struct HttpExchange {
 }
 
 impl HttpExchange {
-    /// Returns whether a value in the response's body is redacted.
-    pub(super) fn has_redacted_body(&self) -> bool {
-        serde_json::to_string(&self.body).is_ok_and(|body| body.contains(REDACTED))
+    /// Returns whether a value in the response's headers or body is redacted.
+    pub(super) fn has_redacted_value(&self) -> bool {
+        serde_json::to_string(&(&self.headers, &self.body)).is_ok_and(|it| it.contains(REDACTED))
     }
 }
 

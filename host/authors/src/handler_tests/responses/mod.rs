@@ -35,9 +35,9 @@ pub(crate) struct Responses {
 }
 
 impl Responses {
-    /// Returns whether a value in the body of any HTTP response is redacted.
-    pub(super) fn has_redacted_body(&self) -> bool {
-        self.http.iter().any(HttpExchange::has_redacted_body)
+    /// Returns whether a value in any HTTP response is redacted.
+    pub(super) fn has_redacted_value(&self) -> bool {
+        self.http.iter().any(HttpExchange::has_redacted_value)
     }
 }
 
@@ -123,10 +123,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redaction_is_found_only_in_a_response_body() {
+    fn redaction_is_found_only_in_a_response() {
         let found = |exchange: Value| {
             let responses = serde_json::from_value::<Responses>(json!({"http": [exchange]}));
-            responses.expect("valid responses").has_redacted_body()
+            responses.expect("valid responses").has_redacted_value()
         };
         let in_body = json!({"request": "GET /", "json": {"token": "redacted"}});
         let in_request = json!({"request": "GET /?token=redacted", "text": "ok"});
