@@ -150,6 +150,7 @@ static bool make(const hop_t *hop, handle_t *made) {
     snprintf(length, sizeof length, "%zu", request->length);
     bool is_valid = request->body == NULL || append(fields, "content-length", length);
     for (const char *const *pair = request->headers; pair != NULL && *pair != NULL; pair += 2) {
+        if (request->body != NULL && strcasecmp(pair[0], "content-length") == 0) continue;
         is_valid &= !is_sent(hop, pair[0]) || append(fields, pair[0], pair[1]);
     }
     *made = wasi_request(fields);

@@ -181,7 +181,9 @@ class SSLContext:
             unsupported("anything but the client's side of a TCP connection")
         self.check_supported()
         name = server_hostname.decode() if isinstance(server_hostname, bytes) else server_hostname
-        return SSLSocket(sock, self, name)
+        secured = SSLSocket(sock, self, name)
+        secured.suppress_ragged_eofs = suppress_ragged_eofs
+        return secured
 
     def wrap_bio(self, *_: object, **__: object) -> SSLObject:
         return SSLObject()
@@ -190,6 +192,8 @@ class SSLContext:
 class SSLSocket(_Socket):
     """A socket that is encrypted or not connected. The handshake is never postponed, and a failed
     handshake closes the socket, so no data can be sent in plaintext."""
+
+    suppress_ragged_eofs = True
 
     def __init__(self, plain: sockets.Socket, context: SSLContext, name: str | None) -> None:
         super().__init__(plain.family, socket.SOCK_STREAM, 0, None)
@@ -216,6 +220,16 @@ class SSLSocket(_Socket):
 
     def do_handshake(self, block: bool = False) -> None:
         """Does nothing, because the handshake is part of wrapping or connecting."""
+
+    def recv(self, size: int, flags: int = 0) -> bytes:
+        try:
+            return super().recv(size, flags)
+        except OSError as error:
+            if "close_notify" not in str(error):
+                raise
+            if self.suppress_ragged_eofs:
+                return b""
+            raise SSLEOFError(SSL_ERROR_EOF, "EOF occurred in violation of protocol") from None
 
     def read(self, size: int = 1024, buffer: Any = None) -> bytes | int:
         return self.recv(size) if buffer is None else self.recv_into(buffer, size)

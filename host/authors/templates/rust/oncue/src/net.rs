@@ -4,7 +4,9 @@
 //! start TLS.
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::sync::Arc;
 
+use crate::wit::wasi::io::poll::Pollable;
 use crate::wit::wasi::io::streams::{InputStream, OutputStream, StreamError};
 use crate::wit::wasi::sockets::instance_network::instance_network;
 use crate::wit::wasi::sockets::ip_name_lookup::resolve_addresses;
@@ -22,11 +24,26 @@ const MAX_WRITE: usize = 4096;
 /// A connection to a server. Dropping it closes the connection.
 pub struct Stream {
     // Fields are dropped in order, and WASI requires that streams go before their parents.
+    _closer: Option<Closer>,
     input: InputStream,
     output: OutputStream,
-    tls: Option<ClientConnection>,
+    tls: Option<Arc<ClientConnection>>,
     socket: TcpSocket,
     host: String,
+}
+
+/// Sends the TLS alert `close_notify` when dropped, so that the server sees a complete stream.
+struct Closer {
+    writable: Pollable,
+    tls: Arc<ClientConnection>,
+}
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        self.tls.close_output();
+        // Dropping the output stream any earlier would cancel the alert.
+        self.writable.block();
+    }
 }
 
 impl Stream {
@@ -62,7 +79,12 @@ impl Stream {
         future.subscribe().block();
         let secured = future.get().expect("ready").expect("taken once");
         let (tls, input, output) = secured.map_err(|it| io::Error::other(it.to_debug_string()))?;
+        let tls = Arc::new(tls);
         Ok(Self {
+            _closer: Some(Closer {
+                writable: output.subscribe(),
+                tls: Arc::clone(&tls),
+            }),
             input,
             output,
             tls: Some(tls),
@@ -92,6 +114,7 @@ impl Stream {
         socket.subscribe().block();
         let (input, output) = socket.finish_connect()?;
         Ok(Self {
+            _closer: None,
             input,
             output,
             tls: None,
