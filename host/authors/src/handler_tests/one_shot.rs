@@ -95,14 +95,7 @@ pub fn run(screen: &Screen, args: &RunArgs, network: Network) -> Result<(), Fail
         if responses.has_redacted_value() {
             (responses, expected) = with_redacted(screen, &bench, &mut job, responses)?;
         }
-        let replaces = case::is_case(folder);
-        case::write_case(folder, &input, &expected)?;
-        warn_of_secrets(screen, &bench, &input, &expected);
-        case::write_responses(folder, &responses)?;
-        screen.say(&format!("saved the test case in \"{}\"", folder.display()));
-        if replaces {
-            screen.say("warning: this replaced the test case that was already in that folder");
-        }
+        save(screen, &bench, folder, &input, &expected, &responses)?;
     }
     if observed.is_committed() {
         Ok(())
@@ -150,6 +143,25 @@ fn with_redacted(
         );
     }
     Ok((running.outside.responses(), observed.expected()))
+}
+
+fn save(
+    screen: &Screen,
+    bench: &Bench,
+    folder: &Path,
+    input: &Input,
+    expected: &case::Expected,
+    responses: &Responses,
+) -> Result<(), Failure> {
+    let replaces = case::is_case(folder);
+    case::write_case(folder, input, expected)?;
+    warn_of_secrets(screen, bench, input, expected);
+    case::write_responses(folder, responses)?;
+    screen.say(&format!("saved the test case in \"{}\"", folder.display()));
+    if replaces {
+        screen.say("warning: this replaced the test case that was already in that folder");
+    }
+    Ok(())
 }
 
 fn warn_of_secrets(screen: &Screen, bench: &Bench, input: &Input, expected: &case::Expected) {
