@@ -101,7 +101,7 @@ impl Tls {
         }
         let previous = loaded.as_ref().map(|it| Arc::clone(&it.configs));
         let paths = self.paths.clone();
-        let read = tokio::task::spawn_blocking(move || paths.load(previous)).await;
+        let read = tokio::task::spawn_blocking(move || paths.load(previous.as_ref())).await;
         match read.map_err(io::Error::other)? {
             Ok(configs) => Ok(Arc::clone(&loaded.insert(Loaded::new(configs)).configs)),
             Err(error) => {
@@ -134,7 +134,7 @@ impl Paths {
 
     /// Reads the operator's certificate files and builds the TLS configurations. Returns `previous`
     /// if the files have not changed.
-    fn load(&self, previous: Option<Arc<TlsConfigs>>) -> Result<Arc<TlsConfigs>, NetworkError> {
+    fn load(&self, previous: Option<&Arc<TlsConfigs>>) -> Result<Arc<TlsConfigs>, NetworkError> {
         let (mut authorities, mut certificates) = (Vec::new(), Vec::new());
         if let Some(path) = &self.ca_file {
             authorities = read_certificates(CA_SETTING, path)?;
@@ -142,8 +142,8 @@ impl Paths {
         if let Some(path) = &self.client_certs {
             certificates = client_certs::read(path, previous.is_some())?;
         }
-        let generation = previous.as_ref().map_or(0, |it| it.generation) + 1;
-        if let Some(previous) = &previous
+        let generation = previous.map_or(0, |it| it.generation) + 1;
+        if let Some(previous) = previous
             && previous.authorities == authorities
             && previous.clients.iter().map(|it| &it.0).eq(&certificates)
         {
