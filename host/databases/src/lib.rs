@@ -188,7 +188,10 @@ impl Databases for PostgresDatabases {
     fn lost_commits(&self, name: &DatabaseName) -> Option<String> {
         let pool = self.find(name).ok()?;
         let losses = [pool.commits.loss(), pool.plain_commits.loss()];
-        losses.into_iter().flatten().reduce(|a, b| format!("{a}; {b}"))
+        losses
+            .into_iter()
+            .flatten()
+            .reduce(|a, b| format!("{a}; {b}"))
     }
 
     fn take_plain_commit(&self, name: &DatabaseName) -> Option<String> {

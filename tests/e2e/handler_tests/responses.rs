@@ -122,6 +122,14 @@ fn a_recording_has_no_credentials_and_plays_without_them() {
         case.cases.write(file, &edited);
         case.test(&["--faults", "none"]).is(exit, &[]);
     }
+
+    let ([_, login], folder) = (requests("x"), case.path("saved"));
+    let run = ["--text", &login, "--save", &folder];
+    case.oncue("run", &run, &[("ONCUE_SECRET_KEY", SECRET)])
+        .is(0, &[]);
+    let saved = case.cases.json("saved/expected.json").to_string();
+    assert!(saved.contains("redacted"), "{saved}");
+    assert!(!saved.contains("0ken"), "{saved}");
 }
 
 fn sql_case() -> Recorded {

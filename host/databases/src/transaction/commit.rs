@@ -15,6 +15,9 @@ use crate::inbox;
 use crate::pool::Pool;
 use crate::replication::WRITE_WAL;
 
+const INBOX_CHANGED: &str = "the transaction was rolled back, because a message's row in \
+    oncue_inbox was changed; handlers must not write to that table";
+
 impl OpenTransaction {
     pub(super) async fn commit_with(&mut self, completion: Completion) -> Result<(), Failure> {
         self.refuse_if_aborted()?;
@@ -37,11 +40,11 @@ impl OpenTransaction {
         if attempt.as_ref().is_some_and(|it| it.must_write()) {
             connection.query(WRITE_WAL, &[], 0)?;
         }
-        let mark_step = match attempt {
-            Some(_) => pool.plain_commits.queue_mark(&pool.name, connection)?,
-            None => None,
-        };
-        let plain_steps = attempt.is_some().then_some(inbox_step..connection.queued());
+        let mut mark_step = None;
+        if attempt.is_some() {
+            mark_step = pool.plain_commits.queue_mark(&pool.name, connection)?;
+        }
+        let plain_steps = attempt.as_ref().map(|_| inbox_step..connection.queued());
         connection.require_durability(self.synchronous_commit.as_deref())?;
         connection.command("COMMIT")?;
         if self.is_serializable {
@@ -71,9 +74,7 @@ impl OpenTransaction {
         sent?;
         let error = reply.error.ok_or(Fault::Unexpected)?;
         if reply.results.len() == inbox_step && error.sqlstate == inbox::ALREADY_COMPLETE {
-            let text = "the transaction was rolled back, because a message's row in oncue_inbox \
-                was changed; handlers must not write to that table";
-            return Err(SqlError::Other(text.to_owned()).into());
+            return Err(SqlError::Other(INBOX_CHANGED.to_owned()).into());
         }
         if fault::hides_outcome(&error) {
             return Err(Fault::from(error).into());

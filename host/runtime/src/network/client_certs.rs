@@ -98,7 +98,9 @@ pub(crate) fn key_files(path: &Path) -> Result<Vec<PathBuf>, NetworkError> {
 /// In a reload, a deleted file withdraws its certificates instead of being an error.
 pub(super) fn read(path: &Path, is_reload: bool) -> Result<Vec<ClientCertificate>, NetworkError> {
     let is_withdrawn = |error: &NetworkError| match error {
-        NetworkError::Unreadable { source, .. } => is_reload && source.kind() == ErrorKind::NotFound,
+        NetworkError::Unreadable { source, .. } => {
+            is_reload && source.kind() == ErrorKind::NotFound
+        }
         _ => false,
     };
     let document = match parse(path) {
@@ -123,7 +125,9 @@ pub(super) fn read(path: &Path, is_reload: bool) -> Result<Vec<ClientCertificate
     };
     let entries = document.certificate.into_iter();
     let loaded = entries.zip(1..).map(load);
-    loaded.filter(|it| !it.as_ref().is_err_and(is_withdrawn)).collect()
+    loaded
+        .filter(|it| !it.as_ref().is_err_and(is_withdrawn))
+        .collect()
 }
 
 fn scope(entry: &Entry) -> Result<Scope, String> {
