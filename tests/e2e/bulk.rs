@@ -63,11 +63,7 @@ fn a_clear_is_waited_for_past_the_timeout_and_shows_its_progress() {
 #[test]
 fn a_command_that_loses_sight_of_a_clear_says_that_it_goes_on() {
     let output = clear(0, false);
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(
-        format!("{output:?}").contains("[commit-unknown]"),
-        "{output:?}"
-    );
+    assert_eq!(output.status.code(), Some(5), "{output:?}");
     assert!(
         String::from_utf8_lossy(&output.stderr).contains("it continues clearing"),
         "{output:?}"

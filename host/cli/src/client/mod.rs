@@ -184,7 +184,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns the host's error if the status is not 2xx. Without a response, returns
-    /// `Code::CommitUnknown` if the request may have changed something, and otherwise
+    /// `Code::CommitUnknown` if the request is not safe to repeat, and otherwise
     /// `Code::Unreachable`.
     pub(crate) fn send(&self, request: Request) -> Result<HttpResponse, Failure> {
         let url = request.url(&self.url);
@@ -211,6 +211,7 @@ impl Client {
             None => self.run(builder, (), limit),
         };
         let when_lost = request.when_lost.as_deref();
+        let when_lost = when_lost.filter(|_| when_unknown.is_none());
         let failed = |error: &ureq::Error| {
             let note = when_lost.filter(|_| connection_error(error).is_none());
             with_note(self.transport_error(error, when_unknown), note)

@@ -11,9 +11,8 @@ use ureq::http;
 
 use super::limits::MAX_DOCUMENT;
 
-/// The default explanation for a lost response to a request other than `GET`.
-const OUTCOME_UNKNOWN: &str =
-    "it is unknown whether the change was made; check before you repeat the command";
+/// The default note for a lost response to a request other than `GET`.
+const MAY_HAVE_CHANGED: &str = "the change may have been made";
 
 /// An HTTP request to a host.
 pub(crate) struct Request {
@@ -36,7 +35,7 @@ impl Request {
             written.push('/');
             written.push_str(&encode_url_part(step));
         }
-        let when_unknown = (method != http::Method::GET).then(|| OUTCOME_UNKNOWN.to_owned());
+        let when_lost = (method != http::Method::GET).then(|| MAY_HAVE_CHANGED.to_owned());
         Self {
             method,
             path: written,
@@ -45,8 +44,8 @@ impl Request {
             body: None,
             wait: Duration::ZERO,
             response_limit: MAX_DOCUMENT,
-            when_unknown,
-            when_lost: None,
+            when_unknown: None,
+            when_lost,
         }
     }
 
@@ -136,26 +135,31 @@ impl Request {
         self
     }
 
-    /// Sets the message to show if the connection fails after the request was sent. It should say
-    /// that the outcome is unknown and how to retry safely.
+    /// Marks a request that is not safe to repeat. A lost response is then reported as
+    /// `commit-unknown` instead of `unreachable`, on which scripts retry. `text` should say that
+    /// the outcome is unknown and how to retry safely.
     pub(crate) fn when_unknown(mut self, text: impl Into<String>) -> Self {
         self.when_unknown = Some(text.into());
         self
     }
 
-    /// Marks a request that changes no message or definition, whatever its method. A lost response
-    /// is then reported as `unreachable` instead of `commit-unknown`.
+    /// Marks a request that changes no message or definition, whatever its method. The error for a
+    /// lost response then has no note that a change may have been made.
     pub(crate) fn read_only(mut self) -> Self {
-        self.when_unknown = None;
+        self.when_lost = None;
         self
     }
 
-    /// Marks a request whose effect the host undoes by itself, so that it is always safe to repeat.
-    /// A lost response is reported as `unreachable`, with `note` added to the message.
+    /// Sets the note to add to the error `unreachable` if the response is lost. It has no effect on
+    /// a request that is marked with [`Self::when_unknown`].
     pub(crate) fn when_lost(mut self, note: impl Into<String>) -> Self {
-        self.when_unknown = None;
         self.when_lost = Some(note.into());
         self
+    }
+
+    /// Returns whether the request is not marked with [`Self::when_unknown`].
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.when_unknown.is_none()
     }
 
     /// Returns the full URL, including the query string.

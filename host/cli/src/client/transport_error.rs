@@ -166,9 +166,11 @@ mod tests {
             let ending = "; messages may have moved [unreachable]";
             assert!(failure.message.ends_with(ending), "{failure}");
             let failure = ask(post());
-            assert_eq!(failure.exit, Exit::Failed, "{failure}");
-            assert!(failure.message.ends_with("[commit-unknown]"), "{failure}");
+            assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
+            let ending = "; the change may have been made [unreachable]";
+            assert!(failure.message.ends_with(ending), "{failure}");
             let failure = ask(post().read_only());
+            assert!(!failure.message.contains("may have been"), "{failure}");
             assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
             assert!(
                 failure.message.contains("closed the connection"),

@@ -38,10 +38,11 @@ pub(super) fn ask(
     doing: &str,
     queue: &str,
 ) -> Result<Value, Failure> {
-    let request = request.when_unknown(format!(
+    let request = request.when_lost(format!(
         "messages may already have been moved or removed, so check \"oncue queue show {queue}\" \
          before you repeat the command"
     ));
+    let is_repeatable = request.is_repeatable();
     let (sender, answer) = sync_channel(1);
     let client = context.client.waiting(WORK_TIMEOUT);
     std::thread::Builder::new()
@@ -74,9 +75,8 @@ pub(super) fn ask(
                 show(context, polls, format!("{doing}: {left} left"));
             }
             Err(failure) if failure.exit == Exit::Unreachable => {
-                return answer
-                    .try_recv()
-                    .unwrap_or_else(|_| Err(connection_lost(&failure, &doing, queue)));
+                let lost = connection_lost(failure, is_repeatable, &doing, queue);
+                return answer.try_recv().unwrap_or(Err(lost));
             }
             _ => may_see_queue = false,
         }
@@ -101,9 +101,13 @@ fn show(context: &Context, polls: u64, line: String) {
     }
 }
 
-fn connection_lost(failure: &Failure, doing: &str, queue: &str) -> Failure {
-    let message = format!("the outcome of {doing} is unknown");
-    Failure::coded(Code::CommitUnknown, message).with_faults(vec![failure.message.clone(), format!(
+fn connection_lost(mut failure: Failure, is_repeatable: bool, doing: &str, queue: &str) -> Failure {
+    if !is_repeatable {
+        let cause = Code::split(&failure.message).0;
+        let message = format!("the outcome of {doing} is unknown: {cause}");
+        failure = Failure::coded(Code::CommitUnknown, message);
+    }
+    failure.with_faults(vec![format!(
         "if the host is still running, it continues {doing}; \"oncue queue show {queue}\" shows \
          how many messages remain"
     )])

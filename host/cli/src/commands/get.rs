@@ -160,11 +160,11 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
 fn acknowledge(context: &Context, message: &MessageJson) -> Result<(), Failure> {
     let token = message.lease.clone().unwrap_or_default().token;
     let request = Request::post(&["leases", &token, "ack"])
-        .when_unknown("the message may be delivered again");
+        .when_lost("the message may be delivered again");
     context.client.send(request).map_err(|mut failure| {
         let (id, cause) = (&message.id, &failure.message);
         let outcome = match failure.code {
-            Some(Code::CommitUnknown) => "may not have been",
+            Some(Code::CommitUnknown | Code::Unreachable) => "may not have been",
             _ => "could not be",
         };
         failure.message =

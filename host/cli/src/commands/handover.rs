@@ -12,9 +12,15 @@ use crate::client::{Request, decode};
 const TASKS_TIME: u64 = 300_000;
 
 pub(super) fn run(context: &Context, args: &HandoverArgs) -> Result<(), Failure> {
-    let request = Request::post(&["handover"])
+    let mut request = Request::post(&["handover"])
         .query("to", args.to.as_ref())
         .wait(TASKS_TIME);
+    if args.to.is_none() {
+        request = request.when_unknown(
+            "the store may have a new owner, and repeating the command would hand it over again; \
+             check \"oncue hosts\" first, or name the new owner with --to",
+        );
+    }
     let answer = context.client.ask(request)?;
     let Handover { from, to } = decode(&answer)?;
     let sentence = if from == to {

@@ -102,7 +102,13 @@ fn settle(context: &Context, args: &SettleArgs) -> Result<(), Failure> {
         args.reject.len(),
         args.put.len()
     );
-    let request = Request::post(&["leases", "settle"]).json(&fields);
+    let mut request = Request::post(&["leases", "settle"]).json(&fields);
+    if !args.put.is_empty() {
+        request = request.when_unknown(
+            "the leases may have been settled and the messages put; check the queues before you \
+             put those messages again",
+        );
+    }
     context.perform(request, &sentence)
 }
 

@@ -238,9 +238,11 @@ fn require_ready(plugins: &[PluginView]) -> Result<(), Failure> {
 
 fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
     let name = &args.plugin;
-    let answer = context
-        .client
-        .ask(Request::post(&["plugins", name, "rollback"]))?;
+    let request = Request::post(&["plugins", name, "rollback"]).when_unknown(format!(
+        "the plugin may have been rolled back, and another rollback would select an even older \
+         version; check \"oncue plugin show {name}\" first"
+    ));
+    let answer = context.client.ask(request)?;
     let digest = short_digest(&decode::<RolledBack>(&answer)?.digest);
     let sentence = format!(
         "plugin \"{name}\" uses version {digest} until its file changes in \

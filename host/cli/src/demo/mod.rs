@@ -263,6 +263,7 @@ impl Demo {
                 }
             }
             let request = Request::post(&["units"]).json(&json!({ "puts": puts }));
+            let request = request.when_unknown("the orders may have been put");
             let answer: UnitAnswerJson = self.client.read(request)?;
             self.put += answer.puts.len() as u64;
             next = end;

@@ -5,9 +5,9 @@ use oncue_terminal::exit::Failure;
 
 use super::holders;
 use super::selection::require_selection;
-use super::settle::{say_done, settle_all, stayed};
+use super::settle::{request_for, say_done, settle_all, stayed};
 use crate::args::dead_letters::DiscardArgs;
-use crate::client::{Request, decode};
+use crate::client::decode;
 use crate::commands::{Context, bulk, messages};
 
 pub(super) fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
@@ -28,7 +28,7 @@ pub(super) fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failu
         selection,
         "discarded",
         |queue, filter| {
-            let request = Request::post(&["queues", queue, "discard"]).json(&filter);
+            let request = request_for(queue, "discard", &filter);
             let answer = bulk::ask(context, request, "discarding from", queue)?;
             let result: Discarded = decode(&answer)?;
             let count = messages(result.discarded);

@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::holders;
 use super::selection::require_selection;
-use super::settle::{say_done, settle_all, stayed};
+use super::settle::{request_for, say_done, settle_all, stayed};
 use crate::args::dead_letters::{HolderArgs, RedriveArgs, SelectionArgs};
 use crate::args::messages::RedriveArgs as PlainRedriveArgs;
-use crate::client::{Request, decode};
+use crate::client::decode;
 use crate::commands::{Context, bulk, messages};
 
 pub(super) fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failure> {
@@ -53,7 +53,7 @@ pub(in crate::commands) fn redrive_top_level(
 }
 
 fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<Value, Failure> {
-    let request = Request::post(&["queues", queue, "redrive"]).json(filter);
+    let request = request_for(queue, "redrive", filter);
     let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
     let result: Redriven = decode(&answer)?;
     let count = messages(result.redriven);

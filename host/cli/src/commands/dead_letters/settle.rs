@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::holders;
 use super::selection::body;
 use crate::args::dead_letters::SelectionArgs;
+use crate::client::Request;
 use crate::commands::{Context, dangling, messages};
 
 /// Redrives or discards the selected dead letters on each queue in `holders`, and stops once
@@ -174,6 +175,18 @@ fn take_remainder(answer: &mut Value) -> Value {
     remainder
 }
 
+/// Builds the request that applies `action`, which is `redrive` or `discard`, to one queue.
+pub(super) fn request_for(queue: &str, action: &str, filter: &FilterRequest) -> Request {
+    let request = Request::post(&["queues", queue, action]).json(filter);
+    if filter.max.is_none() || filter.ids.is_some() {
+        return request;
+    }
+    request.when_unknown(format!(
+        "dead letters may already have been moved or removed, and repeating the command would \
+         take up to --max more; check \"oncue queue show {queue}\" first"
+    ))
+}
+
 /// Prints `sentence` as a status message, unless the output format is JSON.
 pub(super) fn say_done(context: &Context, sentence: &str) {
     if !context.screen.is_json() {
@@ -193,6 +206,21 @@ pub(super) fn stayed(context: &Context, count: u64, why: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_selection_by_count_is_unsafe_to_repeat() {
+        let is_repeatable = |ids: Option<Vec<String>>, max: Option<u32>| {
+            let filter = FilterRequest {
+                ids,
+                max,
+                ..FilterRequest::default()
+            };
+            request_for("q", "discard", &filter).is_repeatable()
+        };
+        assert!(is_repeatable(None, None));
+        assert!(is_repeatable(Some(vec!["id".to_owned()]), Some(5)));
+        assert!(!is_repeatable(None, Some(5)));
+    }
 
     #[test]
     fn a_redrive_that_stops_at_its_limit_says_so() {

@@ -43,7 +43,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     let request = if args.dry_run {
         Request::post(&["definitions", "changes"]).read_only()
     } else {
-        Request::post(&["definitions"]).when_unknown("the request may have arrived")
+        Request::post(&["definitions"])
     };
     let answer = context.client.ask(request.json(&body));
     let answer = answer.map_err(|failure| with_outcome(failure, args.dry_run))?;
