@@ -36,7 +36,7 @@ fn a_command_reports_an_effect_that_does_not_apply() {
         ("trigger on q", 0, "still held"),
         ("tasks --queue typo", 0, "does not exist"),
         ("dlq list --from typo", 0, "does not exist"),
-        ("dlq redrive --from typo", 3, "does not exist"),
+        ("dlq redrive --from typo", 0, "does not exist"),
         (
             "dlq redrive --from q --queue oncue.dead-letter",
             0,

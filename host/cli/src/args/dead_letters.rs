@@ -33,8 +33,8 @@ Each message returns to its original queue with its attempt count reset to zero.
 first; \"oncue dlq list\" shows it. Dead letters that have expired or were resent are skipped, \
 even when named by id, unless --include-expired or --include-resent is given.
 
-The exit code is 4 if a selected message stays on its queue, and 3 if an id or the queue in --from \
-is unknown. Expired and resent messages affect the exit code only if they were named by id.";
+The exit code is 4 if a selected message stays on its queue. Expired and resent messages affect \
+the exit code only if they were named by id.";
 
 const EXPORT: &str = "\
 Examples:

@@ -23,7 +23,7 @@ use crate::commands::{Context, dangling, messages};
 /// ones on another queue, for as long as messages move.
 ///
 /// # Errors
-/// Also fails, after printing the result, if the selection was not carried out completely.
+/// Also fails, after printing the result, if a selected dead letter stays on its queue.
 pub(super) fn settle_all(
     context: &Context,
     holders: &[String],
@@ -81,8 +81,9 @@ pub(super) fn settle_all(
     require_complete(context, selection, &total, count)
 }
 
-/// Fails if a name or id in the selection matched nothing, or if a selected dead letter stayed.
-/// `total` is the sum of the host's responses, and `verb` names its count of affected messages.
+/// Fails if a selected dead letter stayed. A name or id that matched nothing is only a warning, so
+/// that repeating a command succeeds. `total` is the sum of the host's responses, and `verb` names
+/// its count of affected messages.
 fn require_complete(
     context: &Context,
     selection: &SelectionArgs,
@@ -91,16 +92,15 @@ fn require_complete(
 ) -> Result<(), Failure> {
     let settled = count_of(total, verb);
     let matched = count_matched(total, settled);
-    require_all_ids(selection, matched)?;
+    warn_of_unmatched_ids(context, selection, matched);
     if let Some(from) = selection.filter.from.as_ref().filter(|_| matched == 0)
         && dangling::is_missing(context, &["queues", from.as_str()])
     {
         // The queue is looked up only now, because dead letters outlive their queue.
-        let message = format!(
-            "queue \"{from}\" does not exist, and no dead letter from it matched; check the name \
-             with \"oncue dlq list\""
-        );
-        return Err(Failure::new(Exit::NotFound, message));
+        context.screen.say(&format!(
+            "warning: queue \"{from}\" does not exist, and no dead letter from it matched; check \
+             the name with \"oncue dlq list\""
+        ));
     }
     // A filter is meant to leave out expired and resent dead letters, but an id is not.
     let left = match selection.id.is_empty() {
@@ -144,22 +144,20 @@ fn count_matched(total: &Value, settled: u64) -> u64 {
     left.into_iter().fold(settled, u64::saturating_add)
 }
 
-/// Fails if fewer dead letters were found than the user gave ids.
-fn require_all_ids(args: &SelectionArgs, matched: u64) -> Result<(), Failure> {
+/// Warns if fewer dead letters were found than the user gave ids.
+fn warn_of_unmatched_ids(context: &Context, args: &SelectionArgs, matched: u64) {
     let ids: BTreeSet<String> = args.id.iter().map(ToString::to_string).collect();
     let limit = args.filter.max.map_or(MAX_REDRIVE as u64, u64::from);
     let given = ids.len() as u64;
     // At the limit, the host did not look for the remaining ids.
-    if matched >= given.min(limit) {
-        return Ok(());
+    if matched < given.min(limit) {
+        context.screen.say(&format!(
+            "warning: no dead letter matched {} of {}; check the ids and any filter with \
+             \"oncue dlq list --messages\"",
+            given - matched,
+            number_of(given, "id")
+        ));
     }
-    let message = format!(
-        "no dead letter matched {} of {}; check the ids and any filter with \
-         \"oncue dlq list --messages\"",
-        given - matched,
-        number_of(given, "id")
-    );
-    Err(Failure::new(Exit::NotFound, message))
 }
 
 /// Removes and returns a response's counts of the messages that were left on the queue, which the
