@@ -38,13 +38,20 @@ pub(super) fn run(context: &Context, command: &DeadLetterCommand) -> Result<(), 
 
 /// Finds a dead letter on the dead-letter queue or a backout queue and shows it.
 fn show(context: &Context, args: &ShowArgs) -> Result<(), Failure> {
-    let (id, mut missing) = (args.id.to_string(), None);
+    let id = args.id.to_string();
+    let mut missing: Option<Failure> = None;
     for queue in holders::find(context, &args.holder, None)? {
         match message::show_one(context, &queue, &id, args.raw) {
             Err(failure) if matches!(failure.exit, Exit::NotFound | Exit::Refused) => {
-                // The dead letter may be on a queue that the caller may not browse.
-                if missing.is_none() || failure.code == Some(Code::NotPermitted) {
-                    missing = Some(failure);
+                // The first queue decides the exit code, but the dead letter may be on a later
+                // queue that the caller may not browse.
+                match &mut missing {
+                    None => missing = Some(failure),
+                    Some(first) if failure.code == Some(Code::NotPermitted) => {
+                        let note = format!("queue \"{queue}\" was not searched: {failure}");
+                        first.faults.push(note);
+                    }
+                    Some(_) => {}
                 }
             }
             shown => return shown,

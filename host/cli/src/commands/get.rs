@@ -159,8 +159,8 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
 
 fn acknowledge(context: &Context, message: &MessageJson) -> Result<(), Failure> {
     let token = message.lease.clone().unwrap_or_default().token;
-    let request = Request::post(&["leases", &token, "ack"])
-        .when_lost("the message may be delivered again");
+    let request =
+        Request::post(&["leases", &token, "ack"]).when_lost("the message may be delivered again");
     context.client.send(request).map_err(|mut failure| {
         let (id, cause) = (&message.id, &failure.message);
         let outcome = match failure.code {
