@@ -60,13 +60,20 @@ fn samples_pass_their_cases_under_every_fault() {
 }
 
 #[test]
-fn an_unused_reply_fails_the_case() {
+fn an_unused_reply_fails_a_case_unless_its_results_already_match() {
     let replies = json!([{"queue": "quotes", "text": "17"}]);
     let input = json!({"messages": texts(&["a"]), "replies": replies});
     let cases = Cases::with("one", &input);
     cases
         .test("echo", &["--bless"])
         .is(1, &["used only 0 of the 1 replies"]);
+    let without_replies = json!({"messages": texts(&["a"])});
+    cases.write("one/input.json", &without_replies.to_string());
+    cases.test("echo", &["--bless", "--faults", "none"]).is(0, &[]);
+    cases.write("one/input.json", &input.to_string());
+    cases
+        .test("echo", &["--faults", "none"])
+        .is(0, &["used only 0 of the 1 replies"]);
 }
 
 #[test]

@@ -170,16 +170,16 @@ fn run_case(
     plain.note = report::note(&seen);
     warnings.extend(seen.hop_limit_warnings());
     let refused = refusals::unexpected(&bench.plugin, case, &seen);
-    if !refused.is_empty() {
-        let found = case
-            .expected
-            .as_ref()
-            .map(|expected| differences(expected, &seen.expected()));
-        if case.refused().is_some() || !found.as_ref().is_some_and(Vec::is_empty) {
-            plain.wrong = [refused, describe_failure(&found.unwrap_or_default(), &seen)].concat();
+    let is_ruled_out = !refused.is_empty() && case.refused().is_some();
+    let problems = [refused, unused_replies(&job, &seen)].concat();
+    if !problems.is_empty() {
+        let found = (case.expected.as_ref()).map(|it| differences(it, &seen.expected()));
+        // Earlier releases passed such a case if its results matched, so it gets only a warning.
+        if is_ruled_out || !found.as_ref().is_some_and(Vec::is_empty) {
+            plain.wrong = [problems, describe_failure(&found.unwrap_or_default(), &seen)].concat();
             return Ok((vec![plain], false));
         }
-        warnings.extend(refused);
+        warnings.extend(problems);
     }
     let mut blessed = false;
     let expected = match (&case.expected, args.bless) {
@@ -241,11 +241,10 @@ fn first_run(
     }
     loop {
         let running = bench.run(&mut job, InjectedFault::None)?;
-        let (seen, mut problems) = (running.observe()?, running.outside.problems());
+        let (seen, problems) = (running.observe()?, running.outside.problems());
         if let Some(reason) = seen.start_failure() {
             return Ok(Err(vec![format!("the handler did not run: {reason}")]));
         }
-        problems.extend(unused_replies(&job, &seen));
         if !problems.is_empty() {
             return Ok(Err([problems, report::diagnostic_lines(&seen)].concat()));
         }
