@@ -69,7 +69,9 @@ fn an_unused_reply_fails_a_case_unless_its_results_already_match() {
         .is(1, &["used only 0 of the 1 replies"]);
     let without_replies = json!({"messages": texts(&["a"])});
     cases.write("one/input.json", &without_replies.to_string());
-    cases.test("echo", &["--bless", "--faults", "none"]).is(0, &[]);
+    cases
+        .test("echo", &["--bless", "--faults", "none"])
+        .is(0, &[]);
     cases.write("one/input.json", &input.to_string());
     cases
         .test("echo", &["--faults", "none"])

@@ -176,7 +176,11 @@ fn run_case(
         let found = (case.expected.as_ref()).map(|it| differences(it, &seen.expected()));
         // Earlier releases passed such a case if its results matched, so it gets only a warning.
         if is_ruled_out || !found.as_ref().is_some_and(Vec::is_empty) {
-            plain.wrong = [problems, describe_failure(&found.unwrap_or_default(), &seen)].concat();
+            plain.wrong = [
+                problems,
+                describe_failure(&found.unwrap_or_default(), &seen),
+            ]
+            .concat();
             return Ok((vec![plain], false));
         }
         warnings.extend(problems);

@@ -2,7 +2,7 @@
 //!
 //! A backup does not contain those files, so a restored store takes them from the first host that
 //! joins. The restore therefore leaves a record in the database. While it is there, a host of an
-//! earlier store may join only if its files are at least as new as the backup.
+//! earlier store may join only if its files are at least as new as those that the backup records.
 
 use std::io;
 use std::path::Path;
@@ -93,8 +93,9 @@ const WAIT: &str = "First start a host that was running when the backup was take
     one. If no such host is left, check this host's tokens and plugins directory, and start it \
     once with --accept-stale-files";
 
-/// Returns true if this host's files are at least as new as the backup, and false if they do not
-/// come from an earlier shared store. Fails if they may be outdated.
+/// Returns true if this host's files are at least as new as the backup, or if the backup records no
+/// versions. Returns false if they do not come from an earlier shared store. Fails if they may be
+/// older than the versions that the backup records.
 fn is_up_to_date(
     database: &Postgres,
     origin: u32,
@@ -115,10 +116,15 @@ fn is_up_to_date(
             WAIT,
         ),
         // Without a copy, the host may have left a shared store for the local store in the backup.
-        (None, _) if copy.is_some() || saved_origin == Some(backup.contents.next_id.origin) => (
-            "the backup does not say which versions were current",
-            CHOOSE,
-        ),
+        (None, _) if copy.is_some() || saved_origin == Some(backup.contents.next_id.origin) => {
+            // A refusal would also stop up-to-date hosts, and so break existing recovery scripts.
+            tracing::warn!(
+                "the restored store takes this host's tokens and plugins unchecked, because the \
+                 backup does not record their versions; if this host was down before the backup, \
+                 check \"oncue token list\" and \"oncue plugin list\""
+            );
+            return Ok(true);
+        }
         _ => return Ok(false),
     };
     Err(refusal(database, why, fix))
