@@ -117,6 +117,8 @@ impl<'a> Executor<'a> {
         match done {
             Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
             Err(failure) if failure.code == Some(Code::CommitUnknown) => Err(failure),
+            // A proxy's status 500, or an unreadable response, also leaves the outcome unknown.
+            Err(failure) if failure.exit == Exit::Failed && failure.code.is_none() => Err(failure),
             Err(failure) => {
                 let mut report = Report::refused(failure.message);
                 report
