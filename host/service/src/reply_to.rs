@@ -6,6 +6,7 @@
 use oncue_access::identity::Right;
 use oncue_core::definition::Pattern;
 use oncue_core::names::QueueName;
+use oncue_manager::contract::status::VisibleQueues;
 
 use crate::error::Result;
 use crate::session::Session;
@@ -39,6 +40,16 @@ impl Session {
             return Ok(());
         }
         self.require(Right::Put, &local)
+    }
+
+    /// Returns the addresses that the caller, a sending queue manager, may name as reply-to. The
+    /// right `transfer` on an address is enough, because it allows sending the reply itself.
+    pub(crate) fn reply_addresses_of_sender(&self) -> VisibleQueues {
+        let session = self.clone();
+        VisibleQueues::by(move |address| {
+            session.identity().may_on(Right::Transfer, address)
+                || session.check_reply_to(address).is_ok()
+        })
     }
 
     /// Returns whether the caller could learn a reply address without the right to take the

@@ -250,6 +250,8 @@ impl<'a> Arrivals<'a> {
             );
             return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
+        self.check_reply_to(put)
+            .map_err(|error| Obstacle::Lasting(DeadLetterReason::NotPermitted, error.message))?;
         let route = self.shared.route(target).map_err(|error| *error)?;
         if route.remote().is_none() {
             self.check_key(put)?;
@@ -294,6 +296,26 @@ impl<'a> Arrivals<'a> {
             key.until = self.shared.now().after(window);
         }
         Ok(())
+    }
+
+    /// Keeps a sender that could have looked up an AMQP caller's reply address from making a
+    /// handler put a forged reply there. The sender's own addresses need no right.
+    pub(super) fn check_reply_to(&self, put: &Put) -> Result<(), ApiError> {
+        let is_refused = |address: &&QueueName| {
+            address.is_server_named()
+                && address.manager().as_ref() != Some(self.from)
+                && !self.rights.reply_addresses.has(address)
+        };
+        let Some(address) = put.header.reply_to.as_ref().filter(is_refused) else {
+            return Ok(());
+        };
+        let why = format!(
+            "the token of \"{sender}\" may not name queue \"{address}\" as reply-to, because the \
+             token can look up reply addresses; give the token the transfer right on that queue, \
+             or use a token that cannot observe or browse",
+            sender = self.from
+        );
+        Err(ApiError::new(Code::NotPermitted, why))
     }
 
     /// Counts a put against the limits of its queue, and applies the queue's declaration.

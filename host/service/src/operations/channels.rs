@@ -119,6 +119,7 @@ impl Channels<'_> {
                 of_clients.iter().all(|right| sender.may_on(*right, queue))
             }),
             queues: self.queues_with(Right::Transfer),
+            reply_addresses: self.reply_addresses_of_sender(),
         };
         let work = self.handle().channels().receive(rights, batch);
         self.perform(ReceiveBatch, OnHost, work).await

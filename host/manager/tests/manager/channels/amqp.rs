@@ -1,7 +1,10 @@
 //! AMQP properties on their way through a channel, a restart, a redrive and a backup.
 
 use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::message::DeadLetterReason;
 use oncue_manager::contract::link::decode;
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::transfer::Transfer;
 use oncue_store::backup::Reader;
 use oncue_store::embedded::EmbeddedStore;
@@ -9,6 +12,7 @@ use oncue_store::embedded::EmbeddedStore;
 use super::{DEAD, Site, new_home, options, pair};
 use crate::amqp_messages::{only_header, published};
 use crate::declared::declare;
+use crate::values::name;
 
 fn restored(site: &Site) -> Site {
     let (backups, mut file) = (site.rig.handle.backups(), Vec::new());
@@ -76,4 +80,31 @@ fn an_older_receiver_cannot_decode_a_batch_whose_properties_it_would_lose() {
             .len(),
         1
     );
+}
+
+#[test]
+fn a_sender_needs_a_right_for_a_reply_address_that_is_not_its_own() {
+    let (mut paris, mut berlin) = pair();
+    berlin.rights.reply_addresses = VisibleQueues::by(|it| it.as_str() == "amq.gen-granted");
+    for (body, address) in [
+        ("own", "amq.gen-a@paris"),
+        ("here", "amq.gen-b@berlin"),
+        ("third", "amq.rabbitmq.reply-to.c@rome"),
+        ("granted", "amq.gen-granted@berlin"),
+        ("ordinary", "answers@berlin"),
+    ] {
+        let asking = PutOptions {
+            reply_to: Some(name(address)),
+            ..PutOptions::default()
+        };
+        paris.rig.put_with("orders@berlin", body, asking);
+    }
+    paris.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["own", "granted", "ordinary"]);
+    assert_eq!(berlin.rig.bodies(DEAD), ["here", "third"]);
+    for letter in berlin.rig.browse(DEAD) {
+        let record = letter.message.dead_letter.expect("a record");
+        assert_eq!(record.reason, DeadLetterReason::NotPermitted);
+    }
+    assert_eq!(berlin.redrive(), 0);
 }
