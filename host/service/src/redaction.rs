@@ -13,6 +13,7 @@ use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::redact::{self, HIDDEN};
 use oncue_core::time::Timestamp;
+use oncue_manager::api::DeadLettersDone;
 use oncue_manager::contract::channel::{ChannelView, PingView};
 use oncue_manager::contract::error::NEEDS_OBSERVE;
 use oncue_manager::contract::failures::{FailuresView, LastFailure};
@@ -331,6 +332,15 @@ pub(crate) fn dead_letters(identity: &Identity, view: &mut DeadLettersView) {
     }
 }
 
+/// Removes the names of plugins from a redrive's result, unless the identity may see every queue
+/// that received a message. The right to redrive gives no right on those queues.
+pub(crate) fn redriven(identity: &Identity, done: &mut DeadLettersDone) {
+    if !done.origins.iter().all(|queue| identity.sees(queue)) {
+        done.compiling.clear();
+        done.quarantined.clear();
+    }
+}
+
 /// Removes the parts of a failed unit of work that the identity may not read, and returns notes
 /// that describe them.
 pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<String> {
@@ -373,6 +383,7 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
 #[cfg(test)]
 mod tests {
     use oncue_core::definition::Pattern;
+    use oncue_core::names::PluginName;
     use oncue_core::trigger::HoldReason;
 
     use super::*;
@@ -410,6 +421,24 @@ mod tests {
             refused_call(&reader(), &name(queue), &mut what);
             assert_eq!(what, wanted);
         }
+    }
+
+    #[test]
+    fn a_redrive_names_plugins_only_to_a_caller_who_sees_their_queues() {
+        let names = |identity: &Identity, origin: &str| {
+            let plugins = vec![PluginName::new("p").expect("a name")];
+            let mut done = DeadLettersDone {
+                compiling: plugins.clone(),
+                quarantined: plugins,
+                origins: [name("a"), name(origin)].into(),
+                ..DeadLettersDone::default()
+            };
+            redriven(identity, &mut done);
+            done.compiling.len() + done.quarantined.len()
+        };
+        assert_eq!(names(&reader(), "b"), 2);
+        assert_eq!(names(&reader(), "c"), 0);
+        assert_eq!(names(&Identity::local(), "c"), 2);
     }
 
     #[test]

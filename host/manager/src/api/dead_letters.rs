@@ -122,6 +122,8 @@ pub struct DeadLettersDone {
     /// The plugins that handle the redriven messages and whose newest file was rejected. An older
     /// version of each plugin handles the messages.
     pub quarantined: Vec<PluginName>,
+    /// The queues to which a redrive returned messages. They decide who may see the plugins' names.
+    pub origins: BTreeSet<QueueName>,
 }
 
 impl DeadLetters<'_> {
@@ -227,6 +229,7 @@ impl DeadLetters<'_> {
         let mut answer = settled.await?;
         answer.held_back = held_back;
         // The messages have moved, so report success even if the scheduler does not reply.
+        answer.origins.clone_from(&origins);
         let handlers = plugins.handlers(Some(origins)).await.unwrap_or_default();
         for (name, plugin) in handlers.plugins {
             if plugin.awaits_next() {

@@ -95,8 +95,11 @@ impl DeadLetters<'_> {
                 .redrive(queue, filter)
                 .await
         };
-        self.perform_with(RedriveMessages, OnQueue(queue), work, count)
-            .await
+        let mut done = self
+            .perform_with(RedriveMessages, OnQueue(queue), work, count)
+            .await?;
+        redaction::redriven(self.identity(), &mut done);
+        Ok(done)
     }
 
     /// Deletes dead letters permanently.

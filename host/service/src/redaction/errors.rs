@@ -30,6 +30,7 @@ const fn summary(code: Code) -> Option<&'static str> {
         Code::ChannelFailed => "the channel cannot be used",
         Code::DatabaseFailed => "the database cannot be used",
         Code::PluginRefused => "that version of the plugin was refused",
+        Code::PluginLoading => "a plugin is still being loaded or replaced; try again later",
         Code::UnknownMachine => "no machine has that name",
         _ => return None,
     })
@@ -102,6 +103,7 @@ mod tests {
             (Code::StoreStopped, "/data/k4711", false),
             (Code::CommitUnknown, "k4711:5432", false),
             (Code::PluginRefused, "\"config.pin\" is k4711", false),
+            (Code::PluginLoading, "plugin \"k4711\"", false),
             (Code::PutDisabled, "queue \"k4711\"", false),
             (Code::TooLarge, "queue \"k4711\"", false),
             (Code::NotPermitted, "queue \"k4711\"", true),
