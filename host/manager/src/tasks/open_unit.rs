@@ -20,6 +20,7 @@ use super::reads::CallReads;
 use super::request_marks;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
+use crate::queues::ManagerState;
 use crate::queues::state_expiry;
 
 /// A message that the unit of work has taken.
@@ -61,6 +62,8 @@ pub(crate) struct OpenUnit {
     pub(crate) puts: Vec<Put>,
     /// The id of each forwarded copy that inherits an expiry time, with that time.
     pub(crate) inherited_expiries: Vec<(MessageId, Timestamp)>,
+    /// When the timers of the puts were last moved, so that no time is added to them twice.
+    timers_moved: Timestamp,
     /// Whether a put has asked for a delay. A put to another queue manager has no `due` time,
     /// because its envelope holds the delay, counted from the put time.
     pub(crate) has_delays: bool,
@@ -105,6 +108,7 @@ impl OpenUnit {
             taken: Vec::new(),
             puts: Vec::new(),
             inherited_expiries: Vec::new(),
+            timers_moved: Timestamp(0),
             has_delays: false,
             output_bytes: 0,
             input_bytes: 0,
@@ -193,21 +197,23 @@ impl OpenUnit {
     /// Makes the delays and expiries of the puts count from the commit, as the handler contract
     /// promises. Otherwise a slow handler could commit a message that has already expired.
     #[inline]
-    pub(crate) fn start_timers(&mut self, now: impl FnOnce() -> Timestamp) {
+    pub(crate) fn start_timers(&mut self, shared: &ManagerState) {
         if self.has_delays || self.puts.iter().any(|put| put.header.expires.is_some()) {
-            self.move_timers_to(now());
+            self.move_timers(shared);
         }
     }
 
     #[cold]
-    fn move_timers_to(&mut self, now: Timestamp) {
+    fn move_timers(&mut self, shared: &ManagerState) {
+        let now = shared.now();
+        let moved = std::mem::replace(&mut self.timers_moved, now);
         self.inherited_expiries.sort_unstable();
         let inherited = &self.inherited_expiries;
         for put in &mut self.puts {
             if !has_timer(put) {
                 continue;
             }
-            let elapsed = now.since(put.header.put_time);
+            let elapsed = now.since(put.header.put_time.max(moved));
             if let Ok(index) = inherited.binary_search_by_key(&put.header.id, |(id, _)| *id) {
                 // A shorter `x-message-ttl` of the destination counts from the commit, but it must
                 // not make the copy outlive its original.
@@ -217,7 +223,9 @@ impl OpenUnit {
                 continue;
             }
             // The put time moves too, because a message's lifetime is measured from it.
-            put.header.put_time = put.header.put_time.after(elapsed);
+            if elapsed > 0 && !keeps_put_time(shared, put) {
+                put.header.put_time = put.header.put_time.after(elapsed);
+            }
             put.header.expires = put.header.expires.map(|time| time.after(elapsed));
             put.due = put.due.map(|time| time.after(elapsed));
         }
@@ -350,6 +358,19 @@ impl OpenUnit {
             refuse_when_busy: false,
         }
     }
+}
+
+/// Returns whether a put keeps its put time for the sake of `trigger-max-wait`. The trigger reads
+/// the time of the queue's first message, which must not be later than those of the messages behind
+/// it. An expiry that may be the queue's own is the exception, because only the exact lifetime
+/// distinguishes it from the message's expiry.
+fn keeps_put_time(shared: &ManagerState, put: &Put) -> bool {
+    let keeps = shared.look_up(&put.queue, |queue| {
+        let attributes = queue.attributes.load();
+        let limit = queue.declaration().and_then(|it| it.arguments.message_ttl);
+        attributes.trigger_max_wait.is_some() && attributes.default_expiry.or(limit).is_none()
+    });
+    keeps == Some(true)
 }
 
 /// Returns whether a put has a delay, an expiry, or an envelope that may hold a delay.

@@ -175,3 +175,28 @@ fn a_deferred_message_waits_uncharged_and_its_queue_goes_on() {
     rig.advance(1);
     assert_eq!(rig.run_all(), ["later"]);
 }
+
+#[test]
+fn a_slow_handlers_timed_put_does_not_postpone_max_wait() {
+    let mut rig = echo(&[
+        ("trigger", "depth"),
+        ("trigger-depth", "100"),
+        ("trigger-max-wait", "5s"),
+    ]);
+    rig.trigger_plugin("p", &[("grants.put", "*")], &[("in", &[])]);
+    rig.put("in", "x");
+    let task = rig.task_of("in");
+    assert!(matches!(rig.get(&task), Got::Message(_)));
+    let expiring = PutOptions {
+        expiry: Some(60_000),
+        ..PutOptions::default()
+    };
+    task.put(request("echo", "timed", expiring)).expect("a put");
+    rig.put("echo", "behind");
+    rig.advance(2_000);
+    rig.end(&task, CallEnd::Ok);
+    rig.advance(3_000);
+    assert_eq!(rig.waiting(), 0);
+    rig.advance(1);
+    assert_eq!(rig.run_all(), ["timed", "behind"]);
+}

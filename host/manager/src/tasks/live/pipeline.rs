@@ -223,7 +223,7 @@ impl Pipeline {
         let mut done = std::mem::replace(&mut *task.unit.lock(), OpenUnit::new(owner));
         // The puts of a committed database transaction must stay identical to their inbox rows.
         if doubts.is_none() {
-            done.start_timers(|| task.shared.now());
+            done.start_timers(&task.shared);
         }
         let puts = count_puts(&done.puts);
         let put = done.puts.len() as u64;

@@ -251,7 +251,7 @@ impl LiveSession {
         let (database, keep_for) = (inbox.open.database.clone(), inbox.keep_for);
         let (puts, owner) = {
             let mut unit = self.unit.lock();
-            unit.start_timers(|| self.shared.now());
+            unit.start_timers(&self.shared);
             let puts = puts_by_row(&unit.puts, &state.transactions.calls, keys);
             (puts, unit.owner)
         };
