@@ -120,7 +120,7 @@ fn resume_or_begin<'a>(
             screen.say(&format!("resuming after {}", format_bytes(offset)));
             return Ok((source, offset));
         }
-        screen.say("the interrupted backup has expired on the host; starting over");
+        screen.say("the host cannot continue the interrupted backup; starting over");
     }
     Ok((begin(context, args)?, 0))
 }

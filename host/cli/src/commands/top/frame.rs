@@ -23,6 +23,9 @@ use crate::commands::failures::is_failing;
 /// The maximum number of running tasks shown.
 const TASKS: usize = 10;
 
+/// The number of task records fetched, newest first. An older task may still be running.
+const RECORDS: usize = 200;
+
 /// The state of the host at one point in time.
 #[derive(Clone, Debug)]
 pub(super) struct TopSnapshot {
@@ -45,7 +48,7 @@ impl TopSnapshot {
         };
         let (status, ledger) = (ask("status")?, ask("ledger")?);
         let queues = client.list("queues", &[], None)?;
-        let tasks = client.ask(Request::get(&["tasks"]).query("max", Some(200)))?;
+        let tasks = client.ask(Request::get(&["tasks"]).query("max", Some(RECORDS)))?;
         Self::new([status, ledger, queues, tasks, alarms])
     }
 
@@ -175,16 +178,22 @@ pub(super) fn draw(
     let most = width.map_or(usize::MAX, usize::from);
     let cut = |line: &str| format!("{}\n", line.chars().take(most).collect::<String>());
     let mut text: String = head(snapshot).lines().map(cut).collect();
-    let alarms = alarms(snapshot);
-    if !alarms.is_empty() {
-        text.push_str(&alarms.render(width, colour));
+    // Alarms must leave room for the queues.
+    let listed = snapshot.alarms.alarms.len().min((height / 4).max(1));
+    if listed > 0 {
+        text.push_str(&alarms(snapshot, listed).render(width, colour));
     }
+    let all = (snapshot.alarms.alarms.len() as u64).max(snapshot.alarms.active);
+    let omitted = not_shown(all - listed as u64, "alarm", "oncue alarms");
+    text.extend(omitted.lines().map(cut));
     let tasks = tasks(snapshot);
-    let tasks = if tasks.is_empty() {
+    let mut tasks = if tasks.is_empty() {
         String::new()
     } else {
         format!("\n{}", tasks.render(width, colour))
     };
+    let omitted = not_shown(omitted_tasks(snapshot), "running task", "oncue tasks");
+    tasks.extend(omitted.lines().map(cut));
     let taken = text.lines().count() + tasks.lines().count() + 3;
     let rows = rows(snapshot, before, view);
     let count = rows.len();
@@ -212,10 +221,31 @@ pub(super) fn draw(
     }
 }
 
+/// Returns a line that counts the rows omitted from a list, or nothing if there are none.
+fn not_shown(count: u64, thing: &str, command: &str) -> String {
+    match count {
+        0 => String::new(),
+        _ => format!("{} not shown; see \"{command}\"", number_of(count, thing)),
+    }
+}
+
+/// Returns the number of running tasks that the table of tasks lacks.
+fn omitted_tasks(snapshot: &TopSnapshot) -> u64 {
+    let running = snapshot.tasks.iter().filter(|task| task.outcome.is_none());
+    let fetched = running.count() as u64;
+    // The status was read at another moment, so it is used only if the records are incomplete.
+    let all = match snapshot.tasks.len() < RECORDS {
+        true => fetched,
+        false => fetched.max(snapshot.status.running),
+    };
+    all - fetched.min(TASKS as u64)
+}
+
 fn head(snapshot: &TopSnapshot) -> String {
     let (status, ledger) = (&snapshot.status, &snapshot.ledger);
+    let free = status.disk_free.map(format_bytes);
     format!(
-        "{} {} {}{}, up {}   store {}, {} free\n\
+        "{} {} {}{}, up {}   store {}{}\n\
          {}, {}, {} running, {}\n\
          slots {} of {}, memory {} of {}, {} starts refused\n",
         status.name,
@@ -224,7 +254,7 @@ fn head(snapshot: &TopSnapshot) -> String {
         if status.paused { ", PAUSED" } else { "" },
         format_duration(snapshot.age(status.started)),
         status.store,
-        format_bytes(status.disk_free.unwrap_or_default()),
+        free.map_or_else(String::new, |free| format!(", {free} free")),
         number_of(status.queues, "queue"),
         number_of(status.depth, "message"),
         number_of(status.running, "task"),
@@ -240,9 +270,9 @@ fn head(snapshot: &TopSnapshot) -> String {
     )
 }
 
-fn alarms(snapshot: &TopSnapshot) -> Table {
+fn alarms(snapshot: &TopSnapshot, most: usize) -> Table {
     let mut table = Table::new(&["", "", "", ""]);
-    for it in &snapshot.alarms.alarms {
+    for it in snapshot.alarms.alarms.iter().take(most) {
         let [mark, name] = ["ALARM", &it.alarm].map(|text| Cell::new(text).tone(Tone::Bad));
         let detail = format!("{} {}", format_duration(snapshot.age(it.since)), it.detail);
         table.row(cells![mark, name, it.queue, detail]);
@@ -444,6 +474,28 @@ mod tests {
         now.status.started = 2_500;
         assert_eq!(now.as_json(Some(&before))["rates"], json!({}));
         assert!(now.as_json(None).get("rates").is_none());
+    }
+
+    #[test]
+    fn a_frame_counts_what_it_omits_and_invents_no_free_space() {
+        let view = View {
+            sort: Sort::Depth,
+            all: false,
+            skipped: 0,
+        };
+        let text = |it: &TopSnapshot| draw(it, None, view, (None, 24), false).text;
+        let mut now = snapshot(1_000, 5, 0);
+        assert!(text(&now).contains("1.0 KiB free") && !text(&now).contains("not shown"));
+        let (running, ended) = (now.tasks[0].clone(), now.tasks[1].clone());
+        now.status.disk_free = None;
+        now.alarms.alarms = vec![now.alarms.alarms[0].clone(); 30];
+        now.tasks = vec![running; TASKS + 2];
+        let shown = text(&now);
+        assert!(shown.contains("24 alarms not shown"), "{shown}");
+        assert!(shown.contains("2 running tasks not shown"), "{shown}");
+        assert!(!shown.contains("free"), "{shown}");
+        now.tasks = vec![ended; RECORDS];
+        assert!(text(&now).contains("1 running task not shown"));
     }
 
     #[test]

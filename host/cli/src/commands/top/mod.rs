@@ -13,6 +13,7 @@ use crossterm::terminal::{
     enable_raw_mode, size,
 };
 use crossterm::{execute, queue};
+use oncue_core::printable::escape_json;
 use oncue_terminal::exit::Failure;
 
 use super::Context;
@@ -43,7 +44,7 @@ pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
         std::thread::sleep(interval(args));
         let snapshot = TopSnapshot::take(&context.client)?;
         if context.screen.is_json() {
-            return context.screen.json(&snapshot.as_json(Some(&before)));
+            return print_json(context, &snapshot, Some(&before));
         }
         let frame = draw(&snapshot, Some(&before), view, (None, UNBOUNDED), false);
         return context.screen.raw(frame.text.as_bytes());
@@ -61,12 +62,22 @@ fn interval(args: &TopArgs) -> Duration {
     Duration::from_millis(args.interval.max(MIN_INTERVAL))
 }
 
+/// Prints a snapshot as one line of JSON, even on a terminal.
+fn print_json(
+    context: &Context,
+    snapshot: &TopSnapshot,
+    before: Option<&TopSnapshot>,
+) -> Result<(), Failure> {
+    let json = snapshot.as_json(before).to_string();
+    context.screen.line(&escape_json(&json))
+}
+
 /// Prints one line of JSON per snapshot until the process is interrupted.
 fn lines(context: &Context, args: &TopArgs) -> Result<(), Failure> {
     let mut before = None;
     loop {
         let snapshot = TopSnapshot::take(&context.client)?;
-        context.screen.json(&snapshot.as_json(before.as_ref()))?;
+        print_json(context, &snapshot, before.as_ref())?;
         context.screen.flush()?;
         before = Some(snapshot);
         std::thread::sleep(interval(args));
