@@ -11,6 +11,7 @@ use oncue_core::code::Code;
 use oncue_core::quantity::format_millis;
 use oncue_manager::api::Repeatable;
 use oncue_service::Effect;
+use oncue_store::cluster::Role;
 use tokio::time::Instant;
 
 use super::request::{Buffered, millis};
@@ -159,6 +160,12 @@ impl Front {
         ))
     }
 
+    /// Returns whether this host neither owns the store nor has an owner to forward requests to.
+    fn knows_no_owner(&self) -> bool {
+        let role = self.member.role().borrow().clone();
+        matches!(role, Role::Waiting(_)) && self.other_owner().is_none()
+    }
+
     fn give_up(&self, attempts: &Attempts, is_stopping: bool) -> Problem {
         let why = &attempts.why;
         if attempts.doubt.is_some() {
@@ -167,8 +174,9 @@ impl Front {
         if is_stopping {
             return Problem::new(Code::Draining, "this host is stopping; try another host");
         }
+        // A host that knows no owner has already given its own trouble as the reason.
         let why = match self.member.unreachable() {
-            Some(error) if !why.contains(&error) => format!("{why}; from here, {error}"),
+            Some(error) if !self.knows_no_owner() => format!("{why}; from here, {error}"),
             _ => why.clone(),
         };
         let waited = format_millis(millis(self.owner_timeout()));
