@@ -8,6 +8,7 @@
 //! | [`serve`], [`worker`] | the entry points of `oncue serve` and `oncue worker` |
 //! | `shared` | a host of a shared store, and its failover loop |
 //! | [`host`], [`listener`], [`capacity`], [`network`] | a host's parts, built from the settings |
+//! | [`ready_line`] | the line that a host prints when it is ready |
 //! | `amqp` | the AMQP listener, if it is turned on |
 //! | [`config`] | settings and their origins; the token and certificates that they name |
 //! | [`home`], [`host_lock`] | the data directory |
@@ -34,6 +35,7 @@ mod notify;
 mod otlp;
 mod panic_hook;
 mod peers;
+pub mod ready_line;
 mod security;
 pub mod serve;
 mod shared;

@@ -17,6 +17,7 @@ use super::home::Home;
 use super::host::Host;
 use super::{connections, for_workers, log, peers};
 use crate::config::Config;
+use crate::ready_line::ReadyLine;
 
 /// The maximum time that requests in flight may delay a shutdown.
 const MAX_STOP_TIME: Duration = Duration::from_secs(10);
@@ -132,15 +133,13 @@ pub(super) fn announce(
     let (data, plugins) = (shown(&home.data), shown(&home.plugins));
     tracing::info!(%address, data, plugins, "ready");
     let url = format!("{}://{address}", scheme(config));
-    let mut line = format!("oncue: ready on {url} (data {data}, plugins {plugins})");
     let amqp_scheme = config.optional("tls-cert").map_or("amqp", |_| "amqps");
     let amqp_url = amqp.map(|address| format!("{amqp_scheme}://{address}"));
-    if let Some(amqp_url) = &amqp_url {
-        line = format!("{line} and on {amqp_url}");
-    }
+    let ready = ReadyLine { url, amqp_url };
+    let mut line = ready.format(&data, &plugins);
     if log::is_json(config) {
-        let mut fields = json!({ "message": line, "url": url });
-        if let Some(amqp_url) = amqp_url {
+        let mut fields = json!({ "message": line, "url": ready.url });
+        if let Some(amqp_url) = ready.amqp_url {
             fields["amqp_url"] = amqp_url.into();
         }
         line = log::json_line("INFO", &fields);

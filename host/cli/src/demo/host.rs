@@ -8,6 +8,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oncue_daemon::ready_line::ReadyLine;
 use oncue_terminal::exit::{Exit, Failure};
 
 use crate::args::demo::DemoArgs;
@@ -32,9 +33,6 @@ const MAX_LINE: u64 = 8 << 10;
 
 /// The number of log lines shown when the host fails to start.
 const LOG_LINES: usize = 10;
-
-/// The text that precedes the URL in the host's `ready on` line.
-const READY: &str = "oncue: ready on ";
 
 /// A running host process, which is stopped when this value is dropped.
 pub(super) struct HostProcess {
@@ -97,13 +95,9 @@ impl HostProcess {
             _out: reading,
         };
         let line = receiver.recv_timeout(START_TIME).unwrap_or_default();
-        let address = line
-            .strip_prefix(READY)
-            .and_then(|rest| rest.split_whitespace().next());
-        match address.zip(line.split_whitespace().last()) {
-            Some((address, amqp_url)) => {
-                host.amqp_url = amqp_url.to_owned();
-                host.url = address.to_owned();
+        match ReadyLine::parse(&line).and_then(|it| Some((it.url, it.amqp_url?))) {
+            Some((url, amqp_url)) => {
+                (host.url, host.amqp_url) = (url, amqp_url);
                 Ok(host)
             }
             None => Err(host.not_started()),

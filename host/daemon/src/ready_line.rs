@@ -1,0 +1,54 @@
+//! The line that a host prints when it is ready. Scripts read it, so its form is an interface.
+
+/// The text that precedes the URL.
+const START: &str = "oncue: ready on ";
+
+/// The text that precedes the AMQP URL.
+const AMQP: &str = " and on ";
+
+/// The addresses on which a host listens.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ReadyLine {
+    /// The URL of the HTTP listener.
+    pub url: String,
+    /// The URL of the AMQP listener, if it is turned on.
+    pub amqp_url: Option<String>,
+}
+
+impl ReadyLine {
+    /// Formats the line for a host with the given directories.
+    pub(crate) fn format(&self, data: &str, plugins: &str) -> String {
+        let line = format!("{START}{} (data {data}, plugins {plugins})", self.url);
+        match &self.amqp_url {
+            Some(amqp_url) => format!("{line}{AMQP}{amqp_url}"),
+            None => line,
+        }
+    }
+
+    /// Parses a line of a host's stdout. Returns `None` for any other line.
+    #[must_use]
+    pub fn parse(line: &str) -> Option<Self> {
+        let (url, rest) = line.trim_end().strip_prefix(START)?.split_once(' ')?;
+        let (_, end) = rest.rsplit_once(')')?;
+        Some(Self {
+            url: url.to_owned(),
+            amqp_url: end.strip_prefix(AMQP).map(str::to_owned),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_formatted_line_parses_whatever_the_directories_are_called() {
+        for amqp_url in [None, Some("amqp://[::1]:2".to_owned())] {
+            let url = "http://[::1]:1".to_owned();
+            let ready = ReadyLine { url, amqp_url };
+            let line = ready.format("a (b)", "c) and on d") + "\n";
+            assert_eq!(ReadyLine::parse(&line), Some(ready));
+        }
+        assert_eq!(ReadyLine::parse(""), None);
+    }
+}
