@@ -36,7 +36,7 @@ impl Client {
         let response = self
             .agent
             .run(request.build())
-            .map_err(|error| self.transport_error(&error, None))?;
+            .map_err(|error| self.transport_error(&error, None, None))?;
         let status = response.status().as_u16();
         if status != 200 {
             let body = response.into_body().into_with_config().limit(MAX_LINE);

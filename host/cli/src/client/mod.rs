@@ -24,9 +24,8 @@ use oncue_terminal::exit::{Exit, Failure};
 use serde_json::Value;
 use ureq::http;
 
-use connect::connection_error;
 use problem::{hides_outcome, problem};
-use transport_error::{RequestTarget, with_note};
+use transport_error::RequestTarget;
 
 pub(crate) use decode::decode;
 #[cfg(test)]
@@ -211,11 +210,7 @@ impl Client {
             None => self.run(builder, (), limit),
         };
         let when_lost = request.when_lost.as_deref();
-        let when_lost = when_lost.filter(|_| when_unknown.is_none());
-        let failed = |error: &ureq::Error| {
-            let note = when_lost.filter(|_| connection_error(error).is_none());
-            with_note(self.transport_error(error, when_unknown), note)
-        };
+        let failed = |error: &ureq::Error| self.transport_error(error, when_unknown, when_lost);
         let response = sent?.map_err(|error| failed(&error))?;
         let status = response.status().as_u16();
         let body = limits::read(response.into_body(), request.response_limit)
@@ -224,13 +219,19 @@ impl Client {
         if (200..300).contains(&status) {
             return Ok(answer);
         }
-        let failure = self.refusal(&answer);
+        let mut failure = self.refusal(&answer);
         match when_unknown {
             Some(unknown) if hides_outcome(&answer) => {
                 let message = format!("{}; {unknown}", failure.message);
                 Err(Failure::coded(Code::CommitUnknown, message))
             }
-            None if hides_outcome(&answer) => Err(with_note(failure, when_lost)),
+            None if hides_outcome(&answer) => {
+                // Such a response has no error code, so the note can end the message.
+                if let Some(note) = when_lost {
+                    failure.message = format!("{}; {note}", failure.message);
+                }
+                Err(failure)
+            }
             _ => Err(failure),
         }
     }
@@ -258,11 +259,17 @@ impl Client {
         Ok(self.agent.run(request))
     }
 
-    fn transport_error(&self, error: &ureq::Error, when_unknown: Option<&str>) -> Failure {
+    fn transport_error(
+        &self,
+        error: &ureq::Error,
+        when_unknown: Option<&str>,
+        when_lost: Option<&str>,
+    ) -> Failure {
         let asked = RequestTarget {
             base: &self.base,
             ca_file: self.ca_file.as_deref(),
             when_unknown,
+            when_lost,
         };
         asked.failure(error)
     }

@@ -17,6 +17,8 @@ pub(super) struct RequestTarget<'a> {
     pub(super) ca_file: Option<&'a str>,
     /// The message to show if it is unknown whether the host processed the request.
     pub(super) when_unknown: Option<&'a str>,
+    /// The note to add if the response is lost and there is no `when_unknown`.
+    pub(super) when_lost: Option<&'a str>,
 }
 
 impl RequestTarget<'_> {
@@ -27,6 +29,8 @@ impl RequestTarget<'_> {
             let message = format!("host \"{base}\" {}", self.not_connected(cause));
             return Failure::coded(Code::Unreachable, message);
         }
+        let note = self.when_lost.map(|note| format!("; {note}"));
+        let note = note.unwrap_or_default();
         if let ureq::Error::BodyExceedsLimit(limit) = error {
             let fact = format!(
                 "host \"{base}\" sent a response of more than {limit}",
@@ -36,7 +40,7 @@ impl RequestTarget<'_> {
                 Some(unknown) => Failure::coded(Code::CommitUnknown, format!("{fact}: {unknown}")),
                 None => {
                     let cure = "request less data, or check that --url names an oncue host";
-                    Failure::new(Exit::Failed, format!("{fact}; {cure}"))
+                    Failure::new(Exit::Failed, format!("{fact}; {cure}{note}"))
                 }
             };
         }
@@ -51,7 +55,7 @@ impl RequestTarget<'_> {
             ),
             None => {
                 let message = format!(
-                    "host \"{base}\" {fact}; check whether it is overloaded or has stopped"
+                    "host \"{base}\" {fact}; check whether it is overloaded or has stopped{note}"
                 );
                 Failure::coded(Code::Unreachable, message)
             }
@@ -101,17 +105,6 @@ impl RequestTarget<'_> {
             _ => format!("has an invalid certificate ({why})"),
         }
     }
-}
-
-/// Adds a note to a failure's message, before the error code.
-pub(super) fn with_note(mut failure: Failure, note: Option<&str>) -> Failure {
-    if let Some(note) = note {
-        let mark = failure.code.map(|code| format!(" [{code}]"));
-        let mark = mark.unwrap_or_default();
-        let text = failure.message.trim_end_matches(mark.as_str());
-        failure.message = format!("{text}; {note}{mark}");
-    }
-    failure
 }
 
 #[cfg(test)]
@@ -205,6 +198,7 @@ mod tests {
             base: "https://queues.example.com:7373",
             ca_file: None,
             when_unknown: Some("the message may have been put"),
+            when_lost: None,
         };
         let tls = |error: TlsError| ureq::Error::Io(std::io::Error::other(error));
         for error in [
@@ -224,6 +218,7 @@ mod tests {
             base: "https://queues.example.com:7373",
             ca_file: None,
             when_unknown: Some("the message may have been put"),
+            when_lost: None,
         };
         let failure = target.failure(&mark(ureq::Error::ConnectProxyFailed("403".to_owned())));
         assert_eq!(failure.exit, Exit::Unreachable);
