@@ -9,12 +9,13 @@ use utoipa_axum::routes;
 
 use super::leases::caller;
 use crate::error::Problem;
-use crate::extract::{Fields, NoQuery, Query, TokenPath, refuse_headers};
+use crate::extract::{Fields, NoBody, NoQuery, Query, TokenPath, refuse_headers};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
 use crate::wire::fields::text;
 use crate::wire::settlement::{self, SettlementSchema};
+use crate::wire::unit;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -33,7 +34,7 @@ pub(super) fn routes() -> Routes {
     ),
     responses(
         (status = 204, description = "The message can be delivered again"),
-        Common, Absent, Conflict
+        Common, Absent, Conflict, WithBody
     )
 )]
 async fn return_lease(
@@ -41,6 +42,7 @@ async fn return_lease(
     TokenPath(token): TokenPath,
     _: NoQuery,
     headers: HeaderMap,
+    _: NoBody,
 ) -> RouteResult<StatusCode> {
     session.leases().give_back(token, caller(&headers)).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -48,8 +50,8 @@ async fn return_lease(
 
 /// Makes a leased message a dead letter at once.
 ///
-/// On a queue that an AMQP client declared, the message goes to the queue's dead-letter exchange,
-/// or is discarded if there is none. The field may also be given as a query parameter.
+/// On a queue that an AMQP client declared, the message goes to the queue's dead-letter exchange
+/// instead, if it has one. The field may also be given as a query parameter.
 #[utoipa::path(
     post, path = "/v1/leases/{token}/reject", tag = "leases",
     params(
@@ -92,8 +94,13 @@ async fn reject_lease(
 /// with `unknown-lease`, and puts nothing twice.
 #[utoipa::path(
     post, path = "/v1/leases/settle", tag = "leases",
-    params(("traceparent" = Option<String>, Header,
-        description = "The caller's trace context. Each message's span gets a link to it")),
+    params(
+        ("idempotency-key" = Option<String>, Header,
+            description = "A key that prevents duplicates if the same puts are repeated in the \
+                           same order, even with other leases"),
+        ("traceparent" = Option<String>, Header,
+            description = "The caller's trace context. Each message's span gets a link to it")
+    ),
     request_body = SettlementSchema,
     responses(
         (status = 200, description = "All settlements and puts are durable", body = UnitAnswerJson),
@@ -108,12 +115,17 @@ async fn settle_leases(
 ) -> RouteResult<Json<UnitAnswerJson>> {
     query.nothing()?;
     refuse_headers(&headers, |_| true, "pass it as a JSON field of each put")?;
-    let read = fields.parse(|raw| {
-        settlement::read(&raw).map_err(|faults| Problem::with_faults(Code::InvalidJson, faults))
+    let trace = caller(&headers);
+    let read = fields.parse(move |raw| {
+        let (mut request, origins) = settlement::read(&raw)
+            .map_err(|faults| Problem::with_faults(Code::InvalidJson, faults))?;
+        request.puts = unit::with_key(request.puts, &headers)
+            .map_err(|faults| Problem::with_faults(Code::InvalidMessage, faults))?;
+        Ok((request, origins))
     });
     let (request, origins) = read.await?;
     let leases = session.leases();
-    let (answers, transmitted) = leases.settle(request, origins, caller(&headers)).await?;
+    let (answers, transmitted) = leases.settle(request, origins, trace).await?;
     let puts = answers.into_iter().map(|put| PutAnswerJson {
         id: put.id.to_string(),
         repeated: put.repeated,

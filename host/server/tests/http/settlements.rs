@@ -27,6 +27,9 @@ async fn a_returned_message_keeps_its_place_and_a_rejected_one_is_a_dead_letter(
         assert_eq!(got.header("oncue-id"), id);
         lease = got.header("oncue-lease").to_owned();
     }
+    let path = format!("/v1/leases/{lease}/return");
+    let delayed = server.json("POST", &path, json!({ "delay": "1h" })).await;
+    delayed.problem(400, "invalid-parameter");
     let path = format!("/v1/leases/{lease}/reject?reason=no-amount");
     server.post(&path).await.is(204);
     assert_eq!(server.ids("q").await, [later]);
@@ -69,6 +72,26 @@ async fn a_settlement_with_puts_is_all_or_nothing() {
     assert_eq!(server.ids("a").await.len(), 0);
     assert_eq!(server.ids("b").await, [returned_id]);
     assert_eq!(server.ids("oncue.dead-letter").await, [rejected_id]);
+}
+
+#[tokio::test]
+async fn the_idempotency_key_of_a_settlement_applies_to_its_puts() {
+    let server = Server::start().await;
+    for queue in ["in", "out"] {
+        server.queue(queue).await;
+    }
+    let headers = [
+        ("content-type", "application/json"),
+        ("idempotency-key", "order-17"),
+    ];
+    for _ in 0..2 {
+        let (_, lease) = leased(&server, "in").await;
+        let body = json!({ "ack": [lease], "puts": [{ "queue": "out" }] }).to_string();
+        let answer = server.call("POST", "/v1/leases/settle", &headers, body);
+        answer.await.is(200);
+    }
+    assert_eq!(server.ids("in").await.len(), 0);
+    assert_eq!(server.ids("out").await.len(), 1);
 }
 
 #[tokio::test]
