@@ -4,10 +4,14 @@
 //! every message that was put in the meantime. A file in the data directory therefore lists the id
 //! of the current store, followed by the ids of the earlier stores. Only a host's start adds an id,
 //! so a restore can be undone until a host has run on the restored store.
+//!
+//! If `store-high-water` is a link to another volume, a second list is kept next to its target. An
+//! older copy of the whole data directory brings back its own outdated list, and the high-water
+//! file says nothing about an earlier store.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use oncue_store::embedded::EmbeddedOptions;
 
@@ -20,15 +24,20 @@ const MAX_IDS: usize = 256;
 
 /// Records `id` as the current store of the data directory, which supersedes all earlier stores.
 pub(crate) fn record(data: &Path, id: u32) {
-    let mut ids = read(data);
-    if ids.first() == Some(&id) {
-        return;
+    let paths = list_paths(data);
+    let lists: Vec<Vec<u32>> = paths.iter().map(|path| read(path)).collect();
+    let mut ids = vec![id];
+    for earlier in lists.iter().flatten() {
+        if !ids.contains(earlier) {
+            ids.push(*earlier);
+        }
     }
-    ids.insert(0, id);
     ids.truncate(MAX_IDS);
-    // A host must be able to start on a full disk, and the next start tries again.
-    if let Err(error) = write(data, &ids) {
-        tracing::warn!(%error, "\"{}\" cannot be written", data.join(FILE).display());
+    for (path, _) in paths.iter().zip(&lists).filter(|(_, list)| **list != ids) {
+        // A host must be able to start on a full disk, and the next start tries again.
+        if let Err(error) = write(path, &ids) {
+            tracing::warn!(%error, "\"{}\" cannot be written", path.display());
+        }
     }
 }
 
@@ -36,16 +45,28 @@ pub(crate) fn record(data: &Path, id: u32) {
 /// store in `data` is refused if it lacks them.
 #[must_use]
 pub fn with_loss_checks(data: &Path, options: EmbeddedOptions) -> EmbeddedOptions {
+    let paths = list_paths(data);
+    let earlier = paths.iter().flat_map(|path| read(path).into_iter().skip(1));
     EmbeddedOptions {
         witness: Some(data.join(WITNESS)),
-        superseded: read(data).into_iter().skip(1).collect(),
+        superseded: earlier.collect(),
         ..options
     }
 }
 
-fn read(data: &Path) -> Vec<u32> {
-    let path = data.join(FILE);
-    let text = fs::read_to_string(&path).unwrap_or_else(|error| {
+/// Returns the paths of the files that list the stores of the data directory.
+fn list_paths(data: &Path) -> Vec<PathBuf> {
+    let (mut paths, witness) = (vec![data.join(FILE)], data.join(WITNESS));
+    let is_linked = witness.is_symlink() && witness.is_file();
+    if let (true, Ok(mut target)) = (is_linked, fs::canonicalize(&witness)) {
+        target.as_mut_os_string().push(".ids");
+        paths.push(target);
+    }
+    paths
+}
+
+fn read(path: &Path) -> Vec<u32> {
+    let text = fs::read_to_string(path).unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             tracing::warn!(%error, "\"{}\" cannot be read", path.display());
         }
@@ -55,16 +76,16 @@ fn read(data: &Path) -> Vec<u32> {
     text.lines().filter_map(parse).collect()
 }
 
-fn write(data: &Path, ids: &[u32]) -> io::Result<()> {
-    let path = data.join(FILE);
-    let partial = path.with_extension("new");
+fn write(path: &Path, ids: &[u32]) -> io::Result<()> {
+    let mut partial = path.to_path_buf();
+    partial.as_mut_os_string().push(".new");
     let mut file = File::create(&partial)?;
     for id in ids {
         writeln!(file, "{id:08x}")?;
     }
     file.sync_all()?;
-    fs::rename(&partial, &path)?;
-    File::open(data)?.sync_all()
+    fs::rename(&partial, path)?;
+    File::open(path.with_file_name("."))?.sync_all()
 }
 
 #[cfg(test)]
@@ -82,5 +103,20 @@ mod tests {
         assert_eq!(superseded_after(2), [1]);
         assert_eq!(superseded_after(2), [1]);
         assert_eq!(superseded_after(3), [2, 1]);
+    }
+
+    #[test]
+    fn a_linked_high_water_file_keeps_the_list_when_the_data_directory_is_rolled_back() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let (data, target) = (folder.path().join("data"), folder.path().join(WITNESS));
+        fs::create_dir(&data).expect("created");
+        record(&data, 1);
+        let snapshot = fs::read(data.join(FILE)).expect("readable");
+        fs::write(&target, "").expect("written");
+        std::os::unix::fs::symlink(&target, data.join(WITNESS)).expect("linked");
+        record(&data, 2);
+        fs::write(data.join(FILE), snapshot).expect("written");
+        let options = with_loss_checks(&data, EmbeddedOptions::default());
+        assert_eq!(options.superseded, [1]);
     }
 }
