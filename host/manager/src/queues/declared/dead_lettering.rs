@@ -9,7 +9,7 @@ use bytes::Bytes;
 use oncue_core::amqp::Publication;
 use oncue_core::channel::envelope;
 use oncue_core::declared::{Death, DeathReason, Overflow};
-use oncue_core::exchange::{ExchangeName, MessageHeaders};
+use oncue_core::exchange::{Argument, ExchangeName, Headers, MessageHeaders};
 use oncue_core::message::{Body, Header, MAX_PRIORITY, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Unit};
@@ -182,7 +182,7 @@ impl ManagerState {
         header.put_by = Some(format!("{PUT_BY_QUEUE}{}", queue.name));
         header.put_time = self.now();
         let keys = Vec::from_iter(letter.keys.iter().map(String::as_str));
-        let queues = self.destinations(&exchange, &keys, &MessageHeaders::of(&header));
+        let queues = self.destinations(&exchange, &keys, &LetterHeaders(&header));
         let mut queues = queues.ok()?;
         queues.retain(|to| {
             // Publishers choose the routing key, and must not reach the manager's queues with it.
@@ -259,5 +259,16 @@ impl ManagerState {
         put.header.persistent |= header.persistent || self.declared.spills.load(Ordering::Relaxed);
         route.address(&mut put);
         vec![put]
+    }
+}
+
+/// The headers by which a dead letter is routed. Dead-lettering copies a message's text properties
+/// to string headers, but the property `5` must still match a binding's number 5.
+struct LetterHeaders<'a>(&'a Header);
+
+impl Headers for LetterHeaders<'_> {
+    fn satisfies(&self, name: &str, argument: &Argument) -> bool {
+        MessageHeaders::of(self.0).satisfies(name, argument)
+            || MessageHeaders::new(&self.0.properties, None).satisfies(name, argument)
     }
 }

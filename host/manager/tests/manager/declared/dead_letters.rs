@@ -3,7 +3,7 @@
 use oncue_core::amqp::FieldValue;
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
-use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
+use oncue_core::exchange::{Argument, Binding, Creator, Destination, ExchangeName};
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::declared::DeleteIf;
 use oncue_manager::contract::port::PutOptions;
@@ -236,4 +236,28 @@ fn only_a_messages_own_expiry_is_its_original_expiration() {
         assert_eq!(shown.map(str::to_owned), expiry.map(|it| it.to_string()));
         assert_eq!(publication.header("oncue-own-expiry"), None);
     }
+}
+
+#[test]
+fn the_text_property_of_a_dead_letter_still_matches_a_number_in_a_binding() {
+    let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(100)));
+    let exchange = ("x-dead-letter-exchange", Text("amq.headers"));
+    declare(&mut rig, "retry", &[ttl, exchange]);
+    for (queue, tenant) in [("five", 5), ("six", 6)] {
+        declare(&mut rig, queue, &[]);
+        let source = ExchangeName::new("amq.headers").expect("a valid name");
+        let mut binding = Binding::new(source, Destination::Queue(name(queue)), "");
+        let arguments = &mut binding.arguments.0;
+        arguments.insert("tenant".to_owned(), Argument::Integer(tenant));
+        let (handle, bind) = (rig.handle.clone(), RoutingChange::Bind(binding));
+        let bound = rig.ask(async move { handle.exchanges().change(bind, Creator::Host).await });
+        assert!(bound.expect("a valid binding"));
+    }
+    let options = PutOptions {
+        properties: vec![("tenant".to_owned(), "5".to_owned())],
+        ..PutOptions::default()
+    };
+    rig.put_with("retry", "x", options);
+    rig.advance(100);
+    assert_eq!((rig.depth("five"), rig.depth("six")), (1, 0));
 }
