@@ -164,7 +164,30 @@ pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
         .into_iter()
         .map(|fault| fault.under(&[PROCESS]).to_string())
         .chain(steps)
+        .chain(consumed_outputs(definitions))
         .collect()
+}
+
+/// Returns a warning for each queue that was probably listed only to receive the handler's output.
+/// The handler serves every queue in its manifest, so it would consume that output. An explicit
+/// `trigger` shows that the author has decided, and a sole queue can only be the input.
+fn consumed_outputs(definitions: &Definitions) -> Vec<String> {
+    if definitions.queues.len() < 2 {
+        return Vec::new();
+    }
+    let process = ProcessDefinition::from_manifest(definitions.process.clone()).resolve();
+    let mut warnings = Vec::new();
+    for (queue, patch) in &definitions.queues {
+        let is_output = process.output.as_ref() == Some(queue) || process.grants.may_put(queue);
+        if is_output && patch.trigger.is_none() {
+            warnings.push(format!(
+                "queue \"{queue}\" is in the manifest, so on a host the handler consumes the \
+                 messages that it puts there; set trigger = \"none\" on the queue to keep them, \
+                 or trigger = \"first\" if this is intended"
+            ));
+        }
+    }
+    warnings
 }
 
 fn component_of(raw: &Raw) -> Option<String> {
@@ -390,6 +413,18 @@ mod tests {
             );
         }
         manifest
+    }
+
+    #[test]
+    fn an_output_queue_that_the_handler_would_consume_gets_a_warning() {
+        for process in ["output = \"out\"", "grants = { put = [\"out\"] }"] {
+            for (trigger, count) in [("", 1), ("trigger = \"none\"", 0)] {
+                let text = format!("[process]\n{process}\n[queue.in]\n[queue.out]\n{trigger}\n");
+                let found = warnings(&check(&text, &[]).definitions.expect("valid"));
+                assert_eq!(found.len(), count, "{text}");
+                assert!(found.iter().all(|it| it.starts_with("queue \"out\"")));
+            }
+        }
     }
 
     #[test]
