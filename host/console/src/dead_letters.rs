@@ -190,6 +190,8 @@ struct DeadLettersPage {
     /// A group of dead letters that has grown since the user's last redrive, if there is one. This
     /// suggests that the redriven messages are failing again.
     again: Option<GroupRow>,
+    /// The other queues that hold dead letters, as (name, URL). One page covers only one queue.
+    other_holders: Vec<(String, String)>,
     more_groups: usize,
     groups: Vec<GroupRow>,
     scanned: String,
@@ -235,6 +237,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         is_all: asked.is_all(),
         cause: asked.cause,
         again: again.map(|group| asked.group(group, now)),
+        other_holders: other_holders(&viewer, &asked),
         more_groups: view.groups.len().saturating_sub(GROUPS),
         groups: view
             .groups
@@ -252,6 +255,19 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         export: asked.here("/dead-letters/export", ""),
         all: asked.address(PATH, None, "", ""),
     })
+}
+
+/// Returns the name and URL of each other queue that may hold dead letters.
+fn other_holders(viewer: &Viewer, asked: &DeadLetterQuery) -> Vec<(String, String)> {
+    let from = asked.from.as_ref().map_or("", QueueName::as_str);
+    let holders = viewer.dead_letters().holders().into_iter();
+    holders
+        .filter(|holder| *holder != asked.queue)
+        .map(|holder| {
+            let url = address(PATH, &[("queue", holder.as_str()), ("from", from)]);
+            (holder.to_string(), url)
+        })
+        .collect()
 }
 
 /// Returns up to `max` dead letters that match `filter`, and the cursor for the next page.

@@ -87,7 +87,7 @@ impl Host {
             name: Some(status.name.clone()).filter(|name| name != USUAL_NAME),
             version: status.version,
             up: format::duration(status.now.since(status.started)),
-            dead_letters: status.dead_letters,
+            dead_letters: status.dead_letters + status.backout_dead_letters,
             failing_queues: status.failing_queues,
             warnings: warnings(status),
             alarms: match status.alarms {

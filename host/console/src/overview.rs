@@ -116,7 +116,7 @@ impl HostSummary {
         Ok(Self {
             triggers: format::number(status.triggers),
             failures: failures.map(|(_, count)| count).sum(),
-            dead_letters: status.dead_letters,
+            dead_letters: status.dead_letters + status.backout_dead_letters,
             slots: ledger.capacity.slots,
             disk_used: format::bytes(status.disk_used),
             disk_free: status.disk_free.map(format::bytes),

@@ -166,16 +166,15 @@ pub(super) async fn put(repeatable: Option<Extension<Repeatable>>, it: OnQueue) 
                 options,
             };
             match it.viewer.messages().put(request, repeatable).await {
-                Ok(PutAnswer { id, .. }) => {
+                Ok(answer) => {
+                    let done = notice(&it.queue, &answer);
                     if it.queue.is_remote() {
-                        let done = format!("Message {id} is queued for transmission.");
                         return Ok(back(
                             &it.viewer,
                             &format!("/queues/{}/put", it.queue),
                             Ok(done),
                         ));
                     }
-                    let done = format!("Message {id} was put to \"{}\".", it.queue);
                     return Ok(it.back::<PageError>(Ok(done)));
                 }
                 Err(error) => (Vec::new(), PageError::from(error)),
@@ -187,6 +186,21 @@ pub(super) async fn put(repeatable: Option<Extension<Repeatable>>, it: OnQueue) 
         }
     };
     show_again(&it, &faults, &error).await
+}
+
+/// Returns the notice that reports the result of a put.
+fn notice(queue: &QueueName, answer: &PutAnswer) -> String {
+    let id = &answer.id;
+    if answer.repeated {
+        format!(
+            "No new message was put, because an earlier put with this idempotency key already \
+             created message {id}."
+        )
+    } else if queue.is_remote() {
+        format!("Message {id} is queued for transmission.")
+    } else {
+        format!("Message {id} was put to \"{queue}\".")
+    }
 }
 
 /// Renders the put form again with the user's input and the errors.

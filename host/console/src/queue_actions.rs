@@ -69,9 +69,11 @@ pub(super) async fn pause(it: OnQueue) -> Response {
     let queue = &it.queue;
     let paused = it.asks_for("paused");
     let done = it.viewer.queues().pause(queue, paused).await;
-    it.back(done.map(|_| {
+    it.back(done.map(|view| {
         if paused {
             format!("Queue \"{queue}\" is paused. No tasks start for it.")
+        } else if view.reason == Some("paused") {
+            format!("Queue \"{queue}\" is no longer paused itself, but its process or the host is.")
         } else {
             format!("Queue \"{queue}\" is resumed.")
         }

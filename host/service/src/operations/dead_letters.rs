@@ -65,6 +65,22 @@ impl DeadLetters<'_> {
         Ok(view)
     }
 
+    /// Returns the non-empty dead-letter and backout queues that the caller may browse. As in
+    /// [`Self::summary`], only a caller that may observe the host learns which queues these are.
+    #[must_use]
+    pub fn holders(self) -> Vec<QueueName> {
+        if !ShowDeadLetters.is_open_to(self.identity()) {
+            return Vec::new();
+        }
+        let backout_queues = self.handle().dead_letters().backout_queues();
+        let flows = self.handle().queues().flows().into_iter();
+        let non_empty = flows.filter(|flow| flow.depth > 0).map(|flow| flow.queue);
+        non_empty
+            .filter(|queue| queue.is_dead_letter() || backout_queues.contains(queue))
+            .filter(|queue| self.identity().may_on(Right::Browse, queue))
+            .collect()
+    }
+
     /// Returns a reader for the dead letters on a queue.
     pub async fn reader(self, queue: &QueueName) -> Result<DeadLetterReader> {
         let work = async {

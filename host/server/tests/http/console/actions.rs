@@ -96,6 +96,18 @@ async fn actions_are_done_and_said() {
 }
 
 #[tokio::test]
+async fn a_repeated_put_is_reported_as_a_duplicate() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    for notice in ["was put to", "No new message was put"] {
+        act(&server, "/queues/q/put", "body=a&idempotency-key=k")
+            .await
+            .has(notice);
+    }
+    assert_eq!(server.ids("q").await.len(), 1);
+}
+
+#[tokio::test]
 async fn the_form_of_a_put_comes_back_with_what_was_typed() {
     let server = Server::start().await;
     server.queue("q").await;

@@ -76,6 +76,26 @@ async fn dead_letters_are_grouped_redriven_and_discarded() {
 }
 
 #[tokio::test]
+async fn the_page_links_to_a_backout_queue_that_holds_dead_letters() {
+    let server = Server::start().await;
+    server.queue("failed").await;
+    let set = serde_json::json!({
+        "trigger": "none", "backout-threshold": 1, "backout-queue": "failed"
+    });
+    server.json("PUT", "/v1/queues/a", set).await.is(201);
+    server.put("a", &[], "poison").await;
+    let got = server.post("/v1/queues/a/get").await.is(200);
+    let token = got.header("oncue-lease").to_owned();
+    server.post(&format!("/v1/leases/{token}/nack")).await;
+    assert_eq!(server.ids("failed").await.len(), 1);
+    get(&server, "/dead-letters")
+        .await
+        .is(200)
+        .has("There are no dead letters on oncue.dead-letter")
+        .has("href=\"/dead-letters?queue=failed\"");
+}
+
+#[tokio::test]
 async fn an_export_reads_to_the_end_of_a_long_queue() {
     let server = Server::start().await;
     put_many(&server, "oncue.dead-letter", "", 10_000).await;
