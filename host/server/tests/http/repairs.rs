@@ -366,6 +366,40 @@ async fn an_import_names_an_exchange_only_with_the_right_to_publish_to_it() {
     }
 }
 
+#[tokio::test]
+async fn an_application_edits_a_published_message_only_with_the_right_to_publish() {
+    let support = |publish: &[&str]| Grants {
+        put: patterns(&["b"]),
+        browse: patterns(&["b"]),
+        publish: patterns(publish),
+        ..Grants::default()
+    };
+    let tokens = [
+        ("support", Role::Application, support(&[])),
+        ("shop", Role::Application, support(&["amq.fanout"])),
+        ("ops", Role::Operator, grants(&["b"], &[], &[])),
+    ];
+    let (host, admin, made) = Guarded::with(&tokens).await;
+    let binding = json!({"exchange": "amq.fanout", "queue": "b"});
+    let bound = host.json(&admin, "POST", "/v1/bindings", binding).await;
+    bound.is(200);
+    let publish = "/v1/exchanges/amq.fanout/messages";
+    host.call(&admin, "POST", publish).await.is(201);
+    let page = host.call(&admin, "GET", "/v1/queues/b/messages").await;
+    let id = page.json()["messages"][0]["id"].take();
+    let id = id.as_str().expect("an id");
+    let path = format!("/v1/queues/b/messages/{id}/resend");
+    for (token, edit, status) in [
+        (&made[0], json!({"body": "forged"}), 403),
+        (&made[0], json!({"properties": {"amount": "9"}}), 403),
+        (&made[0], json!({}), 201),
+        (&made[1], json!({"body": "corrected"}), 201),
+        (&made[2], json!({"body": "repaired"}), 201),
+    ] {
+        host.json(token, "POST", &path, edit).await.is(status);
+    }
+}
+
 fn letter(id: &Value, origin: &str, body: &str) -> Value {
     let record = json!({"reason": "rejected", "queue": origin, "detail": "card 4711 is blocked"});
     json!({"messages": [{"id": id, "body": body, "dead-letter": record}]})

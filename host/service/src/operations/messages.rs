@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_access::audit::Entry;
-use oncue_access::identity::{Identity, Right};
+use oncue_access::identity::{ExchangeRight, Identity, Right};
 use oncue_core::code::Code;
+use oncue_core::exchange::ExchangeName;
 use oncue_core::message::{Body, Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::PutAnswer;
@@ -302,6 +303,23 @@ impl Messages<'_> {
         .await
     }
 
+    /// Requires the right `publish` on the original's exchange if an edit changes the content. The
+    /// copy names that exchange, and readers trust that its content was published there. Operators
+    /// are exempt, because they repair messages.
+    fn check_exchange_of_edit(self, original: &Message, edit: &Edit) -> Result<()> {
+        let name = original.header.amqp.as_ref().map_or("", |it| it.exchange());
+        let changes_content = edit.body.is_some()
+            || !edit.unset.is_empty()
+            || !edit.options.properties.is_empty()
+            || edit.options.correlation_id.is_some()
+            || edit.options.reply_to.is_some();
+        if name.is_empty() || !changes_content || self.identity().role.gives(Right::Operate) {
+            return Ok(());
+        }
+        let exchange = ExchangeName::new(name).map_err(|_| internal())?;
+        self.require_on_exchange(ExchangeRight::Publish, &exchange)
+    }
+
     async fn put_copy(
         self,
         queue: &QueueName,
@@ -317,6 +335,7 @@ impl Messages<'_> {
             Right::Put,
             edit.to.as_ref().unwrap_or(resend_target(queue, &original)),
         )?;
+        self.check_exchange_of_edit(&original, &edit)?;
         // A body that is read from the store takes memory as one that is sent does.
         let limits = self.limits();
         let mut memory = limits.bodies.share(self.holder());
