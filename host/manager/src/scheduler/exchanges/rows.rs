@@ -74,7 +74,8 @@ pub(super) fn of_edits(table: &ExchangeTable, edits: &Edits) -> Vec<RecordChange
 /// Loads the stored exchanges and bindings. The queues must have been recovered already.
 ///
 /// Returns the changes that delete the bindings whose source or destination no longer exists. An
-/// older version, or a repair, may have deleted a queue without its bindings.
+/// older version, or a repair, may have deleted a queue without its bindings. The changes also
+/// delete duplicate rows, which would bring a binding back after it was removed.
 pub(crate) fn recover_exchanges(
     shared: &ManagerState,
     recovered: &Recovered,
@@ -102,6 +103,14 @@ pub(crate) fn recover_exchanges(
             Destination::Exchange(name) => table.get(name).is_some(),
         };
         if has_destination && table.get(&binding.source).is_some() {
+            // A binding has two rows if a repair lost its removal and it was then added again.
+            if let Some(other) = table.binding(&binding).and_then(|it| it.row) {
+                let older = format!("{BINDING_ROW}{}", other.min(number));
+                stale.push(delete_row(RecordKind::Host, older));
+                if other > number {
+                    continue;
+                }
+            }
             let row = Some(number);
             table.insert_binding(binding, BindingEntry { row, creator });
         } else {

@@ -7,14 +7,14 @@ use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue;
 use oncue_core::exchange::{
-    Binding, Creator, Destination, ExchangeDefinition, ExchangeKind, ExchangeName,
+    BINDING_ROW, Binding, Creator, Destination, ExchangeDefinition, ExchangeKind, ExchangeName,
 };
-use oncue_core::unit_of_work::Unit;
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::routing::{BindingFilter, Publish, Published, RoutingChange};
 use oncue_manager::{ApiError, ManagerConfig};
-use oncue_store::CommitError;
+use oncue_store::{CommitError, Store as _};
 
 use crate::rig::Rig;
 use crate::values::name;
@@ -180,6 +180,27 @@ fn only_durable_exchanges_and_bindings_are_written_and_recovered() {
     assert_eq!(publish(rig, message("kept / é", "a.b", "x")).unwrap(), 1);
     let error = publish(rig, message("transient", "a.b", "x")).unwrap_err();
     assert_eq!(error.code, Code::UnknownExchange);
+}
+
+#[test]
+fn a_binding_that_a_repair_left_with_two_rows_stays_removed() {
+    let mut rig = Rig::new();
+    subscribe(&mut rig, "q", "k");
+    let twice = binding("amq.topic", "q", "k");
+    let value = serde_json::json!({ "binding": twice }).to_string();
+    let row = RecordChange {
+        kind: RecordKind::Host,
+        name: format!("{BINDING_ROW}7"),
+        value: Some(value.into()),
+    };
+    let commit = rig.memory.commit(Unit {
+        records: vec![row],
+        ..Unit::default()
+    });
+    rig.ask(commit).expect("committed");
+    let mut rig = restarted(rig);
+    assert_eq!(change(&mut rig, RoutingChange::Unbind(twice)), Ok(true));
+    assert!(keys(&restarted(rig)).is_empty());
 }
 
 #[test]
