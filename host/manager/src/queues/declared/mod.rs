@@ -79,7 +79,8 @@ pub(crate) struct DeclaredQueue {
     /// Why the queue deletes itself, if a loss of messages must be logged.
     pub(crate) deletion_cause: OnceLock<&'static str>,
     /// The only messages that a deletion with `if-empty` may remove, in ascending order. They are
-    /// those that consumers held when the queue was found empty.
+    /// those that consumers held when the queue was found empty. The list is empty if a repair
+    /// may have left the queue with an outdated declaration.
     pub(crate) deletable: OnceLock<Vec<Sequence>>,
     /// When a client last used the queue, for `x-expires`.
     last_used: AtomicU64,

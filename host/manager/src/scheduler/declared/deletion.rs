@@ -213,7 +213,8 @@ impl Deletion {
     }
 
     /// Returns how a message leaves the queue. A deletion with `if-empty` keeps a message that
-    /// arrived after the check as a dead letter, because its put has been confirmed.
+    /// arrived after the check as a dead letter, because its put has been confirmed. A deletion
+    /// that rests on a possibly outdated declaration keeps every message.
     fn disposition(&self, shared: &ManagerState, message: Sequence, now: Timestamp) -> Disposition {
         let declared = self.queue.declared.as_ref();
         let deletable = declared.and_then(|it| it.deletable.get());
@@ -222,8 +223,9 @@ impl Deletion {
         }
         let (queue, reason) = (self.queue.name.clone(), DeadLetterReason::Undeliverable);
         let detail = format!(
-            "the message arrived while queue \"{queue}\" was being deleted with if-empty; declare \
-             the queue again, and then redrive the message"
+            "the message arrived while queue \"{queue}\" was being deleted with if-empty, or the \
+             queue was deleted as non-durable after a repair; declare the queue again, and then \
+             redrive the message"
         );
         shared.metrics.dead_letters(reason, 1);
         Disposition::Move {

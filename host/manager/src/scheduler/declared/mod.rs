@@ -26,7 +26,7 @@ use self::deletion::Deletions;
 use self::discarding::Discarding;
 use super::context::Context;
 use super::main_loop::{MAX_SLEEP, Manager};
-use super::rows::{delete_row, host_rows, read};
+use super::rows::{delete_row, find, host_rows, read};
 use super::staged::Staged;
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
@@ -100,6 +100,9 @@ pub(crate) struct DeclaredTable {
     is_used: bool,
     /// The stored declarations whose queues have not been recovered yet.
     recovered: BTreeMap<QueueName, DeclaredRow>,
+    /// Whether a repair has left a queue without a definition. The repair may have lost a queue's
+    /// deletion, so a stored declaration may belong to an earlier queue of the same name.
+    may_be_outdated: bool,
     /// The number of declared queues of each token.
     by_token: BTreeMap<String, usize>,
     /// When each queue with `x-expires` is next checked, by queue and by time.
@@ -125,6 +128,10 @@ impl DeclaredTable {
             let row = read(RecordKind::Host, name, bytes)?;
             self.recovered.insert(queue, row);
         }
+        let mut queues = recovered.counts.iter().map(|(queue, _)| queue.as_str());
+        self.may_be_outdated = queues.any(|queue| {
+            queue.starts_with("recovered-") && find(recovered, RecordKind::Queue, queue).is_none()
+        });
         Ok(())
     }
 
@@ -147,11 +154,18 @@ impl DeclaredTable {
 
     /// Puts the declaration of a recovered queue into effect. Only durable queues outlive a run.
     pub(super) fn install_recovered(&mut self, shared: &ManagerState, queue: &Arc<QueueState>) {
-        if let Some(declaration) = queue.declaration() {
+        if let Some(declared) = &queue.declared {
+            let declaration = &declared.declaration;
             self.install(shared, queue, shared.now());
             if !declaration.durable {
                 let messages = queue.depth();
-                if messages > 0 && !declaration.exclusive {
+                if messages > 0 && self.may_be_outdated {
+                    declared.deletable.get_or_init(Vec::new);
+                    tracing::error!(queue = %queue.name, messages,
+                        "deleting a non-durable queue and moving its messages to \
+                         oncue.dead-letter, because the repair may have lost a later, durable \
+                         definition of the queue; create the queue again, then redrive them");
+                } else if messages > 0 && !declaration.exclusive {
                     tracing::warn!(queue = %queue.name, messages,
                         "deleting a queue and its messages, because a client declared the queue \
                          as non-durable; declare it as durable to keep it across restarts");

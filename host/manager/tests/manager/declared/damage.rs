@@ -1,4 +1,4 @@
-//! A queue whose first message cannot be read.
+//! Declared queues in a damaged or repaired store.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::Integer;
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::GetRequest;
-use oncue_manager::contract::declared::DeleteIf;
+use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_store::Store as _;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::tables::{LsmTables, Rows as _, Space, Tables as _};
 
-use super::{declare, delete};
+use super::{create, declare, delete, exclusive, new_queue};
 use crate::rig::Rig;
 use crate::values::name;
 
@@ -79,4 +79,28 @@ fn a_damaged_message_is_reported_and_no_other_is_dropped_in_its_place() {
         let got = rig.ask(handle.leases().get(request.clone()));
         assert_eq!(got.map(|it| it.len()).map_err(|it| it.code), expected);
     }
+}
+
+#[test]
+fn a_declaration_that_a_repair_may_have_revived_deletes_no_message() {
+    let home = tempfile::tempdir().expect("a directory");
+    let connection = Connection::default();
+    {
+        let (mut rig, store) = start(home.path());
+        create(&mut rig, new_queue("q", exclusive(), &connection)).expect("declared");
+        rig.put("q", "a");
+        rig.define("recovered-9", &[("trigger", "none")]);
+        store.flush_all().expect("flushed");
+        store.close();
+        // A repair leaves the earlier of two queues with one name without a definition.
+        let tables = LsmTables::open(&home.path().join("tables"), 0).expect("tables");
+        let rows = tables.scan(Space::Meta, &[], &[0xff]);
+        let keys = rows.map(|row| row.expect("readable").0);
+        let keys = keys.filter(|key| key.ends_with(b"recovered-9"));
+        let removals: Vec<_> = keys.map(|key| (key, None)).collect();
+        tables.ingest(Space::Meta, &removals).expect("deleted");
+    }
+    let (mut rig, _store) = start(home.path());
+    delete(&mut rig, "q", DeleteIf::default()).expect("the deletion ends");
+    assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
 }
