@@ -67,11 +67,12 @@ impl Leases<'_> {
         let mut held = ClaimedMessages::new(self.handle);
         let mut unit = settlement(held.owner, Vec::new());
         let puts = std::mem::take(&mut request.puts);
-        let mut reservations = Reservations::default();
+        let mut reservations = Reservations::deferring_counts();
         let settled = self.decide(&request, &mut held, &mut unit, &mut reservations);
         let settled = settled.map_err(|error| self.refusal(error))?;
         let answers = self.commit_with_puts(unit, puts, putter).await?;
         held.settled();
+        self.shared.count_committed(&mut reservations);
         for one in &settled {
             self.record(one, began);
         }

@@ -361,6 +361,24 @@ fn a_rejection_and_a_transaction_wait_for_space() {
 }
 
 #[test]
+fn a_rejection_is_counted_only_when_it_is_committed() {
+    let (mut rig, faulty) = Rig::faulty();
+    crate::declared::declare(&mut rig, "in", &[]);
+    put(&mut rig, "a");
+    let mut receiver = subscribed(&mut rig, request(0));
+    assert_eq!(received(&mut rig, &mut receiver), "a");
+    let reject = |rig: &mut Rig, receiver: &mut Receiver| {
+        receiver.settle(0, true, Reject).unwrap();
+        let is_committed = rig.ask(receiver.commit(Vec::new(), None)).is_ok();
+        (is_committed, rig.queue("in").declaration.unwrap().dropped)
+    };
+    faulty.refuse_commit(CommitError::Fenced);
+    assert_eq!(reject(&mut rig, &mut receiver), (false, 0));
+    assert_eq!(received(&mut rig, &mut receiver), "a*");
+    assert_eq!(reject(&mut rig, &mut receiver), (true, 1));
+}
+
+#[test]
 fn deleting_a_queue_cancels_its_consumers_and_their_acks_do_nothing() {
     let mut rig = declared(&[]);
     put(&mut rig, "a");

@@ -79,7 +79,7 @@ impl Settlement {
             mailbox: Arc::clone(mailbox),
             waiting: VecDeque::with_capacity(verdicts.len()),
             submitted: Vec::new(),
-            reservations: Reservations::default(),
+            reservations: Reservations::deferring_counts(),
             has_puts: false,
             is_stalled: false,
             is_awaited: true,
@@ -219,8 +219,7 @@ impl Settlement {
         while let Some((held, verdict, _)) = self.submitted.pop() {
             self.waiting.push_front((held, verdict));
         }
-        self.reservations = Reservations::default();
-        self.reservations.is_retry = true;
+        self.reservations = Reservations::deferring_counts();
         let clock = Arc::clone(&self.shared.clock);
         clock.sleep(pause).await;
         true
@@ -312,7 +311,10 @@ impl Settlement {
     /// Records the result of the current unit of work. After a failure, all messages that have not
     /// been committed go back to their queues.
     pub(crate) fn complete(&mut self, is_committed: bool) {
-        self.reservations = Reservations::default();
+        if is_committed {
+            self.shared.count_committed(&mut self.reservations);
+        }
+        self.reservations = Reservations::deferring_counts();
         if std::mem::take(&mut self.is_stalled) {
             self.mailbox.end_stall();
         }

@@ -7,6 +7,7 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Put;
 
 use super::Reservations;
+use super::tally::Tally;
 use crate::queues::ManagerState;
 use crate::queues::route::Route;
 
@@ -86,9 +87,7 @@ impl ManagerState {
         let reason = DeadLetterReason::Undeliverable;
         put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, self.now()));
         (put.header.persistent, put.header.expires) = (true, None);
-        if !reservations.is_retry {
-            self.metrics.dead_letters(reason, 1);
-        }
+        self.tally(Tally::Undeliverable, reservations);
         true
     }
 }

@@ -16,6 +16,7 @@ use oncue_core::unit_of_work::{Put, Unit};
 
 use super::dead_letter_limits::branches_of;
 use super::losses::Loss;
+use super::tally::Tally;
 use super::{Admission, DeclaredQueue, OWN_EXPIRY, Reservations};
 use crate::contract::error::ApiError;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES};
@@ -64,7 +65,7 @@ impl ManagerState {
             .dead_letter_exchange
             .is_none()
         {
-            self.declared.count(declared, reason, false);
+            self.count_discard((queue, declared), reason, false, reservations);
             return Ok(());
         }
         let body = match &message.body {
@@ -118,32 +119,35 @@ impl ManagerState {
             loss = Some(Loss::NoExchange);
         }
         reservations.has_lost_copy |= !full.is_empty();
-        if !reservations.is_retry && reservations.switching.is_none() {
+        if reservations.switching.is_none() {
             // If no queue took a copy, the loss is reported for the source queue instead.
             if !puts.is_empty() {
-                full.iter().for_each(|queue| self.drop_for_length(queue));
+                for queue in full {
+                    self.drop_for_length(queue, reservations);
+                }
             }
             let loss = loss.or(puts.is_empty().then_some(Loss::NoQueue));
-            self.declared.count(source.1, reason, loss.is_none());
+            self.count_discard(source, reason, loss.is_none(), reservations);
             // The message itself was passed on, so a skipped copy is reported but not counted.
             let loss = loss.or(has_cycle.then_some(Loss::Cycle));
             // Without a dead-letter exchange, the client has asked for the message to be dropped.
             let arguments = &source.1.declaration.arguments;
             if let Some(loss) = loss.filter(|_| arguments.dead_letter_exchange.is_some()) {
-                self.declared.losses.note(&source.0.name, loss, self.now());
+                self.tally(Tally::Loss(source.0.name.clone(), loss), reservations);
             }
         }
         puts
     }
 
     /// Counts a dead letter that a queue refused at its length limit, and raises the alarm.
-    fn drop_for_length(&self, name: &QueueName) {
-        if let Some(queue) = self.queue_state(name)
+    fn drop_for_length(&self, name: QueueName, reservations: &mut Reservations) {
+        if let Some(queue) = self.queue_state(&name)
             && let Some(declared) = queue.declared.as_deref()
         {
-            self.declared.count(declared, DeathReason::MaxLength, false);
+            let reason = DeathReason::MaxLength;
+            self.count_discard((queue.as_ref(), declared), reason, false, reservations);
         }
-        self.declared.losses.note(name, Loss::Full, self.now());
+        self.tally(Tally::Loss(name, Loss::Full), reservations);
     }
 
     /// Returns the header of a message's dead letters and the queues that they go to, or `None` if

@@ -13,6 +13,7 @@ use oncue_store::{Select, Take};
 use parking_lot::Mutex;
 
 use super::losses::Loss;
+use super::tally::Tally;
 use super::{CLAIM_STEP, Discard};
 use crate::queues::{ManagerState, QueueState};
 
@@ -172,13 +173,23 @@ pub(crate) struct Reservations {
     pub(super) letters: BTreeMap<QueueName, u64>,
     /// A queue that cannot take the current message's dead letter until its move has finished.
     pub(super) switching: Option<QueueName>,
-    /// Whether an earlier attempt at this unit of work has already counted its dead letters.
-    pub(crate) is_retry: bool,
+    /// Whether discarded messages are counted only by [`ManagerState::count_committed`].
+    pub(super) defers_counts: bool,
+    /// The counts that wait for the commit.
+    pub(super) tallies: Vec<Tally>,
     /// Whether a queue at its `reject-publish` limit has refused a dead letter.
     pub(crate) has_lost_copy: bool,
 }
 
 impl Reservations {
+    /// Returns empty reservations for a unit of work that may never be committed.
+    #[inline]
+    pub(crate) fn deferring_counts() -> Self {
+        let mut reservations = Self::default();
+        reservations.defers_counts = true;
+        reservations
+    }
+
     /// Starts a new budget for the dead letters that full queues pass on.
     #[inline]
     pub(crate) fn begin_message(&mut self) {

@@ -13,6 +13,7 @@ mod redrive;
 mod restored;
 mod share;
 mod subscribed;
+mod tally;
 mod undeliverable;
 
 use std::collections::VecDeque;

@@ -20,9 +20,8 @@ const MAX_BYTES: u64 = 32 << 20;
 #[cold]
 pub(super) fn redirect(shared: &ManagerState, taken: &mut [TakenMessage], unit: &mut Unit) {
     // No room stays reserved until the commit, as for a handler's own puts.
-    let (mut reservations, mut room) = (Reservations::default(), MAX_BYTES);
-    // A message is counted only once it is certain that the exchange takes it.
-    reservations.is_retry = true;
+    // The deferred counts are unused, because `letters` counts the messages that it routes.
+    let (mut reservations, mut room) = (Reservations::deferring_counts(), MAX_BYTES);
     // The unit has one settlement for each message with a disposition, in the same order.
     let decided = taken.iter_mut().filter(|it| it.disposition.is_some());
     for (taken, settle) in decided.zip(&mut unit.settles) {
