@@ -169,21 +169,12 @@ fn run_case(
     };
     plain.note = report::note(&seen);
     warnings.extend(seen.hop_limit_warnings());
-    let refused = refusals::unexpected(&bench.plugin, case, &seen);
-    let is_ruled_out = !refused.is_empty() && case.refused().is_some();
-    let problems = [refused, unused_replies(&job, &seen)].concat();
-    if !problems.is_empty() {
-        let found = (case.expected.as_ref()).map(|it| differences(it, &seen.expected()));
-        // Earlier releases passed such a case if its results matched, so it gets only a warning.
-        if is_ruled_out || !found.as_ref().is_some_and(Vec::is_empty) {
-            plain.wrong = [
-                problems,
-                describe_failure(&found.unwrap_or_default(), &seen),
-            ]
-            .concat();
+    match check_calls(bench, case, &job, &seen) {
+        Ok(problems) => warnings.extend(problems),
+        Err(wrong) => {
+            plain.wrong = wrong;
             return Ok((vec![plain], false));
         }
-        warnings.extend(problems);
     }
     let mut blessed = false;
     let expected = match (&case.expected, args.bless) {
@@ -220,6 +211,28 @@ fn run_case(
         trials.extend(faults::run_trials(bench, &job, &seen, &kinds)?);
     }
     Ok((trials, blessed))
+}
+
+/// Checks a run for refused calls and unused replies. Returns them as warnings if the case may
+/// still pass, and otherwise as the description of its failure.
+fn check_calls(
+    bench: &Bench,
+    case: &Case,
+    job: &Job,
+    seen: &Observed,
+) -> Result<Vec<String>, Vec<String>> {
+    let refused = refusals::unexpected(&bench.plugin, case, seen);
+    let is_ruled_out = !refused.is_empty() && case.refused().is_some();
+    let problems = [refused, unused_replies(job, seen)].concat();
+    if problems.is_empty() {
+        return Ok(problems);
+    }
+    let found = (case.expected.as_ref()).map(|it| differences(it, &seen.expected()));
+    // Earlier releases passed such a case if its results matched, so it gets only a warning.
+    if !is_ruled_out && found.as_ref().is_some_and(Vec::is_empty) {
+        return Ok(problems);
+    }
+    Err([problems, describe_failure(&found.unwrap_or_default(), seen)].concat())
 }
 
 /// Runs a case without faults. The inner error describes invalid input, a handler that cannot
