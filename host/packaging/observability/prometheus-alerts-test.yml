@@ -29,8 +29,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, instance: a, reason: full }
             exp_annotations:
-              summary: "the store of a does not write (full)"
-              description: "full: make room on its disk, it goes on by itself. sync-failed: look at the disk, then restart the host."
+              summary: "the store of a has stopped writing (full)"
+              description: "If the reason is full, free some disk space, and writing resumes automatically. If it is sync-failed, check the disk and restart the host."
       - eval_time: 3m
         alertname: OncueDeadLetters
         exp_alerts: []
@@ -40,14 +40,14 @@ tests:
           - exp_labels: { severity: warning, instance: a, reason: backout }
             exp_annotations:
               summary: "new dead letters on a (backout)"
-              description: "`oncue dlq list` groups them by reason; `oncue dlq redrive` puts them back."
+              description: "`oncue dlq list` groups them by reason; `oncue dlq redrive` returns them to their queues."
       - eval_time: 10m
         alertname: OncueQueueHeldByFault
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, reason: no-process }
             exp_annotations:
               summary: "1 queues on a are held: no-process"
-              description: "`oncue explain QUEUE` says what is missing."
+              description: "`oncue explain QUEUE` shows why the queue starts no tasks."
       - eval_time: 1m
         alertname: OncueAlarm
         exp_alerts: []
@@ -57,7 +57,7 @@ tests:
           - exp_labels: { severity: warning, instance: a, alarm: queue-full }
             exp_annotations:
               summary: "alarm queue-full is raised 2 times on a"
-              description: "`oncue alarms` names the queues, with what is wrong and what to do."
+              description: "`oncue alarms` lists the affected queues, with the cause and the fix."
       - eval_time: 4m
         alertname: OncueAlarm
         exp_alerts: []
@@ -69,8 +69,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: info, instance: a, alarm: dead-letter }
             exp_annotations:
-              summary: "alarm dead-letter has stood for a day on a"
-              description: "It was told when it was raised. `oncue alarms` says what to do."
+              summary: "alarm dead-letter has been active for a day on a"
+              description: "Another alert fired when this alarm was raised. `oncue alarms` shows the cause and the fix."
   - interval: 1m
     input_series:
       - series: 'oncue_host_role{job="oncue", instance="a", role="owner"}'
@@ -91,18 +91,18 @@ tests:
           - exp_labels: { severity: critical, job: oncue }
             exp_annotations:
               summary: "no host of oncue owns the store"
-              description: "No message moves. `oncue hosts` says why; check the database."
+              description: "No messages are being processed. Run `oncue hosts` for the cause, and check the database."
       - eval_time: 15m
         alertname: OncueDatabaseUnreachable
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
               summary: "a cannot reach the database"
-              description: "It cannot take over. `oncue hosts` on that host has the error."
+              description: "This host is not available for failover. Run `oncue hosts` against it to see the error."
       - eval_time: 15m
         alertname: OncueClockOff
         exp_alerts:
           - exp_labels: { severity: info, instance: a }
             exp_annotations:
               summary: "the clock of a differs from the database's"
-              description: "Run a time service on both machines."
+              description: "Synchronize both clocks, for example with NTP."

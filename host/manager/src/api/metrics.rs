@@ -1,5 +1,7 @@
 //! Metrics and alarms, for a monitoring system.
 
+use std::collections::BTreeSet;
+
 use oncue_core::alarm::Alarm;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -27,10 +29,18 @@ impl Metrics<'_> {
     /// Adds the age of the oldest ready message to the metrics. Reads the store once for each queue
     /// that has ready messages, so it may block on the disk.
     pub fn add_oldest_age(self, view: &mut MetricsView) {
-        let ready = view.state.ready.iter();
-        let oldest = ready.filter_map(|queue| self.oldest(queue)).min();
+        let mut backout_queues = BTreeSet::new();
+        self.shared.each_queue_state(|state| {
+            backout_queues.extend(state.attributes.load().backout_queue.clone());
+        });
         let now = self.shared.now();
-        view.oldest_age = oldest.map(|oldest| now.since(oldest));
+        for queue in &view.state.ready {
+            let age = self.oldest(queue).map(|oldest| now.since(oldest));
+            view.oldest_age = view.oldest_age.max(age);
+            if !queue.is_dead_letter() && !backout_queues.contains(queue) {
+                view.backlog_age = view.backlog_age.max(age);
+            }
+        }
     }
 
     /// Returns per-queue metrics, without the ages of the oldest messages.

@@ -30,6 +30,8 @@ pub struct MetricsView {
     pub start_times: Distribution,
     /// Age of the oldest ready message of all queues; see [`crate::api::Metrics::add_oldest_age`].
     pub oldest_age: Option<Millis>,
+    /// Like `oldest_age`, but without the dead-letter queue and backout queues.
+    pub backlog_age: Option<Millis>,
     pub store: StoreStatus,
     /// The numbers of exported and dropped trace spans.
     pub spans: SpanCounts,
@@ -102,6 +104,7 @@ impl MetricsView {
             call_times: metrics.call_times.read(),
             start_times: metrics.start_times.read(),
             oldest_age: None,
+            backlog_age: None,
             store,
             spans: spans.unwrap_or_default(),
         }

@@ -140,6 +140,9 @@ impl HostPage {
         let name = "oncue_queue_oldest_message_age_seconds";
         let help = "Age of the oldest available message, or 0 if there is none";
         page.gauge(name, help, seconds(age))?;
+        let age = self.view.backlog_age.unwrap_or(0);
+        let help = "Age of the oldest available message outside dead-letter and backout queues";
+        page.gauge("oncue_queue_backlog_age_seconds", help, seconds(age))?;
         let help = "Number of unfiltered get requests that are waiting for a message";
         let name = "oncue_queue_open_input_handles";
         page.gauge(name, help, state.waiting_inputs)?;
