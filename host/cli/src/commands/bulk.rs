@@ -30,6 +30,12 @@ const POLLS_PER_LINE: u64 = 10;
 /// messages.
 pub(super) const REDRIVING: &str = "redriving";
 
+/// The progress label for clearing a queue.
+pub(super) const CLEARING: &str = "clearing";
+
+/// The progress label for discarding dead letters.
+pub(super) const DISCARDING: &str = "discarding from";
+
 /// Sends `request` and shows how many messages remain on `queue` until the response arrives.
 /// `doing` is the progress label, such as "clearing".
 pub(super) fn ask(
@@ -38,9 +44,10 @@ pub(super) fn ask(
     doing: &str,
     queue: &str,
 ) -> Result<Value, Failure> {
+    let risk = risk_of_repeat(doing);
     let request = request.when_lost(format!(
         "messages may already have been moved or removed, so check \"oncue queue show {queue}\" \
-         before you repeat the command"
+         before you repeat the command{risk}"
     ));
     let is_repeatable = request.is_repeatable();
     let (sender, answer) = sync_channel(1);
@@ -75,11 +82,21 @@ pub(super) fn ask(
                 show(context, polls, format!("{doing}: {left} left"));
             }
             Err(failure) if failure.exit == Exit::Unreachable => {
-                let lost = connection_lost(failure, is_repeatable, &doing, queue);
+                let lost = connection_lost(failure, is_repeatable, &doing, queue, risk);
                 return answer.try_recv().unwrap_or(Err(lost));
             }
             _ => may_see_queue = false,
         }
+    }
+}
+
+/// Returns the warning that ends the error for a lost response, or an empty string if repeating the
+/// operation deletes nothing unexpected.
+fn risk_of_repeat(doing: &str) -> &'static str {
+    match doing {
+        CLEARING => "; a repeat also deletes the messages that have arrived since",
+        DISCARDING => "; a repeat also deletes any matching dead letters that have arrived since",
+        _ => "",
     }
 }
 
@@ -101,7 +118,7 @@ fn show(context: &Context, polls: u64, line: String) {
     }
 }
 
-fn connection_lost(mut failure: Failure, is_repeatable: bool, doing: &str, queue: &str) -> Failure {
+fn connection_lost(mut failure: Failure, is_repeatable: bool, doing: &str, queue: &str, risk: &str) -> Failure {
     if !is_repeatable {
         let cause = Code::split(&failure.message).0;
         let message = format!("the outcome of {doing} is unknown: {cause}");
@@ -109,6 +126,19 @@ fn connection_lost(mut failure: Failure, is_repeatable: bool, doing: &str, queue
     }
     failure.with_faults(vec![format!(
         "if the host is still running, it continues {doing}; \"oncue queue show {queue}\" shows \
-         how many messages remain"
+         how many messages remain{risk}"
     )])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_clear_keeps_its_exit_code_and_warns_about_a_repeat() {
+        let failure = Failure::coded(Code::Unreachable, "no response".to_owned());
+        let lost = connection_lost(failure, true, CLEARING, "q", risk_of_repeat(CLEARING));
+        assert!(lost.exit == Exit::Unreachable);
+        assert!(lost.faults.concat().contains("a repeat also deletes"));
+    }
 }

@@ -279,7 +279,7 @@ fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
     let what = format!("removing all messages of queue \"{name}\"");
     context.screen.confirm(&what, name, args.yes)?;
     let request = Request::post(&["queues", name, "clear"]);
-    let answer = bulk::ask(context, request, "clearing", name)?;
+    let answer = bulk::ask(context, request, bulk::CLEARING, name)?;
     let count = messages(decode::<Cleared>(&answer)?.cleared);
     done(
         context,

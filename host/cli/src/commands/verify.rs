@@ -138,7 +138,8 @@ fn report(
         }
     }
     if !verdict.faults.is_empty() {
-        let message = format!("\"{store}\" is damaged; {cure} [store-corrupt]");
+        // The store may be intact but outdated, so only the faults say what is wrong.
+        let message = format!("\"{store}\" failed verification; {cure} [store-corrupt]");
         return Err(Failure::new(Exit::Failed, message).with_faults(verdict.faults));
     }
     if screen.is_json() || verdict.rows == 0 {

@@ -29,7 +29,7 @@ pub(super) fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failu
         "discarded",
         |queue, filter| {
             let request = request_for(queue, "discard", &filter);
-            let answer = bulk::ask(context, request, "discarding from", queue)?;
+            let answer = bulk::ask(context, request, bulk::DISCARDING, queue)?;
             let result: Discarded = decode(&answer)?;
             let count = messages(result.discarded);
             say_done(context, &format!("queue \"{queue}\": {count} discarded"));
