@@ -141,17 +141,19 @@ impl Declared<'_> {
             current if current.is_some_and(|it| it.exclusive) != declaration.exclusive => {
                 return Err(locked(name));
             }
-            Some(current) => (current.check_equivalent(declaration), "delete it first"),
+            Some(current) => (
+                current.check_equivalent(declaration),
+                "use its existing arguments, or delete it first",
+            ),
             None => (
                 declaration.check_provided_by(&queue.attributes.load()),
-                "declare it with passive=true (clients cannot change a queue that an operator or a \
-                 plugin defined)",
+                "use passive=true, as an operator or plugin defined it",
             ),
         };
         checked.map_err(|difference| {
+            // Kept short, because AMQP truncates a reply text at 255 bytes.
             let text = format!(
-                "inequivalent arg '{argument}' for queue \"{name}\": {difference}; declare the \
-                 queue with its existing arguments, or {fix}",
+                "inequivalent arg '{argument}' for queue \"{name}\": {difference}; {fix}",
                 argument = difference.argument
             );
             ApiError::new(Code::InequivalentDeclaration, text)
