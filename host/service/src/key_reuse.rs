@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 
 use oncue_access::identity::Right;
+use oncue_access::throttle::Throttle;
 use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
@@ -38,6 +39,8 @@ const MIN_MEMORY: Millis = 600_000;
 pub(crate) struct KeyReuse {
     callers: Mutex<HashMap<String, Mismatches>>,
     hasher: RandomState,
+    /// Limits the warnings about keys that a queue does not remember.
+    ignored_keys: Throttle,
 }
 
 #[derive(Default)]
@@ -94,7 +97,7 @@ impl Session {
         }
         let (table, now) = (&self.service.0.key_reuse, self.now());
         let window = self.handle().messages().idempotency_window(queue);
-        let until = now.after(window.max(MIN_MEMORY));
+        let until = now.after(window.unwrap_or(0).max(MIN_MEMORY));
         let hash = table.hasher.hash_one((queue.local().as_str(), key));
         let mut callers = table.callers.lock();
         let own = callers.entry(self.identity().name.clone()).or_default();
@@ -119,6 +122,7 @@ impl Session {
     /// Applies [`Self::check_key_reuse`] to a put to the local store. The check precedes the
     /// commit, because the other puts of a unit of work would reveal whether the unit was accepted.
     pub(crate) fn check_key_reuse_here(&self, put: &PutRequest, key: &str) -> Result<()> {
+        self.warn_if_keys_are_ignored(&put.queue);
         if self.may_read(&put.queue) {
             return Ok(());
         }
@@ -126,6 +130,19 @@ impl Session {
         match matches.map_err(|error| self.redact(error))? {
             Some(is_same) => self.check_key_reuse(&put.queue, key, is_same),
             None => Ok(()),
+        }
+    }
+
+    /// Logs a warning if a queue remembers no idempotency keys, although this caller sends them.
+    fn warn_if_keys_are_ignored(&self, queue: &QueueName) {
+        if !queue.is_remote()
+            && self.handle().messages().idempotency_window(queue) == Some(0)
+            && self.service.0.key_reuse.ignored_keys.is_due()
+        {
+            tracing::warn!(
+                "a put to queue \"{queue}\" has an idempotency key, but the queue's \
+                 idempotency-window is 0s, so a retry stores a duplicate; raise idempotency-window"
+            );
         }
     }
 }

@@ -49,8 +49,9 @@ pub struct FieldArgs {
     /// Delay before the message can be delivered, such as 5s
     #[arg(long, value_name = "TIME")]
     pub delay: Option<String>,
-    /// Key that makes a put safe to retry: a repeated put returns the original message's id. When
-    /// several messages are put, the suffixes -1, -2, ... are appended to the key
+    /// Key that makes a put safe to retry: a repeat within the queue's idempotency-window (10m by
+    /// default) stores no second message. If one command puts several messages, the suffixes -1,
+    /// -2, ... are appended to the key
     #[arg(long, value_name = "KEY")]
     pub idempotency_key: Option<String>,
     /// Set a message property; may be repeated

@@ -77,11 +77,12 @@ impl Messages<'_> {
         Ok(digest.map(|digest| digest == body_digest(request)))
     }
 
-    /// Returns how long this manager remembers the idempotency keys of puts to a queue.
+    /// Returns how long this manager remembers the idempotency keys of puts to a queue, or `None`
+    /// if the queue is unknown.
     #[must_use]
-    pub fn idempotency_window(self, queue: &QueueName) -> Millis {
-        let route = self.shared.route(queue);
-        route.map_or(0, |route| route.attributes.idempotency_window)
+    pub fn idempotency_window(self, queue: &QueueName) -> Option<Millis> {
+        let route = self.shared.route(queue).ok()?;
+        Some(route.attributes.idempotency_window)
     }
 }
 

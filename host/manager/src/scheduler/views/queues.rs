@@ -162,6 +162,13 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String
     let cron = schedule.and_then(Schedule::warning);
     let control = control_warning(entry);
     let mut warnings: Vec<String> = unserved.into_iter().chain(cron).chain(control).collect();
+    if entry.attributes.idempotency_window == 0 {
+        warnings.push(format!(
+            "queue \"{}\" ignores idempotency keys because its idempotency-window is 0s, so a \
+             retried put stores a duplicate; raise idempotency-window if producers rely on keys",
+            entry.name
+        ));
+    }
     if let Some(state) = catalog.shared.queue_state(&entry.name)
         && let Some(declared) = &state.declared
     {
