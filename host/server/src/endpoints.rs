@@ -18,6 +18,8 @@ pub(crate) struct Endpoint {
     pub(crate) operation: Operation,
     /// Whether the route belongs to the console and responds with HTML.
     pub(crate) is_page: bool,
+    /// Whether the route's OpenAPI description declares a request body.
+    pub(crate) takes_body: bool,
     /// The indexes of the URL path segments that hold the object's name (such as a queue) and the
     /// message id, if the path has them.
     segments: [Option<u8>; 2],
@@ -29,6 +31,7 @@ impl Endpoint {
     pub(crate) const PUT: Self = Self {
         operation: Operation::PutMessage,
         is_page: false,
+        takes_body: true,
         segments: [Some(3), None],
     };
 
@@ -65,6 +68,14 @@ impl Endpoint {
     }
 }
 
+/// Whether a route belongs to the console or to the API, and whether it declares a request body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RouteKind {
+    Page,
+    Api,
+    ApiWithBody,
+}
+
 /// The endpoints by path template and method.
 #[derive(Default)]
 pub(crate) struct Declared(BTreeMap<String, Vec<(Method, Endpoint)>>);
@@ -75,7 +86,7 @@ impl Declared {
         method: Method,
         template: &str,
         operation: Operation,
-        is_page: bool,
+        kind: RouteKind,
     ) {
         let mut named = (0..=u8::MAX)
             .zip(template.split('/'))
@@ -86,7 +97,8 @@ impl Declared {
             method,
             Endpoint {
                 operation,
-                is_page,
+                is_page: kind == RouteKind::Page,
+                takes_body: kind == RouteKind::ApiWithBody,
                 segments,
             },
         ));
@@ -131,6 +143,7 @@ impl Endpoints {
             return Endpoint {
                 operation,
                 is_page: false,
+                takes_body: false,
                 segments: [None; 2],
             };
         };
@@ -158,6 +171,7 @@ impl Endpoints {
         Some(Endpoint {
             operation: found.operation,
             is_page: true,
+            takes_body: false,
             segments: found.segments.map(|position| position?.checked_sub(1)),
         })
     }

@@ -28,7 +28,7 @@ use crate::content::wants_page;
 use crate::credentials::credential;
 use crate::endpoints::{Endpoint, is_api};
 use crate::error::{AsPage, NotDone, Problem};
-use crate::extract::BodyRead;
+use crate::extract::{BodyRead, refuse_misplaced};
 use crate::reply::{RouteResult, protect};
 use crate::request_span::RequestSpan;
 use crate::routes::messages;
@@ -210,8 +210,10 @@ async fn routed(
     api: &Api,
     endpoint: Endpoint,
     session: &Session,
-    mut request: Request,
+    request: Request,
 ) -> RouteResult<Response> {
+    // Checked before any forwarding, because the queue's home may run an older version.
+    let mut request = refuse_misplaced(&api.app, endpoint, request).await?;
     // Unauthenticated routes are static, and anonymous clients must not fill the memory pool.
     let is_counted = request.method() == Method::GET && endpoint.operation.need() != Need::Nothing;
     let home = match api.app.service.has_homes() {

@@ -12,7 +12,7 @@ use utoipa::openapi::Paths;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use crate::app::App;
-use crate::endpoints::{Declared, Endpoints};
+use crate::endpoints::{Declared, Endpoints, RouteKind};
 use crate::error::Problem;
 
 /// A set of routes, each with the operation that it performs.
@@ -41,8 +41,13 @@ impl Routes {
                 (Method::PATCH, &item.patch),
                 (Method::DELETE, &item.delete),
             ];
-            for (method, _) in methods.into_iter().filter(|(_, it)| it.is_some()) {
-                self.declared.add(method, path, operation, false);
+            for (method, described) in methods {
+                let kind = match described {
+                    None => continue,
+                    Some(it) if it.request_body.is_some() => RouteKind::ApiWithBody,
+                    Some(_) => RouteKind::Api,
+                };
+                self.declared.add(method, path, operation, kind);
             }
         }
     }
@@ -55,7 +60,8 @@ impl Routes {
         operation: Operation,
         handler: impl Handler<T, App>,
     ) -> Self {
-        self.declared.add(Method::GET, path, operation, true);
+        self.declared
+            .add(Method::GET, path, operation, RouteKind::Page);
         self.pages = self.pages.route(path, get(handler));
         self
     }
@@ -68,7 +74,8 @@ impl Routes {
         operation: Operation,
         handler: impl Handler<T, App>,
     ) -> Self {
-        self.declared.add(Method::POST, path, operation, true);
+        self.declared
+            .add(Method::POST, path, operation, RouteKind::Page);
         self.pages = self.pages.route(path, post(handler));
         self
     }

@@ -118,7 +118,13 @@ fn show(context: &Context, polls: u64, line: String) {
     }
 }
 
-fn connection_lost(mut failure: Failure, is_repeatable: bool, doing: &str, queue: &str, risk: &str) -> Failure {
+fn connection_lost(
+    mut failure: Failure,
+    is_repeatable: bool,
+    doing: &str,
+    queue: &str,
+    risk: &str,
+) -> Failure {
     if !is_repeatable {
         let cause = Code::split(&failure.message).0;
         let message = format!("the outcome of {doing} is unknown: {cause}");

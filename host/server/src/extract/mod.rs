@@ -12,7 +12,7 @@ pub use body::Payload;
 pub(crate) use body::{BodyRead, require_length};
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use large::{ExchangeBodies, LargeBatches};
-pub(crate) use misplaced::{NoBody, refuse_headers};
+pub(crate) use misplaced::refuse_misplaced;
 pub(crate) use path::{
     BackupPath, CheckPath, DigestPath, ExchangePath, KeyPath, MachinePath, TokenPath,
 };

@@ -9,6 +9,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::error::Problem;
 use crate::wire::fields::{Faults, known_fields};
+use crate::wire::{header, put};
 
 /// The maximum number of parameters in a query string.
 const MAX_PARAMETERS: usize = 100;
@@ -91,6 +92,29 @@ impl Query {
         for (name, value) in known_fields(&self.0, known, "", &mut faults) {
             let done = read(name, value);
             faults.keep(name, done);
+        }
+        faults
+            .finish(())
+            .map_err(|faults| Problem::with_faults(Code::InvalidParameter, faults))
+    }
+
+    /// Rejects the fields of a message, for routes that read them from headers.
+    ///
+    /// # Errors
+    /// Returns `invalid-parameter` with the name of the header to use for each field.
+    pub(crate) fn refuse_message_fields(&self) -> Result<(), Problem> {
+        let mut faults = Faults::default();
+        if let Raw::Table(parameters) = &self.0 {
+            for (name, _) in parameters {
+                let field = name.strip_prefix(header::PREFIX).unwrap_or(name);
+                if put::FIELDS.contains(&field) {
+                    let message = format!(
+                        "is not a query parameter; send it as the header \"{}\"",
+                        header::of(field)
+                    );
+                    faults.add(name, message);
+                }
+            }
         }
         faults
             .finish(())

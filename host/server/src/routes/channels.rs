@@ -14,7 +14,7 @@ use serde_json::Value;
 use utoipa_axum::routes;
 
 use crate::error::Problem;
-use crate::extract::{ChannelPath, Fields, NoBody, NoQuery, Query, SenderPath};
+use crate::extract::{ChannelPath, Fields, NoQuery, Query, SenderPath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
@@ -177,7 +177,6 @@ async fn reset_channel(
     session: Session,
     ChannelPath(name): ChannelPath,
     query: Query,
-    _body: NoBody,
 ) -> RouteResult<Json<Value>> {
     let mut choice = None;
     query.read(&["choice"], |_, value| {

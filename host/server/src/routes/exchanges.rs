@@ -162,6 +162,7 @@ async fn publish_message(
 ) -> RouteResult<(StatusCode, Json<PublishAnswer>)> {
     let (mut key, mut may_drop) = (String::new(), false);
     session.exchanges().prepare_publish(&exchange)?;
+    query.refuse_message_fields()?;
     query.read(&["key", "allow-unroutable"], |name, value| {
         match name {
             "key" => key = routing_key(value)?,

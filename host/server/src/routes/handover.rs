@@ -9,7 +9,7 @@ use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
 use crate::error::Problem;
-use crate::extract::{NoBody, Query};
+use crate::extract::Query;
 use crate::front::Front;
 use crate::openapi::{Common, Conflict, WithBody};
 use crate::reply::RouteResult;
@@ -38,7 +38,6 @@ async fn hand_over(
     session: Session,
     front: Option<Extension<Arc<Front>>>,
     query: Query,
-    _: NoBody,
 ) -> RouteResult<Json<Handover>> {
     let to = query.single("to", |value| text(value).map(str::to_owned))?;
     let Some(Extension(front)) = front else {

@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 use crate::content;
-use crate::extract::{Fields, NoBody, NoQuery, Query, QueuePath, TokenPath, refuse_headers};
+use crate::extract::{Fields, NoQuery, Query, QueuePath, TokenPath};
 use crate::json_answer::{JsonAnswer, MAX_JSON_BODIES, Shape};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
@@ -80,13 +80,7 @@ async fn get_messages(
     QueuePath(queue): QueuePath,
     query: Query,
     headers: HeaderMap,
-    _: NoBody,
 ) -> RouteResult<Response> {
-    refuse_headers(
-        &headers,
-        |field| GET_PARAMETERS.contains(&field) || field == "group",
-        "pass wait, max, lease, id and correlation-id as query parameters",
-    )?;
     let request = read_get(queue.clone(), &query)?;
     let is_forwarded = crate::homes::is_forwarded(&headers);
     // A body that the list leaves out can only be fetched by browsing.
@@ -225,7 +219,10 @@ pub(super) fn caller(headers: &HeaderMap) -> Option<TraceContext> {
         ("traceparent" = Option<String>, Header,
             description = "The caller's trace context. The message's span gets a link to it")
     ),
-    responses((status = 204, description = "The message was removed"), Common, Absent, Conflict)
+    responses(
+        (status = 204, description = "The message was removed"),
+        Common, Absent, Conflict, WithBody
+    )
 )]
 async fn ack_lease(
     session: Session,

@@ -102,6 +102,7 @@ async fn put_message(
     query: Query,
     request: Request,
 ) -> RouteResult<Response> {
+    query.refuse_message_fields()?;
     query.nothing()?;
     put_to(&app, &session, &queue, request).await
 }

@@ -12,7 +12,7 @@ use oncue_service::{Operation, Session};
 use serde_json::Value;
 use utoipa_axum::routes;
 
-use crate::extract::{Fields, NoBody, NoQuery, Query, QueuePath};
+use crate::extract::{Fields, NoQuery, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::reply::{RouteResult, defined, json};
 use crate::routing::Routes;
@@ -243,7 +243,6 @@ async fn clear_queue(
     session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
-    _: NoBody,
 ) -> RouteResult<Json<Cleared>> {
     query.nothing()?;
     let cleared = session.queues().clear(&queue).await?;

@@ -9,7 +9,7 @@ use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
 use crate::error::Problem;
-use crate::extract::{Fields, IdPath, NoBody, Query, QueuePath, refuse_headers};
+use crate::extract::{Fields, IdPath, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -37,7 +37,6 @@ async fn retry_messages(
     session: Session,
     QueuePath(queue): QueuePath,
     query: Query,
-    _body: NoBody,
 ) -> RouteResult<Json<Retried>> {
     query.nothing()?;
     let retried = session.messages().retry(&queue).await?;
@@ -77,7 +76,6 @@ async fn resend_message(
     fields: Fields,
 ) -> RouteResult<(StatusCode, Json<Resent>)> {
     let remove = query.single("remove", boolean)?.unwrap_or(false);
-    refuse_headers(&headers, |_| true, "pass it as a field of the JSON body")?;
     let invalid = |faults| Problem::with_faults(Code::InvalidMessage, faults);
     let key = put::from_headers(&headers)
         .map_err(invalid)?

@@ -9,7 +9,7 @@ use utoipa_axum::routes;
 
 use super::leases::caller;
 use crate::error::Problem;
-use crate::extract::{Fields, NoBody, NoQuery, Query, TokenPath, refuse_headers};
+use crate::extract::{Fields, NoQuery, Query, TokenPath};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -42,7 +42,6 @@ async fn return_lease(
     TokenPath(token): TokenPath,
     _: NoQuery,
     headers: HeaderMap,
-    _: NoBody,
 ) -> RouteResult<StatusCode> {
     session.leases().give_back(token, caller(&headers)).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -114,7 +113,6 @@ async fn settle_leases(
     fields: Fields,
 ) -> RouteResult<Json<UnitAnswerJson>> {
     query.nothing()?;
-    refuse_headers(&headers, |_| true, "pass it as a JSON field of each put")?;
     let trace = caller(&headers);
     let read = fields.parse(move |raw| {
         let (mut request, origins) = settlement::read(&raw)

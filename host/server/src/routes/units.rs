@@ -9,7 +9,7 @@ use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
 use crate::error::Problem;
-use crate::extract::{Fields, Query, refuse_headers};
+use crate::extract::{Fields, Query};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -42,7 +42,6 @@ async fn put_unit(
     fields: Fields,
 ) -> RouteResult<(StatusCode, Json<UnitAnswerJson>)> {
     query.nothing()?;
-    refuse_headers(&headers, |_| true, "pass it as a JSON field of each put")?;
     let puts = fields.parse(move |raw| {
         unit::read(&raw)
             .and_then(|puts| unit::with_key(puts, &headers))

@@ -6,7 +6,7 @@ use oncue_manager::contract::worker::WorkersView;
 use oncue_service::{Operation, Session};
 use utoipa_axum::routes;
 
-use crate::extract::{MachinePath, NoBody, NoQuery, Query};
+use crate::extract::{MachinePath, NoQuery, Query};
 use crate::openapi::{Absent, Common, WithBody};
 use crate::reply::RouteResult;
 use crate::routing::Routes;
@@ -45,7 +45,6 @@ async fn drain_machine(
     session: Session,
     MachinePath(machine): MachinePath,
     query: Query,
-    _: NoBody,
 ) -> RouteResult<Json<Drain>> {
     query.nothing()?;
     set_drain(&session, machine, true).await

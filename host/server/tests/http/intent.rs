@@ -61,6 +61,86 @@ async fn a_get_or_clear_refuses_parameters_outside_the_query() {
 }
 
 #[tokio::test]
+async fn a_lease_is_kept_if_its_settlement_has_misplaced_parameters() {
+    let server = started().await;
+    server.put("q", &[], "a").await;
+    let got = server.post(GET).await.is(200);
+    let token = got.header("oncue-lease");
+    let puts = r#"{"puts": [{"queue": "q"}]}"#;
+    for (verb, header, body) in [
+        ("ack", JSON, puts),
+        ("ack", JSON, r#"[{"queue": "q"}]"#),
+        ("nack", ("oncue-delay", "1h"), ""),
+        ("return", ("oncue-delay", "1h"), ""),
+        ("reject", ("oncue-reason", "bad"), ""),
+        ("extend", ("oncue-lease", "1h"), ""),
+    ] {
+        let path = format!("/v1/leases/{token}/{verb}");
+        let refused = server.call("POST", &path, &[header], body).await;
+        refused.problem(400, "invalid-parameter");
+    }
+    let headers = [JSON, ("oncue-lease", token), ("oncue-priority", "4")];
+    for (verb, status) in [("extend", 200), ("ack", 204)] {
+        let path = format!("/v1/leases/{token}/{verb}");
+        server.call("POST", &path, &headers, "{}").await.is(status);
+    }
+}
+
+#[tokio::test]
+async fn no_change_ignores_a_body_or_a_query_parameter_sent_as_a_header() {
+    let server = started().await;
+    let document = server.get("/openapi.json").await.is(200).json();
+    let mut refusals = 0;
+    for (template, item) in document["paths"].as_object().expect("paths") {
+        // Only hosts and workers call these, and their bodies are binary.
+        if ["/v1/transfers", "/v1/workers/exchange"].contains(&template.as_str()) {
+            continue;
+        }
+        let path = template.replace(['{', '}'], "");
+        for method in ["POST", "PUT", "PATCH", "DELETE"] {
+            let Some(operation) = item.get(method.to_lowercase()) else {
+                continue;
+            };
+            let mut answers = Vec::new();
+            if operation["requestBody"].is_null() {
+                answers.push(server.json(method, &path, json!({"force": true})).await);
+            }
+            let parameters = operation["parameters"].as_array().into_iter().flatten();
+            for parameter in parameters.filter(|it| it["in"] == "query") {
+                let name = format!("oncue-{}", parameter["name"].as_str().expect("a name"));
+                let headers = [(name.as_str(), "1")];
+                answers.push(server.call(method, &path, &headers, "").await);
+            }
+            for answer in answers {
+                let problem = answer.problem(400, "invalid-parameter").to_string();
+                assert!(problem.contains("this request"), "{path}: {problem}");
+                refusals += 1;
+            }
+        }
+    }
+    assert!(refusals > 40, "{refusals}");
+}
+
+#[tokio::test]
+async fn a_field_in_the_query_of_a_put_is_refused_with_the_name_of_its_header() {
+    let server = started().await;
+    let refused = server.post(&format!("{PUT}?delay=5s")).await;
+    let problem = refused.problem(400, "invalid-parameter").to_string();
+    assert!(problem.contains("oncue-delay"), "{problem}");
+}
+
+#[tokio::test]
+async fn a_queue_that_remembers_no_idempotency_keys_has_a_warning() {
+    let server = started().await;
+    for (window, is_warned) in [("0s", true), ("1m", false)] {
+        let patch = json!({"idempotency-window": window});
+        let view = server.json("PATCH", "/v1/queues/q", patch).await;
+        let warnings = view.is(200).json()["warnings"].to_string();
+        assert_eq!(warnings.contains("idempotency-window"), is_warned);
+    }
+}
+
+#[tokio::test]
 async fn a_consumer_learns_how_a_body_is_compressed() {
     let server = started().await;
     server
