@@ -17,9 +17,11 @@ use crate::fault::Fault;
 use crate::recent_commits::{ALARM_TIME, REMEMBERED, warn_unchecked};
 use crate::values::{encode, parameter};
 
-/// The query for the identity of a database, which its physical copies share. It also calls the
-/// functions of the other queries, because some hosted services lack them.
-const IDENTITY: &str = "SELECT system_identifier || '/' || oid, pg_current_wal_insert_lsn()::text,
+/// The query for the identity of a database, and for the position at which the server ended its
+/// recovery. Physical copies share the identity up to the `@`, which the timeline follows. The
+/// query also calls the functions of the other queries, because some hosted services lack them.
+const IDENTITY: &str = "SELECT system_identifier || '/' || oid || '@'
+        || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8),
     pg_last_wal_replay_lsn()::text, pg_current_xact_id_if_assigned()::text
     FROM pg_control_system(), pg_database WHERE datname = current_database()";
 
@@ -72,8 +74,9 @@ impl PlainCommits {
             let is_primary = connection.facts.started.is_some();
             if is_primary && !std::mem::replace(&mut self.0.lock().has_warned, true) {
                 tracing::warn!(%database, "the host cannot detect lost at-least-once commits, \
-                    because the database refuses pg_control_system, pg_current_wal_insert_lsn or \
-                    pg_last_wal_replay_lsn; grant EXECUTE on them, or use grants.database");
+                    because the database refuses pg_control_system, pg_current_wal_insert_lsn, \
+                    pg_walfile_name or pg_last_wal_replay_lsn; grant EXECUTE on them, or use \
+                    grants.database");
             }
             return Ok(None);
         };
@@ -118,17 +121,19 @@ impl PlainCommits {
             return Ok(());
         }
         connection.query(IDENTITY, &[], 0)?;
-        let identity = match connection.run(HOST_TIMEOUT).await {
+        let results = match connection.run(HOST_TIMEOUT).await {
             Err(Fault::Server(error)) => {
                 if !self.is_empty() {
                     warn_unchecked(database, &error);
                 }
                 return Ok(());
             }
-            results => text(results?.last(), 0)?.ok_or(Fault::Unexpected)?,
+            results => results?,
         };
+        let identity = text(results.last(), 0)?.ok_or(Fault::Unexpected)?;
+        let knows_recovery_end = text(results.last(), 1)?.is_some();
         let marks = self.expected(database, &identity);
-        connection.facts.identity = Some(identity);
+        connection.facts.identity = Some(identity.clone());
         if marks.is_empty() {
             return Ok(());
         }
@@ -138,7 +143,29 @@ impl PlainCommits {
             Err(Fault::Server(error)) => warn_unchecked(database, &error),
             results => self.report(database, &results?.last().ok_or(Fault::Unexpected)?.rows),
         }
+        if let Some(time) = self.move_to_timeline(&identity)
+            && !knows_recovery_end
+        {
+            tracing::warn!(%database, "the database may have lost at-least-once transactions \
+                that it had committed up to {time}, and the host cannot check, because the server \
+                was restarted after a failover or a restore; reconcile its data");
+        }
         Ok(())
+    }
+
+    /// Moves the marks to the timeline of `identity`, so that each change of the timeline is
+    /// noticed once. Returns the time of the newest mark that had another timeline.
+    fn move_to_timeline(&self, identity: &str) -> Option<String> {
+        let mut newest = None;
+        for mark in &mut self.0.lock().marks {
+            if let Some((old, rest)) = mark.split_once(' ')
+                && old != identity
+            {
+                newest = rest.rsplit(' ').next().map(str::to_owned);
+                *mark = format!("{identity} {rest}");
+            }
+        }
+        newest
     }
 
     /// Returns the marks that the database `identity` must have, and logs and forgets the others.
@@ -146,7 +173,7 @@ impl PlainCommits {
     fn expected(&self, database: &DatabaseName, identity: &str) -> Vec<Scalar> {
         let marks = &mut self.0.lock().marks;
         let count = marks.len();
-        marks.retain(|mark| mark.split(' ').next() == Some(identity));
+        marks.retain(|mark| mark.split([' ', '@']).next() == identity.split('@').next());
         if marks.len() < count {
             tracing::warn!(%database, "the URL leads to another database than before, so the host \
                 cannot check that it has the earlier at-least-once transactions; unless that is \
@@ -175,5 +202,23 @@ impl PlainCommits {
         tracing::error!(%database, "{description}");
         state.marks.retain(|mark| !is_missing(mark));
         state.loss = Some((description, Instant::now()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_timeline_keeps_the_marks_and_is_noticed_once() {
+        let database: DatabaseName = "reports".parse().expect("a name");
+        let commits = PlainCommits::default();
+        commits.record("7/5@01 740 0/10 1.5 early".to_owned());
+        commits.record("7/5@01 741 0/20 1.5 late".to_owned());
+        assert_eq!(commits.move_to_timeline("7/5@01"), None);
+        assert_eq!(commits.expected(&database, "7/5@02").len(), 2);
+        assert_eq!(commits.move_to_timeline("7/5@02").as_deref(), Some("late"));
+        assert_eq!(commits.move_to_timeline("7/5@02"), None);
+        assert!(commits.expected(&database, "7/55@02").is_empty());
     }
 }
