@@ -40,6 +40,7 @@ use crate::sink::cut;
 mod errors;
 mod intercept;
 mod permits;
+mod probe;
 mod record;
 mod replay;
 mod send;

@@ -49,6 +49,7 @@ impl Client {
         let Ok(Ok(permits)) = permits else {
             return Err(Error::ConnectionLimitReached);
         };
+        super::probe::keep_body(&mut request).await?;
         let uri = request.uri().clone();
         let route = Route::new(&self.network, &self.process, &uri).await?;
         address(&mut request, &route)?;
