@@ -89,6 +89,7 @@ fn bytes_take_the_expected_type(scene: &Scene) {
         ("text", bytes("é\\"), json!("text:é\\")),
         ("label", bytes("hi"), json!("text:hi")),
         ("jsonb", bytes("[1]"), json!("json:[1]")),
+        ("jsonb", json!([]), json!("json:[]")),
         ("integer", bytes("1234"), json!("integer:1234")),
         ("uuid", bytes("0000000000000000"), json!(uuid)),
         ("blob", bytes("\\x41"), bytes("\\x41")),

@@ -44,6 +44,8 @@ export function parameter(value: unknown): Value {
   if (value instanceof ArrayBuffer) return parameter(new Uint8Array(value));
   if (ArrayBuffer.isView(value))
     return { tag: "single", val: { tag: "bytes", val: bytesOf(value) } };
+  // A JSON column would accept the text "{}" as an object, so the host must know the difference.
+  if (Array.isArray(value) && value.length === 0) return { tag: "array", val: [] };
   const text = parameterText(value);
   if (text === null) return { tag: "single", val: { tag: "null" } };
   // The binding would trap at half of a surrogate pair, without saying why.

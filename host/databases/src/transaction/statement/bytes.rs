@@ -4,6 +4,8 @@
 //! PostgreSQL would store their hexadecimal form in a text column. If they were sent in the binary
 //! format without a type, it would read any four bytes as an integer. The check costs a round trip,
 //! so it is made only for statements that have such a parameter.
+//!
+//! An empty array is checked too, because a JSON column would accept its text form as an object.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +18,8 @@ use crate::wire::{BYTEA, Parameter};
 
 const BYTEA_ARRAY: u32 = 1001;
 const UUID: u32 = 2950;
+/// The ids of `json` and `jsonb` in `pg_type`.
+const JSON_TYPES: [u32; 2] = [114, 3802];
 
 /// The lowest id in `pg_type` that a domain can have.
 const FIRST_DOMAIN: u32 = 10_000;
@@ -34,7 +38,7 @@ impl OpenTransaction {
         values: &'a [Value],
     ) -> Result<Vec<Parameter<'a>>, Failure> {
         let mut encoded: Vec<_> = values.iter().map(encode).collect();
-        if !values.iter().any(has_bytes) {
+        if !values.iter().any(|it| has_bytes(it) || is_empty_array(it)) {
             return Ok(encoded);
         }
         let connection = self.for_call()?;
@@ -43,6 +47,9 @@ impl OpenTransaction {
         let types = self.exchange(earlier).await?.parameter_types;
         let mut binary = BTreeMap::from([(BYTEA, true), (BYTEA_ARRAY, true)]);
         for (at, &expected) in types.iter().enumerate().take(values.len()) {
+            if is_empty_array(&values[at]) && JSON_TYPES.contains(&expected) {
+                encoded[at] = parameter("[]");
+            }
             if !has_bytes(&values[at]) {
                 continue;
             }
@@ -65,6 +72,10 @@ impl OpenTransaction {
         let reply = self.exchange(0).await?;
         Ok(*field(reply.results.last(), 0)? == Scalar::Boolean(true))
     }
+}
+
+fn is_empty_array(value: &Value) -> bool {
+    matches!(value, Value::Array(items) if items.is_empty())
 }
 
 fn not_text(number: usize) -> SqlError {
