@@ -64,6 +64,7 @@ class Socket:
         self._timeout = _socket.getdefaulttimeout()
         self._connection: Connection | None = None
         self._peer = ("", 0)
+        self._has_cut_send = False
         self._descriptor = next(_descriptors)
         _open[self._descriptor] = self
 
@@ -112,7 +113,12 @@ class Socket:
         is_peek = bool(flags & _socket.MSG_PEEK)
         data = waiting.run(self.connection.read(size, is_peek), self._timeout)
         while flags & _socket.MSG_WAITALL and not is_peek and 0 < len(data) < size:
-            if not (more := self.recv(size - len(data))):
+            try:
+                more = self.recv(size - len(data))
+            except OSError:
+                # The bytes that were read must not be lost. A lasting error is raised again later.
+                break
+            if not more:
                 break
             data += more
         return data
@@ -126,7 +132,14 @@ class Socket:
     def send(self, data: Any, flags: int = 0) -> int:
         """Sends all of the data. This waits even if the socket is non-blocking."""
         view = memoryview(data).cast("B")
-        waiting.run(self.connection.write(view), self._timeout or None)
+        if self._has_cut_send:
+            raise OSError(errno.EPIPE, "an earlier send timed out part-way; open a new connection")
+        try:
+            waiting.run(self.connection.write(view), self._timeout or None)
+        except TimeoutError:
+            # A caller that tries again would send the start of the data twice.
+            self._has_cut_send = True
+            raise
         return len(view)
 
     def sendall(self, data: Any, flags: int = 0) -> None:
