@@ -231,7 +231,9 @@ pub(crate) fn claim(
 ) -> Result<(), Fault> {
     // A statement cannot update a row twice, and a common order prevents deadlocks.
     let mut columns = key_columns(BTreeSet::from_iter(keys));
-    columns.push(vec![Scalar::Null; columns[0].len()]);
+    // `unnest` pads an empty array with NULL, whereas a NULL element depends on `array_nulls`.
+    let is_single = columns[0].len() == 1;
+    columns.push(Vec::from_iter(is_single.then_some(Scalar::Null)));
     let lock = "value = inbox.value RETURNING value IS NOT NULL, queue, message, put_time";
     upsert(
         connection,

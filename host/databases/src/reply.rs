@@ -84,7 +84,8 @@ impl Reply {
             b'E' => {
                 self.error.get_or_insert_with(|| server_error(body));
             }
-            b'S' if self.is_handlers && changes_format(&body) => {
+            // An error undoes the host's settings, so the server then reports the user's defaults.
+            b'S' if self.is_handlers && self.error.is_none() && changes_format(&body) => {
                 self.violation = Some(Violation::Format);
             }
             b'N' => self.is_unreplicated |= is_about_replication(&body),

@@ -20,7 +20,7 @@ const REMEMBERED: usize = 4096;
 /// that the host sets in each transaction, and those that poolers set for every client.
 const CHANGED: &str = "SELECT current_user::text, min(name) FROM pg_catalog.pg_settings
     WHERE source = 'session' AND setting IS DISTINCT FROM reset_val AND name NOT IN (
-        'application_name', 'client_encoding', 'client_min_messages', 'DateStyle',
+        'application_name', 'array_nulls', 'client_encoding', 'client_min_messages', 'DateStyle',
         'extra_float_digits', 'idle_in_transaction_session_timeout', 'IntervalStyle',
         'statement_timeout', 'transaction_deferrable', 'transaction_isolation',
         'transaction_read_only')";

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::scene::{Scene, errors};
+use super::scene::{QUEUE, REPORTS, Scene, errors, succeed};
 
 #[test]
 #[ignore = "needs PostgreSQL: run .ci/tool-tests"]
@@ -11,7 +11,7 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
     scene.server.psql(
         "ALTER ROLE app SET DateStyle = 'German'; ALTER ROLE app SET TimeZone = 'Asia/Kolkata';
          ALTER ROLE app SET bytea_output = 'escape'; ALTER ROLE app SET extra_float_digits = -5;
-         ALTER ROLE app SET IntervalStyle = 'iso_8601';
+         ALTER ROLE app SET IntervalStyle = 'iso_8601'; ALTER ROLE app SET array_nulls = off;
          CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN blob AS bytea;
          CREATE DOMAIN label AS text;
          SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
@@ -20,10 +20,20 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
         let reset = scene.try_step(json!(format!("RESET {setting}")));
         assert_eq!(reset["error"], "refused", "{setting}");
     }
+    // Outside a savepoint, an error also undoes the host's settings.
+    for (step, cause) in [("SELECT 1 / 0", "22012"), ("RESET DateStyle", "DateStyle")] {
+        let letter = scene.attempt(json!([step])).expect_err("an ignored error");
+        assert!(letter.to_string().contains(cause), "{letter}");
+    }
     every_type_makes_the_round_trip(&scene);
     other_types_arrive_as_text(&scene);
     bytes_take_the_expected_type(&scene);
     results_and_errors_are_described(&scene);
+
+    // A batch passes its inbox rows as arrays.
+    succeed(&scene.host, &["process", "alter", QUEUE, "batch=2"]);
+    scene.host.put_together(QUEUE, &[r#"["SELECT 1"]"#; 2]);
+    scene.host.wait_for_depth(REPORTS, 2);
 }
 
 fn every_type_makes_the_round_trip(scene: &Scene) {

@@ -26,11 +26,13 @@ const FORMATS: [&str; 4] = [
 
 /// The query that reads the server session's identity and settings, and the inbox table's file
 /// path. It runs after the claim, whose lock keeps the table from being replaced. It also
-/// reseeds `random()`, because `DISCARD ALL` does not undo an earlier handler's `setseed`.
+/// reseeds `random()`, because `DISCARD ALL` does not undo an earlier handler's `setseed`, and
+/// turns `array_nulls` on, because a NULL in an array would otherwise become the text "NULL".
 const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filepath($1),
     current_setting('transaction_read_only'), current_setting('transaction_isolation'),
     current_setting('synchronous_commit'), extract(epoch FROM pg_postmaster_start_time())::text,
-    setseed(uuid_hash_extended(gen_random_uuid(), 0) / 2 ^ 63::float8)";
+    setseed(uuid_hash_extended(gen_random_uuid(), 0) / 2 ^ 63::float8),
+    CASE current_setting('array_nulls') WHEN 'off' THEN set_config('array_nulls', 'on', true) END";
 
 /// The SQLSTATE for a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_core::rollout::Side;
-use oncue_core::sql::{SqlError, SqlRequest, SqlResult};
+use oncue_core::sql::{SqlRequest, SqlResult};
 use oncue_core::time::Millis;
 use oncue_core::unit_of_work::Unit;
 use tokio::sync::Mutex;
@@ -148,7 +148,7 @@ impl LiveSession {
         match result {
             Ok(rows) => Ok(Ok(rows)),
             Err(DatabaseError::Statement(error)) => {
-                if !was_aborted && !matches!(error, SqlError::Refused(_)) {
+                if !was_aborted && open.transaction.is_aborted() {
                     transactions.last_error = format!("{:.500}", error.to_string());
                 }
                 Ok(Err(error))
