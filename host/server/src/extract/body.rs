@@ -202,7 +202,7 @@ impl Payload {
     }
 }
 
-fn holder_of(parts: &Parts) -> Holder {
+pub(super) fn holder_of(parts: &Parts) -> Holder {
     parts
         .extensions
         .get()

@@ -2,16 +2,19 @@
 //! would make the host do something other than what the client asked for.
 //!
 //! Every `/v1` request that changes something passes through this module before its route runs,
-//! except a put, which validates its own headers. Unrelated headers and placeholder bodies such as
-//! `{}` or `null` are accepted, because some clients send them with every request.
+//! except a put, which validates its own headers. Unrelated headers, unrelated fields and bodies such
+//! as `{}` or `null` are accepted, because clients of earlier releases may send them.
+
+use std::collections::BTreeMap;
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::HeaderMap;
 use oncue_core::code::Code;
 use oncue_service::Operation;
+use serde_json::value::RawValue;
 
-use super::body::named_length;
+use super::body::{holder_of, named_length};
 use super::{Payload, without_bom};
 use crate::app::App;
 use crate::endpoints::Endpoint;
@@ -19,9 +22,6 @@ use crate::error::Problem;
 use crate::wire::fields::Faults;
 use crate::wire::header::{PREFIX, PROPERTIES, PROPERTY_PREFIX, REQUEST_ID};
 use crate::wire::{lease, put};
-
-/// The maximum number of bytes read from a body that should be empty.
-const MAX_BODY: usize = 8 << 10;
 
 /// The parameters with which routes select messages. Some are also fields of a message, so they are
 /// refused as headers only where they would select.
@@ -35,9 +35,6 @@ const SELECTORS: [&str; 8] = [
     "reason",
     "detail",
 ];
-
-/// The parameters that say how long a get, a lease or a retry waits.
-const TIMES: [&str; 3] = ["wait", "lease", "delay"];
 
 /// The other parameters of routes that change something. No route reads them from a header.
 const OPTIONS: [&str; 14] = [
@@ -87,8 +84,8 @@ pub(crate) async fn refuse_misplaced(
     }
     let (parts, body) = request.into_parts();
     // Boxed, so that the future of a request without a body stays small.
-    let payload = Box::pin(Payload::read_small(app, &parts, body, MAX_BODY)).await?;
-    if !has_parameters(without_bom(&payload.bytes).trim_ascii()) {
+    let payload = Box::pin(Payload::read(app, holder_of(&parts), &parts, body)).await?;
+    if !has_parameters(operation, without_bom(&payload.bytes).trim_ascii()) {
         return Ok(Request::from_parts(parts, Body::from(payload.bytes)));
     }
     let hint = match operation {
@@ -101,15 +98,21 @@ pub(crate) async fn refuse_misplaced(
     Err(Problem::new(Code::InvalidParameter, detail))
 }
 
-/// Returns whether a body is a non-empty JSON object or list, or a form with a known parameter.
-fn has_parameters(body: &[u8]) -> bool {
+/// Returns whether a JSON or form body has a field that looks like a parameter of the operation.
+fn has_parameters(operation: Operation, body: &[u8]) -> bool {
     let text = String::from_utf8_lossy(body);
+    let is_parameter = |name: &str, value: &str| {
+        name == "puts" || parameter_hint(operation, name, value).is_some()
+    };
+    if let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(&text) {
+        // Any field could be meant to narrow these, and they cannot be undone.
+        let selects = matches!(operation, Operation::GetMessages | Operation::ClearQueue);
+        let mut fields = fields.iter();
+        return fields.any(|(name, it)| selects || is_parameter(name, it.get().trim_matches('"')));
+    }
     let mut pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-    (text.starts_with('{') && text.contains(':'))
-        || (text.starts_with('[') && text.contains('"'))
-        || pairs.any(|(name, _)| {
-            SELECTORS.contains(&name) || TIMES.contains(&name) || OPTIONS.contains(&name)
-        })
+    (text.starts_with('[') && text.contains('{'))
+        || pairs.any(|(name, value)| is_parameter(name, value))
 }
 
 /// Rejects each `oncue-` header that looks like a parameter of the operation.
@@ -118,7 +121,8 @@ fn check_headers(operation: Operation, headers: &HeaderMap) -> Result<(), Proble
     for (name, value) in headers {
         let name = name.as_str();
         if name != REQUEST_ID
-            && let Some(hint) = header_hint(operation, name, value)
+            && let Some(field) = name.strip_prefix(PREFIX)
+            && let Some(hint) = parameter_hint(operation, field, value.to_str().unwrap_or_default())
         {
             let message = format!("is not accepted as a header in this request; {hint}");
             faults.add(name, message);
@@ -129,11 +133,10 @@ fn check_headers(operation: Operation, headers: &HeaderMap) -> Result<(), Proble
         .map_err(|faults| Problem::with_faults(Code::InvalidParameter, faults))
 }
 
-/// Returns the fix for a misplaced header, or `None` if the header is acceptable.
-fn header_hint(operation: Operation, name: &str, value: &HeaderValue) -> Option<&'static str> {
+/// Returns the fix for a parameter in a header or body, or `None` if ignoring it is harmless.
+fn parameter_hint(operation: Operation, field: &str, value: &str) -> Option<&'static str> {
     const IN_QUERY: &str = "pass it as a query parameter, without the prefix \"oncue-\"";
     const AS_DOCUMENTED: &str = "see /openapi.json for the parameters that this request takes";
-    let field = name.strip_prefix(PREFIX)?;
     let is_delay = field == "delay";
     let (is_misplaced, hint) = match operation {
         Operation::PutUnit | Operation::SettleLeases => {
@@ -141,7 +144,7 @@ fn header_hint(operation: Operation, name: &str, value: &HeaderValue) -> Option<
         }
         Operation::ResendMessage => (true, "pass it as a field of the JSON body"),
         Operation::ImportMessages => (
-            put::FIELDS.contains(&field) || name == PROPERTIES || name.starts_with(PROPERTY_PREFIX),
+            put::FIELDS.contains(&field) || is_property(&format!("{PREFIX}{field}")),
             "an import keeps the fields that each message has in the JSON body",
         ),
         Operation::GetMessages => (
@@ -156,7 +159,7 @@ fn header_hint(operation: Operation, name: &str, value: &HeaderValue) -> Option<
         }
         Operation::NackLease | Operation::RejectLease => (is_delay || field == "reason", IN_QUERY),
         // A client may echo the header of the get's response, which holds the lease token.
-        Operation::ExtendLease => (field == "lease" && !is_lease_token(value), IN_QUERY),
+        Operation::ExtendLease => (field == "lease" && lease::read(value).is_err(), IN_QUERY),
         Operation::ClearQueue
         | Operation::RetryMessages
         | Operation::RedriveMessages
@@ -167,6 +170,6 @@ fn header_hint(operation: Operation, name: &str, value: &HeaderValue) -> Option<
     is_misplaced.then_some(hint).or(option_hint)
 }
 
-fn is_lease_token(value: &HeaderValue) -> bool {
-    value.to_str().is_ok_and(|text| lease::read(text).is_ok())
+fn is_property(header: &str) -> bool {
+    header == PROPERTIES || header.starts_with(PROPERTY_PREFIX)
 }
