@@ -17,11 +17,12 @@ use crate::fault::Fault;
 use crate::recent_commits::{ALARM_TIME, REMEMBERED, warn_unchecked};
 use crate::values::{encode, parameter};
 
-/// The query for the identity of a database, and for the position at which the server ended its
-/// recovery. Physical copies share the identity up to the `@`, which the timeline follows. The
-/// query also calls the functions of the other queries, because some hosted services lack them.
+/// The query for the identity of a database, and for a position that is NULL unless the server has
+/// been a streaming standby since it started. Physical copies share the identity up to the `@`,
+/// which the timeline follows. The query also calls the functions of the other queries, because
+/// some hosted services lack them.
 const IDENTITY: &str = "SELECT system_identifier || '/' || oid || '@'
-        || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8),
+        || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), pg_last_wal_receive_lsn()::text,
     pg_last_wal_replay_lsn()::text, pg_current_xact_id_if_assigned()::text
     FROM pg_control_system(), pg_database WHERE datname = current_database()";
 
@@ -75,8 +76,8 @@ impl PlainCommits {
             if is_primary && !std::mem::replace(&mut self.0.lock().has_warned, true) {
                 tracing::warn!(%database, "the host cannot detect lost at-least-once commits, \
                     because the database refuses pg_control_system, pg_current_wal_insert_lsn, \
-                    pg_walfile_name or pg_last_wal_replay_lsn; grant EXECUTE on them, or use \
-                    grants.database");
+                    pg_walfile_name, pg_last_wal_receive_lsn or pg_last_wal_replay_lsn; grant \
+                    EXECUTE on them, or use grants.database");
             }
             return Ok(None);
         };
@@ -131,7 +132,7 @@ impl PlainCommits {
             results => results?,
         };
         let identity = text(results.last(), 0)?.ok_or(Fault::Unexpected)?;
-        let knows_recovery_end = text(results.last(), 1)?.is_some();
+        let was_standby = text(results.last(), 1)?.is_some();
         let marks = self.expected(database, &identity);
         connection.facts.identity = Some(identity.clone());
         if marks.is_empty() {
@@ -143,25 +144,29 @@ impl PlainCommits {
             Err(Fault::Server(error)) => warn_unchecked(database, &error),
             results => self.report(database, &results?.last().ok_or(Fault::Unexpected)?.rows),
         }
-        if let Some(time) = self.move_to_timeline(&identity)
-            && !knows_recovery_end
-        {
+        if let Some(time) = self.move_to_timeline(&identity, was_standby) {
             tracing::warn!(%database, "the database may have lost at-least-once transactions \
                 that it had committed up to {time}, and the host cannot check, because the server \
-                was restarted after a failover or a restore; reconcile its data");
+                was restored, failed over twice or restarted after a failover; reconcile its data");
         }
         Ok(())
     }
 
     /// Moves the marks to the timeline of `identity`, so that each change of the timeline is
-    /// noticed once. Returns the time of the newest mark that had another timeline.
-    fn move_to_timeline(&self, identity: &str) -> Option<String> {
+    /// noticed once. Returns the time of the newest mark that had another timeline, unless the
+    /// server still runs since its promotion from that timeline. After a crash or a second
+    /// failover, the server reports the end of a later recovery, which hides a loss.
+    fn move_to_timeline(&self, identity: &str, was_standby: bool) -> Option<String> {
+        let timeline = |identity: &str| u64::from_str_radix(identity.split_once('@')?.1, 16).ok();
         let mut newest = None;
         for mark in &mut self.0.lock().marks {
             if let Some((old, rest)) = mark.split_once(' ')
                 && old != identity
             {
-                newest = rest.rsplit(' ').next().map(str::to_owned);
+                let is_successor = timeline(old).map(|it| it + 1) == timeline(identity);
+                if !(was_standby && is_successor) {
+                    newest = rest.rsplit(' ').next().map(str::to_owned);
+                }
                 *mark = format!("{identity} {rest}");
             }
         }
@@ -215,10 +220,13 @@ mod tests {
         let commits = PlainCommits::default();
         commits.record("7/5@01 740 0/10 1.5 early".to_owned());
         commits.record("7/5@01 741 0/20 1.5 late".to_owned());
-        assert_eq!(commits.move_to_timeline("7/5@01"), None);
+        assert_eq!(commits.move_to_timeline("7/5@01", false), None);
         assert_eq!(commits.expected(&database, "7/5@02").len(), 2);
-        assert_eq!(commits.move_to_timeline("7/5@02").as_deref(), Some("late"));
-        assert_eq!(commits.move_to_timeline("7/5@02"), None);
+        let check = |identity, was_standby| commits.move_to_timeline(identity, was_standby);
+        assert_eq!(check("7/5@02", false).as_deref(), Some("late"));
+        assert_eq!(check("7/5@02", false), None);
+        assert_eq!(check("7/5@03", true), None);
+        assert_eq!(check("7/5@05", true).as_deref(), Some("late"));
         assert!(commits.expected(&database, "7/55@02").is_empty());
     }
 }
