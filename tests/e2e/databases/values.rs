@@ -132,9 +132,6 @@ fn results_and_errors_are_described(scene: &Scene) {
     );
     assert_eq!(report[1]["columns"], json!([["number", 23]]));
     assert_eq!(errors(&report), ["ok"; 3]);
-    let select = json!({ "sql": "SELECT $1::text[]", "parameters": [[null]] });
-    let report = scene.run(json!(["SET array_nulls = off", select]));
-    assert_eq!(report[1]["rows"], json!([[[null]]]));
 
     let duplicate = scene.try_step(json!("INSERT INTO notes VALUES (1)"));
     let fields = ["error", "table", "constraint", "detail"].map(|field| &duplicate[field]);

@@ -13,7 +13,6 @@ use crate::fault::Fault;
 use crate::guard::{self, Statement};
 use crate::reply::{Reply, Violation};
 use crate::savepoints::{DEPTH_MAX, Owner};
-use crate::wire::Parameter;
 
 /// The maximum number of parameters, which every version of the protocol and pooler accepts.
 const PARAMETERS_MAX: usize = i16::MAX as usize;
@@ -40,11 +39,6 @@ fn may_round_floats(statement: &str) -> bool {
         let mut windows = statement.as_bytes().windows(word.len());
         windows.any(|it| it.eq_ignore_ascii_case(word.as_bytes()))
     })
-}
-
-/// Returns whether a parameter may be an array that contains NULL. Some kits send arrays as text.
-fn may_have_null_element(parameter: &Parameter<'_>) -> bool {
-    matches!(parameter, Parameter::Text(text) if text.starts_with('{') && text.contains("NULL"))
 }
 
 impl OpenTransaction {
@@ -134,10 +128,6 @@ impl OpenTransaction {
         self.check_size(statement, parameters, max_bytes)?;
         let parameters = self.encode_parameters(statement, parameters).await?;
         let connection = self.for_call()?;
-        if parameters.iter().any(may_have_null_element) {
-            // With this setting off, the server would read the element as the string "NULL".
-            connection.command("SET LOCAL array_nulls = on")?;
-        }
         let earlier = connection.queued();
         let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
         connection.query(statement, &parameters, stop_after)?;
