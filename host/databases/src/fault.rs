@@ -60,7 +60,8 @@ pub(crate) enum Fault {
     #[error(
         "the session's {0} was changed by a pooler's connect_query, another of its clients or a \
         login trigger, but the host resets the session after each transaction; use ALTER ROLE ... \
-        SET instead, and make the pooler reconnect"
+        SET instead, and make the pooler reconnect (RECONNECT in PgBouncer, which otherwise also \
+        keeps setting a server's former TimeZone)"
     )]
     SessionSetting(String),
     #[error(

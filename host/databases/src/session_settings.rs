@@ -52,13 +52,16 @@ impl CheckedSessions {
     }
 }
 
-/// Checks the session of a new connection, and leaves the session unchanged.
+/// Checks the session of a new connection. The caller must close the connection if this fails.
 pub(crate) async fn check_new(connection: &mut Connection) -> Result<(), Fault> {
     connection.command("BEGIN")?;
     queue(connection)?;
-    connection.command("ROLLBACK")?;
     let results = connection.run(HOST_TIMEOUT).await?;
-    judge(results.get(1..).unwrap_or_default())
+    // A refused session stays in its transaction, so that a pooler closes the session instead of
+    // offering it to the next connection.
+    judge(results.get(1..).unwrap_or_default())?;
+    connection.command("ROLLBACK")?;
+    connection.run(HOST_TIMEOUT).await.map(drop)
 }
 
 fn queue(connection: &mut Connection) -> Result<(), Fault> {

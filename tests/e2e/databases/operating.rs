@@ -38,10 +38,12 @@ fn an_operator_checks_withdraws_and_finally_deletes_a_database() {
     scene.server.psql(
         "CREATE FUNCTION on_login() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN
              IF session_user = 'app' THEN SET lock_timeout = 4711; END IF; END$$;
-         CREATE EVENT TRIGGER on_login ON login EXECUTE FUNCTION on_login()",
+         CREATE EVENT TRIGGER on_login ON login EXECUTE FUNCTION on_login();
+         ALTER ROLE app SET log_statement = 'all'",
     );
     let (_, _, talk) = oncue(&scene.host, &["database", "ping", "main"]);
     assert!(talk.contains("lock_timeout was changed"), "{talk}");
+    assert_check_was_left_open(&scene.server.log());
     scene.server.psql("DROP EVENT TRIGGER on_login");
 
     succeed(
@@ -77,4 +79,15 @@ fn an_operator_checks_withdraws_and_finally_deletes_a_database() {
     succeed(&host, &["database", "delete", "main", "--force", "--yes"]);
     host.wait_for_depth(DEAD_LETTERS, 1);
     assert_eq!(host.depth(QUEUE), 0);
+}
+
+/// Asserts that the host did not end the transaction in which it last checked a session. A pooler
+/// would otherwise keep the refused session and offer it again.
+fn assert_check_was_left_open(log: &str) {
+    let check = log.lines().rfind(|line| line.ends_with("RESET ROLE"));
+    let check = check.expect("the server logs the check");
+    let process = check.split(' ').find(|word| word.starts_with('['));
+    let process = process.expect("each line has a process id");
+    let mut lines = log.lines().filter(|line| line.contains(process));
+    assert!(!lines.any(|line| line.ends_with("ROLLBACK")), "{log}");
 }
