@@ -327,13 +327,13 @@ impl Client {
         Ok(self.events.drain(..).collect())
     }
 
-    /// Returns the bodies of the messages that have been delivered so far.
-    pub fn delivered(&mut self) -> Vec<String> {
-        let body = |event| match event {
-            Event::Delivered(message) => message.body,
-            other => panic!("expected a delivery, got {other:?}"),
-        };
-        self.sync().unwrap().into_iter().map(body).collect()
+    /// Waits for the messages with these bodies, and checks that no other follows them.
+    #[track_caller]
+    pub fn expect_deliveries(&mut self, bodies: &[&str]) {
+        let delivered = Vec::from_iter(bodies.iter().map(|_| self.delivery().body));
+        assert_eq!(delivered, bodies);
+        let further = self.sync().unwrap();
+        assert!(further.is_empty(), "after {bodies:?}: {further:?}");
     }
 
     pub fn declare_exchange(&mut self, name: &str, kind: &str, with: &[(&str, Field)]) -> Result {

@@ -34,12 +34,12 @@ fn prefetch_limits_each_consumer(client: &mut Client) {
     fill(client, "limited", &["a", "b", "c", "d", "e", "f"]);
     client.qos(2, false);
     client.consume("limited", "", MANUAL).unwrap();
-    assert_eq!(client.delivered(), ["a", "b"]);
+    client.expect_deliveries(&["a", "b"]);
     client.ack(2, true);
-    assert_eq!(client.delivered(), ["c", "d"]);
+    client.expect_deliveries(&["c", "d"]);
     // Celery raises the limit of its running consumer for each countdown that it holds.
     client.qos(3, false);
-    assert_eq!(client.delivered(), ["e"]);
+    client.expect_deliveries(&["e"]);
     client.reopen();
     assert_eq!(client.drain("limited"), ["c", "d", "e", "f"]);
 }
@@ -50,9 +50,9 @@ fn global_prefetch_limits_the_channel(client: &mut Client) {
     client.qos(3, true);
     client.consume("left", "", MANUAL).unwrap();
     client.consume("right", "", MANUAL).unwrap();
-    assert_eq!(client.delivered(), ["l1", "l2", "r1"]);
+    client.expect_deliveries(&["l1", "l2", "r1"]);
     client.ack(1, false);
-    assert_eq!(client.delivered(), ["r2"]);
+    client.expect_deliveries(&["r2"]);
 }
 
 fn a_requeued_message_returns_to_its_place(client: &mut Client) {
@@ -95,7 +95,7 @@ fn ready_messages_arrive_before_a_cancellation(client: &mut Client) {
     client.consume("urgent", "brief", MANUAL).unwrap();
     client.cancel("brief");
     client.put("urgent", "too late");
-    assert_eq!(client.delivered(), ["urgent", "first", "last"]);
+    client.expect_deliveries(&["urgent", "first", "last"]);
     client.ack(3, true);
     client.reopen();
     assert_eq!(client.drain("urgent"), ["too late"]);

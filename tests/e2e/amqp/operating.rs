@@ -169,7 +169,7 @@ fn cancelling_a_consumer_keeps_its_auto_delete_queue(host: &Host, mut client: Cl
     client.declare("auto", Kind::AutoDelete).unwrap();
     client.consume("auto", "only", [false, false]).unwrap();
     client.put("auto", "held");
-    assert_eq!(client.delivered(), ["held"]);
+    client.expect_deliveries(&["held"]);
     let consumer = json_of(host, &["consumer", "list"])["consumers"][0].clone();
     run(host, &["consumer", "cancel", &consumer["id"].to_string()]);
     let connection = consumer["connection"].to_string();
@@ -187,7 +187,7 @@ fn a_consumer_is_listed_and_ended(host: &Host, mut client: Client) {
     client
         .consume("billing@eu", "worker-1", [false, false])
         .unwrap();
-    assert_eq!(client.delivered(), ["a", "b"]);
+    client.expect_deliveries(&["a", "b"]);
     let consumer = json_of(host, &["consumer", "list"])["consumers"][0].clone();
     let figures = ["tag", "prefetch", "unacked", "state"].map(|name| consumer[name].clone());
     assert_eq!(json!(figures), json!(["worker-1", 2, 2, "at-prefetch"]));
