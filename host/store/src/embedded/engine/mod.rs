@@ -11,7 +11,7 @@ mod view;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use oncue_core::canary::canary;
@@ -30,10 +30,6 @@ use crate::StoreError;
 use crate::disk::{is_damage, is_shortage};
 use crate::log::{Appended, Findings, Frame, Log, Position, WRITE_AGAIN};
 use crate::tables::Tables;
-
-/// The prefix of error messages about a damaged block in a table file. Such damage is local to this
-/// disk, whereas a damaged row may have been copied from the log.
-pub(crate) const BAD_BLOCK: &str = "a block of";
 
 /// The number of rows for which the write buffer keeps its capacity between batches.
 const STAGED_ROWS_KEPT: usize = 16 * 1024;
@@ -77,15 +73,25 @@ impl From<WriteFault> for StoreError {
     }
 }
 
-/// Remembers the first corruption that a read has found.
+/// Remembers the corruption that reads have found.
 #[derive(Default)]
-struct Damage(Mutex<Option<String>>);
+pub(crate) struct Damage {
+    /// A description of the first corruption.
+    first: Mutex<Option<String>>,
+    has_bad_block: AtomicBool,
+}
 
 impl Damage {
+    /// Returns whether a block of a table file was unreadable. Such damage is local to this disk,
+    /// whereas a damaged row may have been copied from the log.
+    pub(crate) fn has_bad_block(&self) -> bool {
+        self.has_bad_block.load(Ordering::Relaxed)
+    }
+
     #[cold]
     fn note(&self, error: StoreError) -> StoreError {
         if let StoreError::Corrupt(what) = &error {
-            self.0.lock().get_or_insert_with(|| what.clone());
+            self.first.lock().get_or_insert_with(|| what.clone());
         }
         error
     }
@@ -95,7 +101,8 @@ impl Damage {
         if !is_damage(error) {
             return StoreError::Unavailable(error.to_string());
         }
-        let what = format!("{BAD_BLOCK} \"{}\" is unreadable ({error})", space.name());
+        self.has_bad_block.store(true, Ordering::Relaxed);
+        let what = format!("a block of \"{}\" is unreadable ({error})", space.name());
         self.note(StoreError::Corrupt(what))
     }
 }
@@ -122,7 +129,7 @@ pub(crate) struct Engine {
     /// The cached size of the tables in bytes. Querying the tables could block while a manifest is
     /// synced.
     table_bytes: AtomicU64,
-    damage: Arc<Damage>,
+    pub(crate) damage: Arc<Damage>,
 }
 
 impl Engine {
@@ -384,11 +391,12 @@ impl Engine {
 
     /// Returns a description of the first corruption that was found, if any.
     pub(crate) fn damage(&self) -> Option<String> {
-        self.damage.0.lock().clone()
+        self.damage.first.lock().clone()
     }
 
     pub(crate) fn forget_damage(&self) {
-        self.damage.0.lock().take();
+        self.damage.first.lock().take();
+        self.damage.has_bad_block.store(false, Ordering::Relaxed);
     }
 
     /// Updates the cached size of the tables. Call this after they have changed.

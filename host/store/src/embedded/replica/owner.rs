@@ -10,7 +10,7 @@ use crate::disk::is_shortage;
 use crate::embedded::batch::Progress;
 use crate::embedded::commit::inbox::weight;
 use crate::embedded::directory::{DataDir, Marker};
-use crate::embedded::engine::{BAD_BLOCK, Engine, WriteFault};
+use crate::embedded::engine::{Damage, Engine, WriteFault};
 use crate::embedded::format::layout::{OPENING_KEY, SEQUENCE_BITS};
 use crate::embedded::open::load;
 use crate::embedded::open::recovery::{self, LOST_OPENINGS_MAX, Opened};
@@ -35,9 +35,10 @@ impl EmbeddedStore {
         let CopyState::Complete(engine) = stage else {
             return Ok(None);
         };
+        let damage = engine.damage.clone();
         let started = match open(*engine, &log, reason, &options) {
             Ok(opened) => Self::run(dir, opened, options, Some(log.clone()), compaction).map(Some),
-            Err(StoreError::Corrupt(what)) if !new_copy_may_help(&log, &what) => {
+            Err(StoreError::Corrupt(what)) if !new_copy_may_help(&log, &damage) => {
                 Err(dir.beyond_repair(what))
             }
             Err(error) => {
@@ -119,8 +120,8 @@ pub(crate) fn oversize_refusal(log: &SharedLog, unit: &Unit) -> Option<CommitErr
 
 /// Returns whether rebuilding the local copy may fix the damage. If a row is still damaged after
 /// one rebuild, the damage is in the shared log, and rebuilding again would not help.
-fn new_copy_may_help(log: &SharedLog, damage: &str) -> bool {
-    damage.starts_with(BAD_BLOCK)
+fn new_copy_may_help(log: &SharedLog, damage: &Damage) -> bool {
+    damage.has_bad_block()
         || !std::mem::replace(&mut log.member.host_state.lock().has_replaced_copy, true)
 }
 
@@ -165,7 +166,9 @@ impl StoreState {
     /// database.
     pub(crate) fn watch_lease(&self, engine: &Engine) {
         let Some(log) = &self.shared_log else { return };
-        if let Some(what) = engine.damage().filter(|what| new_copy_may_help(log, what)) {
+        if let Some(what) = engine.damage()
+            && new_copy_may_help(log, &engine.damage)
+        {
             self.resign(log, &what);
         } else if !log.member.is_confirmed() {
             self.stop(StopReason::Unconfirmed);
