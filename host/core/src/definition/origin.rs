@@ -64,8 +64,8 @@ impl WebOrigin {
         };
         if rest.contains(['/', '?', '#']) {
             return Err(format!(
-                "{}, which has a path or query; end it after the host or port, because a grant \
-                 covers all paths",
+                "{}, which has a path, query or trailing slash; end it after the host or port, \
+                 because a grant covers all paths",
                 is()
             ));
         }
@@ -279,8 +279,8 @@ mod tests {
         for (text, words) in [
             ("api.example.com", "has no scheme"),
             ("ftp://a.b", "whose scheme \"ftp\" is unknown"),
-            ("https://a.b/", "has a path or query"),
-            ("https://a.b?x", "has a path or query"),
+            ("https://a.b/", "has a path, query or trailing slash"),
+            ("https://a.b?x", "has a path, query or trailing slash"),
             ("https://u:p@a.b", "names a user"),
             ("https://a.b:0", "port is not 1 to 65535"),
             ("https://a.b:", "port is not 1 to 65535"),

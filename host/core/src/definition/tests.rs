@@ -107,8 +107,8 @@ fn wrong_types_and_ranges_are_refused() {
              characters",
             "\"grants.environment.A=B\" has \"=\" in its name, which is not allowed for an \
              environment variable; rename it",
-            "\"grants.http.1\" is \"https://a.b/c\", which has a path or query; end it after the \
-             host or port, because a grant covers all paths",
+            "\"grants.http.1\" is \"https://a.b/c\", which has a path, query or trailing slash; \
+             end it after the host or port, because a grant covers all paths",
         ],
     );
 }
