@@ -203,7 +203,23 @@ impl Schedule {
             let cron = &self.cron;
             format!("schedule \"{cron}\" may run at unintended times, because {problem}")
         });
-        malformed.or_else(|| self.step_warning())
+        malformed
+            .or_else(|| self.sunday_range_warning())
+            .or_else(|| self.step_warning())
+    }
+
+    /// Returns a warning about a range from Sunday to `SUN`, which earlier releases read as the
+    /// whole week.
+    fn sunday_range_warning(&self) -> Option<String> {
+        let days = self.cron.split_whitespace().next_back()?;
+        let days = days.to_ascii_uppercase();
+        let ranges = ["0-SUN", "SUN-SUN"];
+        let range = ranges.into_iter().find(|range| days.contains(*range))?;
+        Some(format!(
+            "in schedule \"{cron}\", the range {range} means Sundays only, but earlier releases \
+             read it as every day; write 0-6 for every day, or SUN for Sundays only",
+            cron = self.cron
+        ))
     }
 
     /// Describes a part of the cron expression that is accepted but misread, such as `MON` in the

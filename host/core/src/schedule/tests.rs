@@ -405,3 +405,15 @@ fn a_range_from_zero_to_sunday_runs_on_sundays_only() {
         &["2027-01-03T00:00:00+00:00", "2027-01-10T00:00:00+00:00"],
     );
 }
+
+#[test]
+fn a_sunday_range_whose_meaning_changed_gets_a_warning() {
+    let warning = |text: &str| Schedule::parse(text).expect(text).warning();
+    for text in ["0 0 * * 0-SUN", "0 0 * * WED,sun-sun Europe/Berlin"] {
+        let warning = warning(text).expect(text);
+        assert!(warning.contains("means Sundays only"), "{warning}");
+    }
+    for text in ["0 0 * * 0-6", "0 0 * * SUN", "0 0 * * MON-SUN", "@weekly"] {
+        assert_eq!(warning(text), None, "{text}");
+    }
+}
