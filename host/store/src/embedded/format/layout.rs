@@ -159,6 +159,15 @@ pub(crate) fn split_in_group(key: &[u8]) -> Option<(MemberKind, Key, u64)> {
     Some((kind, group_counts, u64::from_be_bytes(*sequence)))
 }
 
+/// Returns the group name and sequence number in a key that [`in_group`] built, or `None` for any
+/// other key.
+pub(crate) fn group_of(key: &[u8]) -> Option<(&str, u64)> {
+    let (.., sequence) = split_in_group(key)?;
+    let start = size_of::<u8>() + size_of::<QueueNo>() + size_of::<u16>();
+    let name = key.get(start..key.len() - size_of::<u64>())?;
+    Some((std::str::from_utf8(name).ok()?, sequence))
+}
+
 pub(crate) fn group_counts(queue: QueueNo, group: &str) -> Key {
     let mut key = tagged(GROUP_COUNTS, queue);
     measured(&mut key, group);

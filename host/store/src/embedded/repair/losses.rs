@@ -92,7 +92,7 @@ pub(crate) fn find_losses(
         losses: Losses::default(),
     };
     found.find_messages(suspects)?;
-    let mut entries = found.list_messages();
+    let mut entries = found.list_messages(&found.find_groups()?);
     entries.extend(found.find_keys(found.may_miss_messages(suspects))?);
     record(archive, entries)?;
     Ok(found.losses)
@@ -160,7 +160,24 @@ impl LossScan<'_> {
         row.map_or_else(|| format!("recovered-{number}"), |row| row.name.clone())
     }
 
-    fn list_messages(&self) -> Vec<String> {
+    /// Returns the group of each lost message that the group index lists, by sequence number.
+    fn find_groups(&self) -> Result<BTreeMap<u64, String>, StoreError> {
+        let mut groups = BTreeMap::new();
+        for key in self.engine.keys(&self.view, Space::Group) {
+            let key = match key {
+                Err(StoreError::Corrupt(_)) => continue,
+                key => key?,
+            };
+            if let Some((group, sequence)) = layout::group_of(&key)
+                && self.losses.messages.contains_key(&sequence)
+            {
+                groups.insert(sequence, group.to_owned());
+            }
+        }
+        Ok(groups)
+    }
+
+    fn list_messages(&self, groups: &BTreeMap<u64, String>) -> Vec<String> {
         let format = self.engine.get(&self.view, Space::Meta, layout::FORMAT_KEY);
         let format: Option<FormatRow> = format
             .ok()
@@ -176,6 +193,9 @@ impl LossScan<'_> {
             }
             if let Some(queue) = queue {
                 line += &format!(" queue={}", self.queue_name(*queue));
+            }
+            if let Some(group) = groups.get(&sequence) {
+                line += &format!(" group={}", serde_json::Value::from(group.as_str()));
             }
             line
         };

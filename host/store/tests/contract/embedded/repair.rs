@@ -91,6 +91,19 @@ fn a_repair_lists_lost_messages_and_drops_only_their_keys() {
 }
 
 #[test]
+fn a_lost_message_is_listed_with_its_group() {
+    let (mut rig, home) = Embedded::rig(options());
+    let q = rig.define("q");
+    rig.draft(&q).body(vec![b'x'; 20_000]).group("a b").send();
+    rig.store().close();
+    fold(&home);
+    flip(&first_file(&home, "body/blobs"), 300);
+    drop(try_open(&home, true).expect("the store is repaired"));
+    let list = read(&home, "lost.txt");
+    assert!(list.ends_with(" queue=q group=\"a b\"\n"), "{list}");
+}
+
+#[test]
 fn keys_of_messages_that_are_lost_with_their_index_are_kept_and_listed() {
     let Keyed { home, ids } = Keyed::new();
     for folder in ["body/tables", "ready/tables"] {
