@@ -20,8 +20,25 @@ pub(crate) const LIST_FILE: &str = "lost.txt";
 /// The name of the marker file that exists while a repair is unfinished.
 const UNFINISHED_FILE: &str = "unfinished";
 
-const MEANING: &str = "some commits were lost, so messages, state and definitions may be missing, \
-    and removed messages may have reappeared";
+/// The kind of damage that a line of the report describes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Harm {
+    /// An index is damaged, and the repair rebuilds it from the messages.
+    IndexOnly,
+    DataLost,
+}
+
+impl Harm {
+    fn summary(self) -> &'static str {
+        match self {
+            Self::IndexOnly => "only indexes had to be rebuilt, and the repair found no lost data",
+            Self::DataLost => {
+                "some commits were lost, so messages, state and definitions may be missing, and \
+                 removed messages may have reappeared"
+            }
+        }
+    }
+}
 
 /// The report of a repair, and the folder that keeps the damaged files. The default value keeps the
 /// report in memory only.
@@ -88,17 +105,31 @@ impl Archive {
     /// Writes descriptions of lost data to the host's log and to the repair report, skipping those
     /// that the report already contains.
     pub(crate) fn report(&self, losses: &[String]) -> io::Result<()> {
+        self.report_as(Harm::DataLost, losses)
+    }
+
+    /// Reports damage like [`Self::report`]. The first line of the report summarizes the worst harm
+    /// so far.
+    pub(crate) fn report_as(&self, harm: Harm, findings: &[String]) -> io::Result<()> {
         let mut reported = self.lines.lock();
-        let mut lines = losses.to_vec();
+        let mut lines = findings.to_vec();
         lines.retain(|line| !reported.contains(line));
         if lines.is_empty() {
             return Ok(());
         }
         let folder = self.make_folder()?;
-        if let Some(folder) = folder.as_ref().filter(|_| reported.is_empty()) {
-            let folder = folder.display();
-            let first = format!("{MEANING}; a report and the original files are in \"{folder}\"");
-            lines.insert(0, first);
+        if let Some(folder) = &folder {
+            let (summary, folder) = (harm.summary(), folder.display());
+            let first = format!("{summary}; a report and the original files are in \"{folder}\"");
+            // The other summary is not logged, because a later step may still find a loss.
+            if harm == Harm::DataLost && reported.first() != Some(&first) {
+                tracing::error!("{first}");
+            }
+            if reported.is_empty() {
+                reported.push(first);
+            } else if harm == Harm::DataLost {
+                reported[0] = first;
+            }
         }
         for line in &lines {
             tracing::error!("{line}");

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::load;
 use crate::embedded::batch::Progress;
+use crate::embedded::directory::archive::Harm;
 use crate::embedded::directory::witness::Witness;
 use crate::embedded::directory::{DataDir, FORMAT, Marker};
 use crate::embedded::engine::{Change, Engine, WriteFault};
@@ -60,6 +61,10 @@ pub(crate) fn open(
     let seen: u32 = engine.meta(OPENING_KEY).map_err(damaged)?;
     let opening = match rebuilds {
         true => {
+            let indexes = &suspects.outdated_indexes;
+            dir.archive
+                .report_as(Harm::IndexOnly, indexes)
+                .map_err(disk)?;
             dir.archive.report(&findings.losses).map_err(disk)?;
             accept_loss(dir, &engine, seen, &suspects, random_u32(options))?
         }
@@ -148,6 +153,10 @@ pub(crate) fn replay(
         });
         findings.losses.extend(loss?);
     }
+    // Added last, so that an outdated index does not suppress the check for lost commits.
+    findings
+        .losses
+        .extend_from_slice(&suspects.outdated_indexes);
     Ok((engine, findings, suspects))
 }
 
@@ -168,7 +177,7 @@ fn find_superseded(dir: &DataDir, engine: &Engine, options: &EmbeddedOptions) ->
 
 /// Finds the keyspaces whose table files are inconsistent with the rest of the store, and describes
 /// each in `losses`. A keyspace is inconsistent if it is older than the store's metadata, or newer
-/// than both the metadata and the log.
+/// than both the metadata and the log. Outdated indexes are described in the result instead.
 fn compare_tables(
     dir: &DataDir,
     engine: &Engine,
@@ -185,7 +194,11 @@ fn compare_tables(
             suspects.stale.insert(space);
         } else if engine.tables.version(space) < expected {
             suspects.stale.insert(space);
-            losses.push(format!("\"tables/{name}\" is older than the other tables"));
+            let line = format!("\"tables/{name}\" is older than the other tables");
+            match super::trees::risk(space) {
+                Some(_) => losses.push(line),
+                None => suspects.outdated_indexes.push(line),
+            }
         }
         let batch = engine.tables.newest_batch(space)?;
         if batch > known {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::{entries, is_damage, sync_folder, unless_missing};
+use crate::embedded::directory::archive::Harm;
 use crate::embedded::directory::{
     DataDir, ENGINE_FOLDER, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER,
 };
@@ -145,10 +146,13 @@ fn salvage(
         })?;
     sync_folder(folder)?;
     fail_point::abort_at(fail_point::SALVAGE_ABORT);
-    dir.archive.report(&[match risk(space) {
-        Some(risk) => format!("{what}; {rows} rows of \"{name}\" could be read; {risk}"),
-        None => format!("{what}; this index is rebuilt from the readable messages"),
-    }])?;
+    if let Some(risk) = risk(space) {
+        let line = format!("{what}; {rows} rows of \"{name}\" could be read; {risk}");
+        dir.archive.report(&[line])?;
+    } else {
+        let line = format!("{what}; this index is rebuilt from the readable messages");
+        dir.archive.report_as(Harm::IndexOnly, &[line])?;
+    }
     dir.set(Marker::Rebuilding)?;
     dir.archive.keep(name, |to| fs::rename(&tree, to))?;
     fail_point::abort_at(fail_point::SALVAGE_ABORT);
@@ -159,7 +163,7 @@ fn salvage(
 
 /// Describes the consequences of losing rows of a keyspace. Returns `None` for an index that can be
 /// rebuilt.
-fn risk(space: Space) -> Option<&'static str> {
+pub(super) fn risk(space: Space) -> Option<&'static str> {
     Some(match space {
         Space::Body => "messages may be missing, and removed ones may have reappeared",
         Space::Place => {

@@ -45,6 +45,8 @@ pub(crate) struct SuspectKeyspaces {
     pub(crate) stale: BTreeSet<Space>,
     /// The keyspaces that contain batches newer than the end of the log.
     pub(crate) ahead: BTreeSet<Space>,
+    /// A description of each index that is older than the other keyspaces and can be rebuilt.
+    pub(crate) outdated_indexes: Vec<String>,
 }
 
 impl SuspectKeyspaces {

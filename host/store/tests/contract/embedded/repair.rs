@@ -91,6 +91,25 @@ fn a_repair_lists_lost_messages_and_drops_only_their_keys() {
 }
 
 #[test]
+fn a_repair_says_whether_it_lost_data_or_only_rebuilt_an_index() {
+    for (folders, summary) in [
+        (&["ready/tables"][..], "only indexes had to be rebuilt"),
+        (
+            &["ready/tables", "dedup/tables"][..],
+            "some commits were lost",
+        ),
+    ] {
+        let Keyed { home, .. } = Keyed::new();
+        for folder in folders {
+            fs::remove_file(first_file(&home, folder)).expect("the table file exists");
+        }
+        let store = try_open(&home, true).expect("the store is repaired");
+        let lines = store.accepted_losses();
+        assert!(lines[0].starts_with(summary), "{lines:?}");
+    }
+}
+
+#[test]
 fn a_lost_message_is_listed_with_its_group() {
     let (mut rig, home) = Embedded::rig(options());
     let q = rig.define("q");
@@ -127,6 +146,7 @@ fn an_outdated_index_does_not_cost_a_handled_message_its_key() {
     assert_sound(&store, MESSAGES - 1);
     assert!(has_key(&store, "0"));
     assert_eq!(read(&home, "lost.txt"), "");
+    assert!(read(&home, "report.txt").starts_with("only indexes"));
 }
 
 #[test]
