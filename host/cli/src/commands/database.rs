@@ -114,8 +114,8 @@ fn ping(context: &Context, name: &str) -> Result<(), Failure> {
     let inbox = match ping.inbox {
         true => "its inbox table is usable",
         false => {
-            "no process definition commits to this database yet, so its inbox table \
-            (which records handled messages) was not checked"
+            "its inbox table (which records handled messages) was not checked, because only \
+            grants.database needs it and no process definition has that grant for this database"
         }
     };
     let sentence = format!(
