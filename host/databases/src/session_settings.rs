@@ -2,14 +2,15 @@
 //!
 //! A pooler's `connect_query` creates such sessions. Only the first unit of work would have the
 //! settings, and the pooler's other clients would lose them too. PostgreSQL does not list custom
-//! settings such as `app.tenant`, so those are not found.
+//! settings such as `app.tenant`, so those are not found. If the role may not read `pg_settings`,
+//! only the most important settings are checked.
 
 use std::collections::HashSet;
 
-use oncue_core::sql::Rows;
+use oncue_core::sql::{Rows, Scalar};
 use parking_lot::Mutex;
 
-use crate::connection::{Connection, HOST_TIMEOUT, text};
+use crate::connection::{Connection, HOST_TIMEOUT, field, text};
 use crate::connector::Backend;
 use crate::fault::Fault;
 
@@ -24,6 +25,16 @@ const CHANGED: &str = "SELECT current_user::text, min(name) FROM pg_catalog.pg_s
         'extra_float_digits', 'idle_in_transaction_session_timeout', 'IntervalStyle',
         'statement_timeout', 'transaction_deferrable', 'transaction_isolation',
         'transaction_read_only')";
+
+/// The query for whether the role may run [`CHANGED`].
+const MAY_LIST: &str = "SELECT pg_catalog.has_table_privilege('pg_catalog.pg_settings', 'SELECT')
+    AND pg_catalog.has_function_privilege('pg_catalog.pg_show_all_settings()', 'EXECUTE')";
+
+/// The query for the settings that decide which data a handler reaches and how safely it commits.
+const ESSENTIAL: &str = "SELECT current_user::text AS role,
+    pg_catalog.current_schemas(false)::text AS search_path,
+    pg_catalog.current_setting('synchronous_commit') AS synchronous_commit,
+    pg_catalog.current_setting('default_transaction_isolation') AS default_transaction_isolation";
 
 /// The server sessions of one database that have passed the check. A pooler can put a new session
 /// behind an open connection at any time, but the check is too slow for every transaction.
@@ -41,8 +52,7 @@ impl CheckedSessions {
         if self.0.lock().contains(&session) {
             return Ok(());
         }
-        queue(connection)?;
-        judge(&connection.run(HOST_TIMEOUT).await?)?;
+        examine(connection).await?;
         let mut checked = self.0.lock();
         if checked.len() >= REMEMBERED {
             checked.clear();
@@ -55,23 +65,49 @@ impl CheckedSessions {
 /// Checks the session of a new connection. The caller must close the connection if this fails.
 pub(crate) async fn check_new(connection: &mut Connection) -> Result<(), Fault> {
     connection.command("BEGIN")?;
-    queue(connection)?;
-    let results = connection.run(HOST_TIMEOUT).await?;
     // A refused session stays in its transaction, so that a pooler closes the session instead of
     // offering it to the next connection.
-    judge(results.get(1..).unwrap_or_default())?;
+    examine(connection).await?;
     connection.command("ROLLBACK")?;
     connection.run(HOST_TIMEOUT).await.map(drop)
 }
 
-fn queue(connection: &mut Connection) -> Result<(), Fault> {
+/// Fails if a setting of the session was changed. The session must be in a transaction.
+async fn examine(connection: &mut Connection) -> Result<(), Fault> {
+    connection.query(MAY_LIST, &[], 0)?;
+    let results = connection.run(HOST_TIMEOUT).await?;
+    if *field(results.last(), 0)? != Scalar::Boolean(true) {
+        return examine_essential(connection).await;
+    }
     connection.query(CHANGED, &[], 0)?;
     // The role is not listed among the settings.
     connection.command("RESET ROLE")?;
-    connection.query("SELECT current_user::text", &[], 0)
+    connection.query("SELECT current_user::text", &[], 0)?;
+    judge(&connection.run(HOST_TIMEOUT).await?)
 }
 
-/// Fails if the results of the statements of [`queue`] show a change.
+/// Compares the settings of [`ESSENTIAL`] before and after a reset, which is then undone.
+async fn examine_essential(connection: &mut Connection) -> Result<(), Fault> {
+    connection.query(ESSENTIAL, &[], 0)?;
+    connection.command("SAVEPOINT oncue_settings")?;
+    connection.command("RESET ROLE")?;
+    connection.command("RESET ALL")?;
+    connection.query(ESSENTIAL, &[], 0)?;
+    connection.command("ROLLBACK TO oncue_settings")?;
+    connection.command("RELEASE oncue_settings")?;
+    let results = connection.run(HOST_TIMEOUT).await?;
+    let [supplied, .., reset, _, _] = &results[..] else {
+        return Err(Fault::Unexpected);
+    };
+    for (index, column) in supplied.columns.iter().enumerate() {
+        if field(Some(supplied), index)? != field(Some(reset), index)? {
+            return Err(Fault::SessionSetting(column.name.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the result of [`CHANGED`], or the role after its reset, shows a change.
 fn judge(results: &[Rows]) -> Result<(), Fault> {
     if text(results.first(), 0)? != text(results.get(2), 0)? {
         return Err(Fault::SessionSetting("role".to_owned()));
