@@ -8,13 +8,13 @@
 use std::collections::VecDeque;
 
 use oncue_core::names::DatabaseName;
-use oncue_core::sql::{Scalar, Value};
+use oncue_core::sql::{Scalar, ServerError, Value};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
-use crate::recent_commits::{ALARM_TIME, REMEMBERED, warn_unchecked};
+use crate::recent_commits::{ALARM_TIME, REMEMBERED};
 use crate::values::{encode, parameter};
 
 /// The query for the identity of a database, and for a position that is NULL unless the server has
@@ -56,7 +56,39 @@ struct State {
     unsaved: Option<String>,
     /// The description of the last loss, and when it was found.
     loss: Option<(String, Instant)>,
+    /// The description of the last loss that could not be ruled out, and when it was found.
+    possible_loss: Option<(String, Instant)>,
+    /// Whether a check has changed or removed marks since the last commit.
+    is_stored_mark_stale: bool,
+    /// Whether the server refused the last check.
+    is_check_refused: bool,
     has_warned: bool,
+}
+
+impl State {
+    fn alarm(&self) -> Option<String> {
+        let losses = self.loss.iter().chain(&self.possible_loss);
+        losses
+            .filter(|(_, found)| found.elapsed() < ALARM_TIME)
+            .map(|(description, _)| description.clone())
+            .reduce(|a, b| format!("{a}; {b}"))
+    }
+
+    /// Raises the alarm for commits up to `time` that cannot be checked because of `cause`.
+    fn report_possible_loss(&mut self, database: &DatabaseName, time: &str, cause: &str) {
+        let description = format!(
+            "database \"{database}\" may have lost at-least-once transactions that it had \
+             committed up to {time}, and the host cannot check, because {cause}; their messages \
+             are not handled again, so check that the database has the last changes that handlers \
+             made by then, and reconcile it if not; this alarm clears by itself after an hour"
+        );
+        tracing::error!(%database, "{description}");
+        self.possible_loss = Some((description, Instant::now()));
+    }
+}
+
+fn time_of(mark: &str) -> &str {
+    mark.rsplit(' ').next().unwrap_or_default()
 }
 
 /// The latest at-least-once commits of handlers to one database.
@@ -86,29 +118,38 @@ impl PlainCommits {
         Ok(Some(step))
     }
 
-    /// Remembers a commit by its mark.
+    /// Remembers a commit by its mark. An empty mark is ignored.
     pub(crate) fn record(&self, mark: String) {
+        if mark.is_empty() {
+            return;
+        }
         let mut state = self.0.lock();
         if state.marks.len() >= REMEMBERED {
             state.marks.pop_front();
         }
         state.marks.push_back(mark.clone());
         state.unsaved = Some(mark);
+        state.is_stored_mark_stale = false;
     }
 
+    /// Returns the mark that must replace the stored one, which is empty if no mark is left. The
+    /// result of a check is withheld until its alarm has cleared, so that a restart repeats it.
     pub(crate) fn take_unsaved(&self) -> Option<String> {
-        self.0.lock().unsaved.take()
+        let mut state = self.0.lock();
+        if state.is_stored_mark_stale && state.alarm().is_none() {
+            state.is_stored_mark_stale = false;
+            state.unsaved = Some(state.marks.back().cloned().unwrap_or_default());
+        }
+        state.unsaved.take()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().marks.is_empty()
     }
 
-    /// Returns the description of a loss that was found within the last hour.
+    /// Returns the description of a certain or possible loss that was found within the last hour.
     pub(crate) fn loss(&self) -> Option<String> {
-        let state = self.0.lock();
-        let (description, found) = state.loss.as_ref()?;
-        (found.elapsed() < ALARM_TIME).then(|| description.clone())
+        self.0.lock().alarm()
     }
 
     /// Reads the identity of a new connection's database, and checks that it has the remembered
@@ -124,9 +165,7 @@ impl PlainCommits {
         connection.query(IDENTITY, &[], 0)?;
         let results = match connection.run(HOST_TIMEOUT).await {
             Err(Fault::Server(error)) => {
-                if !self.is_empty() {
-                    warn_unchecked(database, &error);
-                }
+                self.refused(database, &error);
                 return Ok(());
             }
             results => results?,
@@ -141,15 +180,30 @@ impl PlainCommits {
         let marks = Value::Array(marks);
         connection.query(MISSING, &[encode(&marks)], 0)?;
         match connection.run(HOST_TIMEOUT).await {
-            Err(Fault::Server(error)) => warn_unchecked(database, &error),
+            Err(Fault::Server(error)) => {
+                self.refused(database, &error);
+                return Ok(());
+            }
             results => self.report(database, &results?.last().ok_or(Fault::Unexpected)?.rows),
         }
+        self.0.lock().is_check_refused = false;
         if let Some(time) = self.move_to_timeline(&identity, was_standby) {
-            tracing::warn!(%database, "the database may have lost at-least-once transactions \
-                that it had committed up to {time}, and the host cannot check, because the server \
-                was restored, failed over twice or restarted after a failover; reconcile its data");
+            let cause = "the server was restored, failed over twice or restarted after a failover";
+            self.0.lock().report_possible_loss(database, &time, cause);
         }
         Ok(())
+    }
+
+    /// Reports the first of a series of checks that the server refuses, if there are marks.
+    fn refused(&self, database: &DatabaseName, error: &ServerError) {
+        let mut state = self.0.lock();
+        if let Some(newest) = state.marks.back().cloned()
+            && !std::mem::replace(&mut state.is_check_refused, true)
+        {
+            tracing::warn!(%database, %error, "the database refused the check for lost commits");
+            let cause = format!("the check failed with SQLSTATE {}", error.sqlstate);
+            state.report_possible_loss(database, time_of(&newest), &cause);
+        }
     }
 
     /// Moves the marks to the timeline of `identity`, so that each change of the timeline is
@@ -159,32 +213,33 @@ impl PlainCommits {
     fn move_to_timeline(&self, identity: &str, was_standby: bool) -> Option<String> {
         let timeline = |identity: &str| u64::from_str_radix(identity.split_once('@')?.1, 16).ok();
         let mut newest = None;
-        for mark in &mut self.0.lock().marks {
+        let state = &mut *self.0.lock();
+        for mark in &mut state.marks {
             if let Some((old, rest)) = mark.split_once(' ')
                 && old != identity
             {
                 let is_successor = timeline(old).map(|it| it + 1) == timeline(identity);
                 if !(was_standby && is_successor) {
-                    newest = rest.rsplit(' ').next().map(str::to_owned);
+                    newest = Some(time_of(rest).to_owned());
                 }
                 *mark = format!("{identity} {rest}");
+                state.is_stored_mark_stale = true;
             }
         }
         newest
     }
 
-    /// Returns the marks that the database `identity` must have, and logs and forgets the others.
-    /// Those raise no alarm, because an operator may have moved the data on purpose.
+    /// Returns the marks that the database `identity` must have. Reports and forgets the others.
     fn expected(&self, database: &DatabaseName, identity: &str) -> Vec<Scalar> {
-        let marks = &mut self.0.lock().marks;
-        let count = marks.len();
-        marks.retain(|mark| mark.split([' ', '@']).next() == identity.split('@').next());
-        if marks.len() < count {
-            tracing::warn!(%database, "the URL leads to another database than before, so the host \
-                cannot check that it has the earlier at-least-once transactions; unless that is \
-                intended, the database may have been restored or recreated, so reconcile its data");
+        let is_own = |mark: &str| mark.split([' ', '@']).next() == identity.split('@').next();
+        let mut state = self.0.lock();
+        if let Some(newest) = state.marks.iter().rfind(|mark| !is_own(mark)).cloned() {
+            let cause = "the URL leads to another database, or to one that was recreated";
+            state.report_possible_loss(database, time_of(&newest), cause);
+            state.marks.retain(|mark| is_own(mark));
+            state.is_stored_mark_stale = true;
         }
-        marks.iter().cloned().map(Scalar::Text).collect()
+        state.marks.iter().cloned().map(Scalar::Text).collect()
     }
 
     /// Logs and forgets the lost commits that another connection has not reported already.
@@ -202,10 +257,11 @@ impl PlainCommits {
              that it had committed, including one at {time}, probably in a failover or a restore; \
              their messages were already removed and are not handled again, so reconcile the data",
             count = state.marks.iter().filter(|mark| is_missing(mark)).count(),
-            time = first.rsplit(' ').next().unwrap_or_default()
+            time = time_of(first)
         );
         tracing::error!(%database, "{description}");
         state.marks.retain(|mark| !is_missing(mark));
+        state.is_stored_mark_stale = true;
         state.loss = Some((description, Instant::now()));
     }
 }
@@ -228,5 +284,24 @@ mod tests {
         assert_eq!(check("7/5@03", true), None);
         assert_eq!(check("7/5@05", true).as_deref(), Some("late"));
         assert!(commits.expected(&database, "7/55@02").is_empty());
+    }
+
+    #[test]
+    fn the_result_of_a_check_is_stored_once_no_alarm_is_raised() {
+        let database: DatabaseName = "reports".parse().expect("a name");
+        let commits = PlainCommits::default();
+        commits.record("7/5@01 740 0/10 1.5 noon".to_owned());
+        assert_eq!(commits.move_to_timeline("7/5@02", true), None);
+        let moved = commits.take_unsaved();
+        assert_eq!(moved.as_deref(), Some("7/5@02 740 0/10 1.5 noon"));
+        assert_eq!(commits.loss(), None);
+
+        assert!(commits.expected(&database, "8/5@01").is_empty());
+        let alarm = commits.loss().expect("an alarm");
+        assert!(alarm.contains("may have lost") && alarm.contains("up to noon"));
+        assert_eq!(commits.take_unsaved(), None);
+        commits.0.lock().possible_loss = None;
+        commits.record(commits.take_unsaved().expect("an empty mark"));
+        assert!(commits.is_empty());
     }
 }

@@ -193,7 +193,7 @@ impl RecentCommits {
 }
 
 /// Logs that the server refused a check for lost commits.
-pub(crate) fn warn_unchecked(database: &DatabaseName, error: &ServerError) {
+fn warn_unchecked(database: &DatabaseName, error: &ServerError) {
     tracing::warn!(%database, %error, "could not check that the database still has its latest \
         commits; fix the error, and run \"oncue database ping\" to repeat the check");
 }

@@ -134,6 +134,17 @@ fn a_lost_at_least_once_commit_is_reported(scene: &mut Scene) {
     until("the loss to be reported", || {
         scene.host.log().contains(report)
     });
+
+    // Another database cannot show whether the earlier commits were lost.
+    scene.run(json!([{"sql": "CREATE TABLE moved ()", "database": "other"}]));
+    let url = format!("url=postgres://app@127.0.0.1:{}/postgres", standby.port);
+    succeed(&scene.host, &["database", "alter", "other", &url]);
+    // A role that may not list the settings can still connect.
+    standby.psql("REVOKE SELECT ON pg_settings FROM PUBLIC");
+    scene.run(json!([{"sql": "SELECT 1", "database": "other"}]));
+    until("the possible loss to be reported", || {
+        scene.host.log().contains("may have lost at-least-once")
+    });
 }
 
 fn a_commit_with_an_unknown_outcome_is_looked_up(scene: &Scene) {

@@ -160,8 +160,8 @@ pub struct PoolStatus {
 /// The connection pools of all defined databases.
 ///
 /// The manager runs at most `pool-size` tasks per database, each with one transaction at a time. It
-/// also makes one call to `look_up`, `check` or `prune` at a time, which must not wait for those
-/// transactions' connections. The futures of these three methods are polled by the scheduler, so
+/// also makes one call to `look_up`, `check`, `ping` or `prune` at a time, which must not wait for
+/// those transactions' connections. The futures of these methods are polled by the scheduler, so
 /// they must work without an async runtime, and must end within a bounded time.
 pub trait Databases: Send + Sync + 'static {
     /// Returns why no connection could ever be made with this URL, if that is the case. This must
@@ -223,13 +223,18 @@ pub trait Databases: Send + Sync + 'static {
     /// Makes [`Self::lost_commits`] cover a stored result of [`Self::take_plain_commit`].
     fn expect_plain_commit(&self, _name: &DatabaseName, _mark: String) {}
 
+    /// Returns whether there are plain commits whose loss [`Self::ping`] would detect.
+    fn expects_plain_commits(&self, _name: &DatabaseName) -> bool {
+        false
+    }
+
     /// Returns whether there are commits whose loss a new connection would detect.
     fn expects_commits(&self, _name: &DatabaseName) -> bool {
         false
     }
 
     /// Returns the description for an alarm if the database has recently been found to have lost
-    /// transactions that it had committed.
+    /// transactions that it had committed, or if such a loss could not be ruled out.
     fn lost_commits(&self, _name: &DatabaseName) -> Option<String> {
         None
     }

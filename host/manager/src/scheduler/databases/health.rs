@@ -1,5 +1,6 @@
 //! The scheduler's own work on one database: it settles messages in doubt, probes the database
-//! during an outage, and prunes its inbox. One such job runs at a time.
+//! during an outage, prunes its inbox, and rechecks its at-least-once commits. One such job runs at
+//! a time.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -23,7 +24,8 @@ const PAUSES: (Millis, Millis) = (100, 2_000);
 /// The pause between two attempts to settle messages that are stuck, in milliseconds.
 const STUCK_PAUSE: Millis = 1_000;
 
-/// The interval at which the inbox is pruned, in milliseconds.
+/// The interval at which the inbox is pruned and at-least-once commits are rechecked, in
+/// milliseconds.
 const PRUNE_PERIOD: Millis = 60_000;
 
 /// The maximum number of messages that are looked up in the database at once.
@@ -36,6 +38,7 @@ enum Finished {
     Resolved(Round),
     Checked(Result<String, DatabaseError>),
     Pruned(Result<bool, DatabaseError>),
+    Rechecked(Result<String, DatabaseError>),
 }
 
 type Job = Pin<Box<dyn Future<Output = Finished> + Send>>;
@@ -82,6 +85,8 @@ pub(super) struct Health {
     stuck_retry_at: Timestamp,
     /// When to prune the inbox, or `None` if no process has used the inbox since the host started.
     prune_at: Option<Timestamp>,
+    /// When to recheck the at-least-once commits, or `None` if no recheck is scheduled.
+    recheck_at: Option<Timestamp>,
 }
 
 impl Health {
@@ -162,7 +167,12 @@ impl Health {
             Finished::Resolved(round) => self.resolved(name, round, is_first_question, now),
             Finished::Checked(result) => self.answered(name, result.err(), now),
             Finished::Pruned(Ok(true)) => self.prune_at = Some(now),
-            Finished::Pruned(Ok(false)) => {}
+            Finished::Pruned(Ok(false)) | Finished::Rechecked(Ok(_)) => {}
+            // This is not an outage, because no message needs the database yet.
+            Finished::Rechecked(Err(error)) => {
+                let error = error.with_details();
+                tracing::debug!(database = %name, %error, "could not recheck the last commits");
+            }
             Finished::Pruned(Err(error)) => {
                 let error = error.with_details();
                 tracing::warn!(database = %name, %error, "could not delete expired rows from the \
@@ -200,7 +210,7 @@ impl Health {
         // A row that a message in doubt depends on must not be deleted, however old it is.
         let is_pruned = self.stuck.is_empty() && self.prune_at.is_some_and(|at| at <= now);
         if !is_checked && !is_pruned {
-            return None;
+            return self.recheck(shared, name, now).map(|job| (job, false));
         }
         let definition = shared.database_definitions.get(name);
         let (Some(pools), Some(_)) = (&shared.databases.pools, definition) else {
@@ -216,6 +226,27 @@ impl Health {
             Box::pin(async move { Finished::Pruned(prune.await) })
         };
         Some((job, false))
+    }
+
+    /// Starts or stops the periodic recheck of at-least-once commits. A promoted server can show
+    /// what it lost only until it restarts, so the check cannot wait for the next message.
+    pub(super) fn schedule_recheck(&mut self, is_needed: bool, now: Timestamp) {
+        let at = self.recheck_at.unwrap_or(now.after(PRUNE_PERIOD));
+        self.recheck_at = is_needed.then_some(at);
+    }
+
+    /// Returns the job of a recheck that is due. It opens a new connection, because an idle one may
+    /// still lead to a former primary.
+    fn recheck(
+        &mut self,
+        shared: &ManagerState,
+        name: &DatabaseName,
+        now: Timestamp,
+    ) -> Option<Job> {
+        self.recheck_at.take_if(|at| *at <= now)?;
+        let ping = shared.databases.pools.as_ref()?.ping(name, false);
+        let job: Job = Box::pin(async move { Finished::Rechecked(ping.await) });
+        Some(job)
     }
 
     fn resolved(&mut self, name: &DatabaseName, round: Round, was_first: bool, now: Timestamp) {

@@ -34,6 +34,7 @@ use super::context::Context;
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::queues::databases::intent::Doubt;
+use crate::queues::databases::last_commits;
 
 #[derive(Default)]
 struct Database {
@@ -60,6 +61,26 @@ impl Database {
         let is_behind = self.waiting.front().is_some_and(|first| first != queue);
         let is_busy = is_behind || self.running.len() >= pool_size as usize;
         is_busy.then(|| HoldReason::DatabaseBusy(name.clone()))
+    }
+
+    /// Schedules the recheck of at-least-once commits, and stores what earlier checks have found,
+    /// so that a restart does not report a failover that was already checked.
+    fn watch_plain_commits(&mut self, cx: &mut Context, name: &DatabaseName, now: Timestamp) {
+        let pools = cx.shared.databases.pools.as_ref();
+        let is_needed = pools.is_some_and(|it| it.expects_plain_commits(name))
+            && (cx.catalog.processes.iter())
+                .any(|(_, it)| (it.attributes.grants.databases()).any(|granted| granted == name));
+        self.health.schedule_recheck(is_needed, now);
+        // A running task must store its mark in the unit of work that removes its message.
+        if self.running.is_empty()
+            && let Some(write) = last_commits::record_plain(&cx.shared, name)
+        {
+            let unit = Unit {
+                writes: vec![write],
+                ..Unit::default()
+            };
+            cx.commits.submit(unit, None);
+        }
     }
 
     /// Schedules the first waiting queue, after dropping those that no longer wait.
@@ -275,6 +296,7 @@ impl DatabaseTable {
                 database.health.needs_inbox =
                     processes.any(|(_, it)| it.attributes.grants.database.as_ref() == Some(name));
             }
+            database.watch_plain_commits(cx, name, now);
             let (outage, doubts) = database.health.alarms(&cx.shared, name, now);
             down.extend(outage);
             in_doubt.extend(doubts);
