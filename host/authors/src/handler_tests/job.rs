@@ -7,7 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 use oncue_core::amqp::{EXCHANGE, Properties, Publication, ROUTING_KEY, USER_ID};
 use oncue_core::definition::{
-    Layered, Patch as _, ProcessPatch, QueueAttributes, QueuePatch, Raw, TriggerType,
+    Change, Layered, Patch as _, ProcessPatch, QueueAttributes, QueuePatch, Raw, TriggerType,
 };
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -71,7 +71,9 @@ impl Job {
     ) -> Result<Self, Vec<String>> {
         let mut faults = Vec::new();
         let served = &plugin.definitions.queues;
-        let first = served.first().map(|(name, _)| name.clone());
+        let no_trigger = Some(Change::Set(TriggerType::None));
+        let first = served.iter().find(|(_, patch)| patch.trigger != no_trigger);
+        let first = first.or(served.first()).map(|(name, _)| name.clone());
         let Some(queue) = input.queue.clone().or(first) else {
             return Err(vec![
                 "the plugin's manifest names no queue, so the input messages have no queue to go \

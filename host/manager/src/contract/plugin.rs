@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 pub use oncue_api_types::{IgnoredFile, NEXT_VERSION, PINNED, PluginView};
 use oncue_core::code::Code;
-use oncue_core::definition::{ProcessPatch, QueuePatch};
+use oncue_core::definition::{ProcessDefinition, ProcessPatch, QueuePatch};
 use oncue_core::exchange::{Binding, ExchangeName};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::process_table::ComponentState;
@@ -71,6 +71,33 @@ pub struct PluginDefinitions {
     pub queues: Vec<(QueueName, QueuePatch)>,
     /// The exchanges that the plugin defines, and the bindings to its queues.
     pub routing: PluginRouting,
+}
+
+/// Returns a warning for each queue that was probably listed only to receive the handler's output.
+/// The handler serves every queue in its manifest, so it would consume that output. An explicit
+/// `trigger` shows that the author has decided, and a sole queue can only be the input.
+#[must_use]
+pub fn consumed_outputs<'a>(
+    process: &ProcessPatch,
+    queues: &'a [(QueueName, QueuePatch)],
+) -> BTreeMap<&'a QueueName, String> {
+    let mut warnings = BTreeMap::new();
+    if queues.len() < 2 {
+        return warnings;
+    }
+    let process = ProcessDefinition::from_manifest(process.clone()).resolve();
+    for (queue, patch) in queues {
+        let is_output = process.output.as_ref() == Some(queue) || process.grants.may_put(queue);
+        if is_output && patch.trigger.is_none() {
+            let warning = format!(
+                "queue \"{queue}\" is in the manifest, so on a host the handler consumes the \
+                 messages that it puts there; set trigger = \"none\" on the queue to keep them, \
+                 or trigger = \"first\" if this is intended"
+            );
+            warnings.insert(queue, warning);
+        }
+    }
+    warnings
 }
 
 /// The exchanges and bindings in a plugin's manifest.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::alarm::Alarm;
 use oncue_core::code::Code;
-use oncue_core::definition::{Change, Fault, ProcessDefinition, QueueDefinition};
+use oncue_core::definition::{Change, Fault, Origin, ProcessDefinition, QueueDefinition};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 
@@ -21,7 +21,7 @@ use super::task_table::{ActiveTask, is_outdated};
 use super::upgrade::warn_of_shared_state;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::{
-    Handlers, PluginDefinitions, PluginRefusal, PluginState, PluginUpdate,
+    Handlers, PluginDefinitions, PluginRefusal, PluginState, PluginUpdate, consumed_outputs,
 };
 use crate::contract::status::HostEvent;
 use crate::queues::ManagerState;
@@ -57,6 +57,7 @@ impl Manager {
             emit_plugin_event(&self.shared, &update, now);
         }
         warn_of_shared_state(&self.cx.catalog, &update);
+        warn_of_consumed_outputs(&self.cx.catalog, &update);
         let name = update.name.clone();
         let manifest = update.definitions.as_ref();
         self.schedules.stopped.set_manifest(&name, manifest);
@@ -167,6 +168,21 @@ pub(super) fn handlers(cx: &Context, queues: Option<&BTreeSet<QueueName>>) -> Ha
     Handlers {
         plugins: plugins.map(|it| (it.name.clone(), it.into())).collect(),
         outdated: outdated.map(|(task, _)| *task),
+    }
+}
+
+/// Logs a warning for each queue on which a newly loaded plugin would consume its own output,
+/// unless an operator has set the queue's trigger.
+fn warn_of_consumed_outputs(catalog: &Catalog, update: &PluginUpdate) {
+    let (PluginState::Ready(_), Some(manifest)) = (&update.state, &update.definitions) else {
+        return;
+    };
+    for (queue, warning) in consumed_outputs(&manifest.process, &manifest.queues) {
+        let entry = catalog.queues.get(queue);
+        if entry.is_some_and(|entry| entry.definition.origin("trigger") == Origin::Default) {
+            // `oncue dev` hides this module's warnings, but does not print this one itself.
+            tracing::warn!(target: "oncue_manager::manifest", plugin = %update.name, "{warning}");
+        }
     }
 }
 

@@ -173,3 +173,14 @@ fn an_operators_style_that_has_no_effect_is_warned_of() {
         assert_eq!(view.unwrap().warnings.len(), warnings, "{style}");
     }
 }
+
+#[test]
+fn a_queue_whose_handler_consumes_its_own_output_has_a_warning() {
+    for (trigger, is_warned) in [(&[][..], true), (&[("trigger", "none")][..], false)] {
+        let mut rig = Rig::new();
+        rig.plugin("p", &[("output", "out")], &[("in", &[]), ("out", trigger)]);
+        let warnings = rig.queue("out").warnings.concat();
+        assert_eq!(warnings.contains("consumes"), is_warned, "{warnings}");
+        assert!(!rig.queue("in").warnings.concat().contains("consumes"));
+    }
+}

@@ -12,7 +12,7 @@ use oncue_core::definition::{
     Change, Fault, ProcessDefinition, ProcessPatch, QueueDefinition, QueuePatch, Raw, limits,
 };
 use oncue_core::names::{PluginName, ProcessName, QueueName};
-use oncue_manager::contract::plugin::PluginRouting;
+use oncue_manager::contract::plugin::{PluginRouting, consumed_outputs};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -159,35 +159,14 @@ pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
         let warning = attributes.schedule.as_ref()?.warning()?;
         Some(format!("queue \"{queue}\": {warning}"))
     });
+    let consumed = consumed_outputs(&definitions.process, &definitions.queues);
     process
         .warnings()
         .into_iter()
         .map(|fault| fault.under(&[PROCESS]).to_string())
         .chain(steps)
-        .chain(consumed_outputs(definitions))
+        .chain(consumed.into_values())
         .collect()
-}
-
-/// Returns a warning for each queue that was probably listed only to receive the handler's output.
-/// The handler serves every queue in its manifest, so it would consume that output. An explicit
-/// `trigger` shows that the author has decided, and a sole queue can only be the input.
-fn consumed_outputs(definitions: &Definitions) -> Vec<String> {
-    if definitions.queues.len() < 2 {
-        return Vec::new();
-    }
-    let process = ProcessDefinition::from_manifest(definitions.process.clone()).resolve();
-    let mut warnings = Vec::new();
-    for (queue, patch) in &definitions.queues {
-        let is_output = process.output.as_ref() == Some(queue) || process.grants.may_put(queue);
-        if is_output && patch.trigger.is_none() {
-            warnings.push(format!(
-                "queue \"{queue}\" is in the manifest, so on a host the handler consumes the \
-                 messages that it puts there; set trigger = \"none\" on the queue to keep them, \
-                 or trigger = \"first\" if this is intended"
-            ));
-        }
-    }
-    warnings
 }
 
 fn component_of(raw: &Raw) -> Option<String> {

@@ -11,6 +11,7 @@ use oncue_core::trigger::Control;
 use super::explain::{reason_code, word};
 use super::origins;
 use crate::contract::error::ApiError;
+use crate::contract::plugin::consumed_outputs;
 use crate::contract::status::{QueueFilter, QueuePage, QueuePlace, QueueSort, QueueView};
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
@@ -162,6 +163,7 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String
     let cron = schedule.and_then(Schedule::warning);
     let control = control_warning(entry);
     let mut warnings: Vec<String> = unserved.into_iter().chain(cron).chain(control).collect();
+    warnings.extend(output_warning(catalog, entry));
     if entry.attributes.idempotency_window == 0 {
         warnings.push(format!(
             "queue \"{}\" ignores idempotency keys because its idempotency-window is 0s, so a \
@@ -175,6 +177,17 @@ fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String
         warnings.extend(declaration_warnings(entry, &declared.declaration));
     }
     warnings
+}
+
+/// Returns a warning if a manifest makes the queue's handler consume its own output, unless an
+/// operator has set the queue's trigger.
+fn output_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
+    if entry.definition.origin("trigger") != Origin::Default {
+        return None;
+    }
+    let plugin = catalog.plugin_of(entry.attributes.process.as_ref()?)?;
+    let manifest = plugin.definitions.as_ref()?;
+    consumed_outputs(&manifest.process, &manifest.queues).remove(&entry.name)
 }
 
 /// Returns a warning if the queue sets `trigger-control` but its trigger is in the other state.
