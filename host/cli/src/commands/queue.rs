@@ -2,6 +2,7 @@
 
 use oncue_api_types::client::{Cleared, DeclarationView, QueueView, QueuesPage, Retried};
 use oncue_core::amqp;
+use oncue_core::code::Code;
 use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
@@ -252,7 +253,17 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
         context.screen.confirm(&what, name, args.yes)?;
     }
     let request = Request::delete(&["queues", name]).query("force", args.force.then_some(true));
-    let answer = bulk::ask(context, request, "deleting", name)?;
+    let answer = bulk::ask(context, request, "deleting", name).map_err(|failure| {
+        if args.force || failure.code != Some(Code::QueueNotEmpty) {
+            return failure;
+        }
+        // The host's message cannot name the flag, because it also goes to HTTP clients.
+        let message = format!(
+            "queue \"{name}\" is not empty; clear it first, or add --force to delete it with its \
+             messages"
+        );
+        Failure::coded(Code::QueueNotEmpty, message)
+    })?;
     done(context, &answer, &format!("queue \"{name}\" is deleted"))?;
     dangling::warn_of_backouts(context, name);
     Ok(())
