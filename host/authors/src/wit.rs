@@ -96,6 +96,19 @@ pub(crate) fn write(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(written)
 }
 
+/// Returns the paths of the files under `directory` that [`write()`] would replace with other text.
+pub(crate) fn differing(directory: &Path) -> Vec<&'static str> {
+    let mut found = Vec::new();
+    for (path, text) in FILES {
+        if let Ok(present) = fs::read(directory.join(path))
+            && present != without_dead_links(path, text).as_bytes()
+        {
+            found.push(*path);
+        }
+    }
+    found
+}
+
 /// Returns the text of the file `path` of [`FILES`], with each link to a page that is not copied
 /// replaced by plain text that names the page.
 fn without_dead_links(path: &str, text: &str) -> String {
@@ -207,6 +220,7 @@ mod tests {
         assert_eq!(written.len(), FILES.len());
         fs::write(wit.join("mine.wit"), "package my:own;").expect("written");
         fs::write(wit.join("types.wit"), "spoilt").expect("written");
+        assert_eq!(differing(&wit), ["types.wit"]);
         write(&wit).expect("written again");
         for (path, text) in FILES {
             let there = fs::read_to_string(wit.join(path)).expect("it reads");

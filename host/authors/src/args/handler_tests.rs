@@ -38,8 +38,8 @@ injected faults, to check that no failure leaves partial work behind. A case tha
 responses.json gets its HTTP and SQL responses from that file. Changes to a real database are \
 rolled back.
 
-Exit codes: 0 all passed, 1 some did not, 2 a case is invalid and none was run, 4 the plugin is \
-refused.";
+Exit codes: 0 all passed, 1 some did not, 2 a case is invalid and none was run, 3 no case or \
+plugin was found, 4 the plugin is refused.";
 
 /// Arguments of `run`.
 #[derive(Args, Debug)]

@@ -10,10 +10,19 @@ use crate::wit;
 
 /// Writes the WIT packages and the authors' guides to the folder named in `args`.
 pub fn run(screen: &Screen, args: &WitArgs) -> Result<(), Failure> {
+    let replaced = wit::differing(&args.directory);
     let files = wit::write(&args.directory)?;
     let directory = args.directory.display().to_string();
+    if !replaced.is_empty() {
+        screen.say(&format!(
+            "warning: replaced files in \"{directory}\" that were edited or came from another \
+             version of oncue: {}; keep your own definitions in separate files",
+            replaced.join(", ")
+        ));
+    }
     if screen.is_json() {
-        return screen.json(&json!({ "directory": directory, "files": files }));
+        let answer = json!({ "directory": directory, "files": files, "replaced": replaced });
+        return screen.json(&answer);
     }
     let count = files.len();
     screen.say(&format!(

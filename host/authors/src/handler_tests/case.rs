@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use oncue_core::definition::Raw;
+use oncue_core::definition::{Raw, nearest};
 use oncue_core::names::QueueName;
 use oncue_core::printable::escape_json;
 use oncue_core::text::decode;
@@ -234,6 +234,34 @@ impl Case {
     /// `expected.json` has no such list.
     pub(super) fn refused(&self) -> Option<&[String]> {
         self.expected.as_ref()?.refused.as_deref()
+    }
+
+    /// Returns the names of the unused files in the case's folder that may be a misnamed
+    /// `responses.json`. Returns none if the case has that file.
+    pub(super) fn unknown_files(&self) -> Vec<String> {
+        let (None, Ok(entries)) = (&self.responses, fs::read_dir(&self.folder)) else {
+            return Vec::new();
+        };
+        let bodies = self.input.messages.iter().map(|message| &message.body);
+        let bodies = bodies
+            .chain(self.input.state.values())
+            .chain(self.input.replies.iter().map(|reply| &reply.body));
+        let used: Vec<PathBuf> = bodies
+            .filter_map(|body| Some(self.folder.join(body.file.as_ref()?)))
+            .chain([INPUT, EXPECTED].map(|name| self.folder.join(name)))
+            .collect();
+        let mut names = Vec::new();
+        for entry in entries.flatten() {
+            let (path, name) = (entry.path(), entry.file_name());
+            let name = name.to_string_lossy();
+            let is_json = path.extension().is_some_and(|it| it == "json");
+            let is_suspect = is_json || nearest(&name, [RESPONSES]).is_some();
+            if is_suspect && path.is_file() && !used.contains(&path) {
+                names.push(name.into_owned());
+            }
+        }
+        names.sort();
+        names
     }
 
     /// Saves `expected` as the case's `expected.json`.

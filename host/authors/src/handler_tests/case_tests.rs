@@ -107,3 +107,16 @@ fn a_case_is_written_as_it_is_read() {
     let read = find(&place).expect("read").remove(0);
     assert_eq!((read.input, read.expected), (input, Some(expected)));
 }
+
+#[test]
+fn a_misnamed_recording_is_found() {
+    let folder = folder(&[
+        ("input.json", json!({"messages": [{"file": "./order.json"}]})),
+        ("order.json", json!({})),
+        ("notes.md", json!({})),
+        ("response.json", json!({})),
+        ("responses.jsn", json!({})),
+    ]);
+    let cases = find(folder.path()).expect("a case");
+    assert_eq!(cases[0].unknown_files(), ["response.json", "responses.jsn"]);
+}

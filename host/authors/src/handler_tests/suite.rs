@@ -15,7 +15,7 @@ use super::fault_kind::FaultKind;
 use super::job::{Job, TEST_TIME};
 use super::observed::Observed;
 use super::probe::InjectedFault;
-use super::responses::{Mode, Sources};
+use super::responses::{Mode, RESPONSES, Sources};
 use super::trial::{CaseReport, Trial, describe_failure};
 use super::{faults, junit, live, plugin, refusals, report, saved};
 use crate::args::handler_tests::TestArgs;
@@ -101,6 +101,7 @@ fn run_cases(
     let mut bench = plugin::load(screen, &subject.plugin, manifest, network, secrets)?;
     bench.live = live::databases(databases, &bench.plugin)?;
     check(&cases, &bench)?;
+    warn_of_unknown_files(screen, &cases);
     let mut reports = Vec::new();
     for case in &cases {
         screen.progress(|| format!("case \"{}\" ...", case.name));
@@ -128,6 +129,19 @@ fn run_cases(
         screen.json(&report::suite_json(name, &reports))?;
     }
     Ok((name.to_owned(), reports))
+}
+
+/// Warns about files that may be a misnamed recording, before any request is sent.
+fn warn_of_unknown_files(screen: &Screen, cases: &[Case]) {
+    for case in cases {
+        for file in case.unknown_files() {
+            screen.say(&format!(
+                "warning: case \"{}\": the file \"{file}\" is ignored; if it holds recorded \
+                 responses, rename it to {RESPONSES}, or HTTP requests go to real servers",
+                case.name
+            ));
+        }
+    }
 }
 
 /// Validates the input of all test cases before any is run. The error lists every problem.
