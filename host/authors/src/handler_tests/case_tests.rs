@@ -111,7 +111,10 @@ fn a_case_is_written_as_it_is_read() {
 #[test]
 fn a_misnamed_recording_is_found() {
     let folder = folder(&[
-        ("input.json", json!({"messages": [{"file": "./order.json"}]})),
+        (
+            "input.json",
+            json!({"messages": [{"file": "./order.json"}]}),
+        ),
         ("order.json", json!({})),
         ("notes.md", json!({})),
         ("response.json", json!({})),
