@@ -41,6 +41,11 @@ const SCHEMA: [&str; 4] = [CREATE_TABLE, CREATE_INDEX, CREATE_FUNCTION, CREATE_T
 /// created it.
 const ALREADY_CREATED: [&str; 3] = ["23505", "42710", "42P07"];
 
+/// The query that restores the user's own role and search path for one transaction. Another client
+/// of a pooler may have changed them, and the host would then find or create another inbox table.
+const USE_DEFAULTS: &str = "SELECT set_config('session_authorization', NULL, true),
+    set_config('role', NULL, true), set_config('search_path', NULL, true)";
+
 /// The query that finds the inbox table on the user's search path. The host then uses the table's
 /// schema-qualified name, because a handler can change the search path.
 const FIND: &str = "SELECT quote_ident(current_user), found.* FROM (VALUES (1)) one LEFT JOIN (
@@ -99,6 +104,7 @@ pub(crate) struct Inbox {
 pub(crate) async fn find(
     connection: &mut Connection,
 ) -> Result<(String, Option<(String, bool)>), Fault> {
+    connection.query(USE_DEFAULTS, &[], 0)?;
     connection.query(FIND, &[], 0)?;
     let results = connection.run(HOST_TIMEOUT).await?;
     let found = results.last();
@@ -114,6 +120,7 @@ pub(crate) async fn prepare(connection: &mut Connection, pruned: &Pruned) -> Res
     let grant = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON oncue_inbox TO {user};");
     if table.is_none() {
         // A group of statements without `BEGIN` is one transaction.
+        connection.query(USE_DEFAULTS, &[], 0)?;
         for statement in SCHEMA {
             connection.command(statement)?;
         }

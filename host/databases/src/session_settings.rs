@@ -36,21 +36,47 @@ const ESSENTIAL: &str = "SELECT current_user::text AS role,
     pg_catalog.current_setting('synchronous_commit') AS synchronous_commit,
     pg_catalog.current_setting('default_transaction_isolation') AS default_transaction_isolation";
 
-/// The server sessions of one database that have passed the check. A pooler can put a new session
-/// behind an open connection at any time, but the check is too slow for every transaction.
+/// The query for the first setting that differs from its default, among those that each transaction
+/// hashes. `set_config` with NULL restores the default and returns it. Only a superuser may do that
+/// with `session_replication_role`.
+const CHANGED_HASHED: &str = "SELECT CASE WHEN current_user IS DISTINCT FROM
+        CASE WHEN set_config('session_authorization', NULL, true)
+            || set_config('role', NULL, true) <> '' THEN current_user END
+        THEN 'role'
+    WHEN current_setting('search_path') <> set_config('search_path', NULL, true)
+        THEN 'search_path'
+    WHEN current_setting('default_transaction_isolation')
+        <> set_config('default_transaction_isolation', NULL, true)
+        THEN 'default_transaction_isolation'
+    WHEN current_setting('synchronous_commit') <> set_config('synchronous_commit', NULL, true)
+        THEN 'synchronous_commit'
+    WHEN current_setting('is_superuser') = 'off' THEN NULL
+    WHEN current_setting('session_replication_role')
+        <> set_config('session_replication_role', NULL, true)
+        THEN 'session_replication_role' END";
+
+/// The server sessions of one database that have passed the check, each with the hash of its most
+/// important settings at that time. A pooler can put a new or changed session behind an open
+/// connection at any time, but the check is too slow for every transaction.
 #[derive(Default)]
-pub(crate) struct CheckedSessions(Mutex<HashSet<(usize, i64)>>);
+pub(crate) struct CheckedSessions(Mutex<HashSet<(usize, i64, i64)>>);
 
 impl CheckedSessions {
-    /// Checks the session of an open transaction, unless it has passed the check before.
+    /// Checks the session of an open transaction, unless it has passed the check before with the
+    /// same hash of its `settings`.
     pub(crate) async fn check(
         &self,
         connection: &mut Connection,
         backend: &Backend,
+        settings: i64,
     ) -> Result<(), Fault> {
-        let session = (backend.server, backend.process);
+        let session = (backend.server, backend.process, settings);
         if self.0.lock().contains(&session) {
             return Ok(());
+        }
+        connection.query(CHANGED_HASHED, &[], 0)?;
+        if let Some(name) = text(connection.run(HOST_TIMEOUT).await?.last(), 0)? {
+            return Err(Fault::SessionSetting(name));
         }
         examine(connection).await?;
         let mut checked = self.0.lock();

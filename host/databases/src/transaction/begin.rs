@@ -28,11 +28,16 @@ const FORMATS: [&str; 4] = [
 /// path. It runs after the claim, whose lock keeps the table from being replaced. It also
 /// reseeds `random()`, because `DISCARD ALL` does not undo an earlier handler's `setseed`, and
 /// turns `array_nulls` on, because a NULL in an array would otherwise become the text "NULL".
+/// The last column is a hash of the settings that silently change where, as whom or how safely data
+/// is written, because a pooler's other clients can change them after the session was checked.
 const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filepath($1),
     current_setting('transaction_read_only'), current_setting('transaction_isolation'),
     current_setting('synchronous_commit'), extract(epoch FROM pg_postmaster_start_time())::text,
     setseed(uuid_hash_extended(gen_random_uuid(), 0) / 2 ^ 63::float8),
-    CASE current_setting('array_nulls') WHEN 'off' THEN set_config('array_nulls', 'on', true) END";
+    CASE current_setting('array_nulls') WHEN 'off' THEN set_config('array_nulls', 'on', true) END,
+    hashtextextended(concat_ws(' ', current_user, current_setting('search_path'),
+        current_setting('default_transaction_isolation'), current_setting('synchronous_commit'),
+        current_setting('session_replication_role')), 0)";
 
 /// The SQLSTATE for a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -93,6 +98,8 @@ impl OpenTransaction {
         let connection = self.lease.connection()?;
         connection.command("BEGIN")?;
         queue_settings(connection, attributes.statement_timeout, begin.idle_limit)?;
+        // A temporary table of a pooler's other client would hide the real table of that name.
+        connection.command("DISCARD TEMP")?;
         let keys = begin.claims.as_deref().unwrap_or_default();
         let (claim_step, retention) = (connection.queued(), attributes.inbox_retention);
         match (&inbox, keys) {
@@ -104,8 +111,8 @@ impl OpenTransaction {
         connection.query(SESSION, &[table], 0)?;
         let results = connection.run(host_timeout(attributes)).await?;
         let session = results.last();
-        let (Scalar::Integer(process), Scalar::Timestamptz(started)) =
-            (field(session, 0)?, field(session, 1)?)
+        let (Scalar::Integer(process), Scalar::Timestamptz(started), Scalar::Integer(settings)) =
+            (field(session, 0)?, field(session, 1)?, field(session, 9)?)
         else {
             return Err(Fault::Unexpected);
         };
@@ -118,7 +125,8 @@ impl OpenTransaction {
         self.is_read_only = text(session, 3)?.as_deref() == Some("on");
         self.is_serializable = text(session, 4)?.as_deref() == Some("serializable");
         self.synchronous_commit = text(session, 5)?;
-        self.check_session(&backend, text(session, 6)?).await?;
+        let server_started = text(session, 6)?;
+        (self.check_session(&backend, server_started, *settings)).await?;
         let Some(inbox) = inbox else {
             return Ok((String::new(), Vec::new()));
         };
@@ -142,11 +150,12 @@ impl OpenTransaction {
     }
 
     /// Fails if a pooler has put an unsuitable session behind the connection. `started` is the
-    /// start time of the session's server.
+    /// start time of the session's server, and `settings` is the hash that [`SESSION`] returns.
     async fn check_session(
         &mut self,
         backend: &Backend,
         started: Option<String>,
+        settings: i64,
     ) -> Result<(), Fault> {
         let (pool, is_reused) = (Arc::clone(&self.lease.pool), self.lease.is_reused);
         let connection = self.lease.connection()?;
@@ -156,7 +165,7 @@ impl OpenTransaction {
         if is_reused && !is_still_standby && started != connection.facts.started {
             return Err(Fault::ServerReplaced);
         }
-        let checked = pool.sessions.check(connection, backend).await;
+        let checked = pool.sessions.check(connection, backend, settings).await;
         if matches!(checked, Err(Fault::SessionSetting(_))) {
             // Resetting the session would hide the problem.
             self.lease.close();
