@@ -14,7 +14,7 @@ use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::contract::routing::{Published, Routed, refusal_of_copy};
 use crate::observe::traces::Sending;
-use crate::queues::declared::{Admission, Reservations};
+use crate::queues::declared::{Admission, Loss, Reservations};
 use crate::queues::{Phase, QueueState};
 
 /// What a publish results in if its unit of work commits.
@@ -68,13 +68,18 @@ impl Copies {
         }
         let mut verdict = Verdict::default();
         self.reservations.begin_message();
+        for (queue, loss) in &routed.dropped {
+            self.reservations.note_dropped_copy(queue, *loss);
+        }
         for (mut put, queue, traced) in self.built.drain(..) {
             match shared.admit(&queue, &mut put, &mut self.reservations) {
                 Admission::Missing => {}
                 Admission::OverShare if routed.publish.exchange.is_default() => {
                     verdict.rejected_by = Some(queue.name.clone());
                 }
-                Admission::OverShare => shared.drop_for_share(&queue),
+                Admission::OverShare => {
+                    self.reservations.note_dropped_copy(&queue.name, Loss::OverShare);
+                }
                 Admission::Reject(dead_letters) => {
                     verdict.rejected_by = Some(queue.name.clone());
                     unit.puts.extend(dead_letters);
@@ -170,8 +175,25 @@ impl Copies {
         Ok(repeated)
     }
 
+    /// Counts the copies that were left out. Call this directly only if nothing is committed.
+    pub(super) fn count_drops(&mut self, handle: &Handle) {
+        handle.shared.count_committed(&mut self.reservations);
+    }
+
+    /// Leaves a pending commit to a task if the unit of work has dropped copies to report.
+    pub(super) fn abandon(mut self, handle: &Handle, commit: Commit) {
+        if self.reservations.has_counts() {
+            drop(PendingCopies {
+                handle,
+                copies: &mut self,
+                commit: Some(commit),
+            });
+        }
+    }
+
     /// Counts and traces the copies after their commit has succeeded.
-    pub(super) fn committed(self, handle: &Handle, receipt: &Receipt) {
+    pub(super) fn committed(mut self, handle: &Handle, receipt: &Receipt) {
+        self.count_drops(handle);
         let answer = |place: &usize| receipt.puts.get(*place).copied();
         let mut created = 0;
         for (place, queue) in &self.placed {

@@ -67,7 +67,7 @@ impl Leases<'_> {
         let mut held = ClaimedMessages::new(self.handle);
         let mut unit = settlement(held.owner, Vec::new());
         let puts = std::mem::take(&mut request.puts);
-        let mut reservations = Reservations::deferring_counts();
+        let mut reservations = Reservations::default();
         let settled = self.decide(&request, &mut held, &mut unit, &mut reservations);
         let settled = settled.map_err(|error| self.refusal(error))?;
         let answers = self.commit_with_puts(unit, puts, putter).await?;

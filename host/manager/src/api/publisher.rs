@@ -84,6 +84,14 @@ pub struct Publisher {
     pause: Option<Mutex<Sleep<'static>>>,
 }
 
+impl Drop for Publisher {
+    fn drop(&mut self) {
+        for flight in self.flights.drain(..) {
+            flight.copies.abandon(&self.handle, flight.commit);
+        }
+    }
+}
+
 impl Exchanges<'_> {
     /// Creates a publisher whose messages name `putter` as their sender.
     #[must_use]
@@ -212,6 +220,7 @@ impl Publisher {
         }
         let entries = start..self.next;
         if unit.puts.is_empty() {
+            copies.count_drops(&self.handle);
             self.resolve(entries, |_, verdict| State::Done(Ok(verdict)));
         } else {
             let commit = copies.submit(&self.handle, unit);

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ApiError;
 use super::port::PutOptions;
+use crate::queues::declared::Loss;
 
 /// The maximum number of queues that one message may reach.
 pub const MAX_FAN_OUT: usize = 10_000;
@@ -50,6 +51,8 @@ impl Publish {
 pub struct Routed {
     pub(crate) publish: Publish,
     pub(crate) queues: Vec<QueueName>,
+    /// The queues whose copies are left out. They are counted when the publish is committed.
+    pub(crate) dropped: Vec<(QueueName, Loss)>,
 }
 
 impl Routed {

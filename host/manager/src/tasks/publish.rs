@@ -13,6 +13,7 @@ use super::task::Task;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::routing::{Publish, refusal_of_copy};
+use crate::queues::declared::Loss;
 use crate::queues::route::Route;
 use crate::queues::routing::prepare;
 
@@ -53,7 +54,7 @@ impl Task {
         for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
             let added = match shared.route(queue) {
                 Ok(route) if route.queue.is_over_share() => {
-                    shared.drop_for_share(&route.queue);
+                    shared.count_dropped_copy(&route.queue.name, Loss::OverShare);
                     continue;
                 }
                 Ok(route) => {
@@ -71,6 +72,9 @@ impl Task {
                 return Err(without_queue(error, &routed.publish.exchange));
             }
             copies += 1;
+        }
+        for (queue, loss) in &routed.dropped {
+            shared.count_dropped_copy(queue, *loss);
         }
         shared.count_publish(&routed.publish.exchange, copies > 0);
         Ok(copies)

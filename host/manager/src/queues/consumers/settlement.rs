@@ -79,7 +79,7 @@ impl Settlement {
             mailbox: Arc::clone(mailbox),
             waiting: VecDeque::with_capacity(verdicts.len()),
             submitted: Vec::new(),
-            reservations: Reservations::deferring_counts(),
+            reservations: Reservations::default(),
             has_puts: false,
             is_stalled: false,
             is_awaited: true,
@@ -219,7 +219,7 @@ impl Settlement {
         while let Some((held, verdict, _)) = self.submitted.pop() {
             self.waiting.push_front((held, verdict));
         }
-        self.reservations = Reservations::deferring_counts();
+        self.reservations = Reservations::default();
         let clock = Arc::clone(&self.shared.clock);
         clock.sleep(pause).await;
         true
@@ -314,7 +314,7 @@ impl Settlement {
         if is_committed {
             self.shared.count_committed(&mut self.reservations);
         }
-        self.reservations = Reservations::deferring_counts();
+        self.reservations = Reservations::default();
         if std::mem::take(&mut self.is_stalled) {
             self.mailbox.end_stall();
         }

@@ -87,7 +87,7 @@ impl ManagerState {
         let reason = DeadLetterReason::Undeliverable;
         put.dead_letter = Some(DeadLetter::of_channel(reason, queue, detail, self.now()));
         (put.header.persistent, put.header.expires) = (true, None);
-        self.tally(Tally::Undeliverable, reservations);
+        reservations.tallies.push(Tally::Undeliverable);
         true
     }
 }

@@ -65,7 +65,7 @@ impl ManagerState {
             .dead_letter_exchange
             .is_none()
         {
-            self.count_discard((queue, declared), reason, false, reservations);
+            reservations.note_discard(&queue.name, reason, false);
             return Ok(());
         }
         let body = match &message.body {
@@ -74,8 +74,10 @@ impl ManagerState {
         };
         let message = (&message.header, &body);
         reservations.begin_message();
+        let counted = reservations.tallies.len();
         let letters = self.dead_letters_of((queue, declared), message, reason, reservations, 0);
         if let Some(queue) = reservations.switching.take() {
+            reservations.tallies.truncate(counted);
             return Err(crate::queues::homes::moving(&queue));
         }
         unit.puts.extend(letters);
@@ -123,31 +125,20 @@ impl ManagerState {
             // If no queue took a copy, the loss is reported for the source queue instead.
             if !puts.is_empty() {
                 for queue in full {
-                    self.drop_for_length(queue, reservations);
+                    reservations.note_dropped_copy(&queue, Loss::Full);
                 }
             }
             let loss = loss.or(puts.is_empty().then_some(Loss::NoQueue));
-            self.count_discard(source, reason, loss.is_none(), reservations);
+            reservations.note_discard(&source.0.name, reason, loss.is_none());
             // The message itself was passed on, so a skipped copy is reported but not counted.
             let loss = loss.or(has_cycle.then_some(Loss::Cycle));
             // Without a dead-letter exchange, the client has asked for the message to be dropped.
             let arguments = &source.1.declaration.arguments;
             if let Some(loss) = loss.filter(|_| arguments.dead_letter_exchange.is_some()) {
-                self.tally(Tally::Loss(source.0.name.clone(), loss), reservations);
+                reservations.tallies.push(Tally::Loss(source.0.name.clone(), loss));
             }
         }
         puts
-    }
-
-    /// Counts a dead letter that a queue refused at its length limit, and raises the alarm.
-    fn drop_for_length(&self, name: QueueName, reservations: &mut Reservations) {
-        if let Some(queue) = self.queue_state(&name)
-            && let Some(declared) = queue.declared.as_deref()
-        {
-            let reason = DeathReason::MaxLength;
-            self.count_discard((queue.as_ref(), declared), reason, false, reservations);
-        }
-        self.tally(Tally::Loss(name, Loss::Full), reservations);
     }
 
     /// Returns the header of a message's dead letters and the queues that they go to, or `None` if
@@ -248,7 +239,7 @@ impl ManagerState {
                 Admission::Accept => {}
                 Admission::Missing => return Vec::new(),
                 Admission::OverShare => {
-                    self.drop_for_share(&route.queue);
+                    reservations.note_dropped_copy(&route.queue.name, Loss::OverShare);
                     return Vec::new();
                 }
                 Admission::Reject(letters) => {

@@ -173,23 +173,13 @@ pub(crate) struct Reservations {
     pub(super) letters: BTreeMap<QueueName, u64>,
     /// A queue that cannot take the current message's dead letter until its move has finished.
     pub(super) switching: Option<QueueName>,
-    /// Whether discarded messages are counted only by [`ManagerState::count_committed`].
-    pub(super) defers_counts: bool,
-    /// The counts that wait for the commit.
+    /// The counts that wait for [`ManagerState::count_committed`].
     pub(super) tallies: Vec<Tally>,
     /// Whether a queue at its `reject-publish` limit has refused a dead letter.
     pub(crate) has_lost_copy: bool,
 }
 
 impl Reservations {
-    /// Returns empty reservations for a unit of work that may never be committed.
-    #[inline]
-    pub(crate) fn deferring_counts() -> Self {
-        let mut reservations = Self::default();
-        reservations.defers_counts = true;
-        reservations
-    }
-
     /// Starts a new budget for the dead letters that full queues pass on.
     #[inline]
     pub(crate) fn begin_message(&mut self) {

@@ -16,7 +16,7 @@ const MAX_QUEUES: usize = 1_000;
 
 /// Why a message was dropped.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Loss {
+pub(crate) enum Loss {
     /// The private queues of the queue's token are full.
     OverShare,
     /// A subscriber's queue has used up its share of the store.

@@ -33,6 +33,7 @@ use parking_lot::Mutex;
 pub(crate) use admission::{Admission, OWN_EXPIRY};
 use length::Limit;
 pub(crate) use length::Reservations;
+pub(crate) use losses::Loss;
 use losses::Losses;
 pub(crate) use redrive::RedriveRoom;
 use share::{Account, Shares};

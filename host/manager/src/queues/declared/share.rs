@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
-use oncue_core::declared::DeathReason;
 use oncue_core::message::Header;
+use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use parking_lot::Mutex;
 
-use super::losses::Loss;
 use crate::queues::{ManagerState, QueueState};
 
 /// The total size at which a token's private queues take no further message, in bytes.
@@ -106,22 +105,20 @@ impl QueueState {
 }
 
 impl ManagerState {
-    /// Counts a copy that an exchange leaves out because the queue's token has used up its share.
-    /// Failing the publish instead would let one subscriber stop the exchange for all others.
+    /// Logs the first copy that an exchange leaves out because the queue's token has used up its
+    /// share. Failing the publish instead would let one subscriber stop the exchange for all.
     #[cold]
-    pub(crate) fn drop_for_share(&self, queue: &QueueState) {
-        let Some(declared) = queue.declared.as_deref() else {
+    pub(super) fn warn_of_full_share(&self, queue: &QueueName) {
+        let state = self.queue_state(queue);
+        let Some(declared) = state.as_ref().and_then(|it| it.declared.as_deref()) else {
             return;
         };
         let account = declared.account.as_ref();
         if account.is_some_and(|it| !it.has_warned.swap(true, Ordering::Relaxed)) {
-            let (queue, token) = (&queue.name, &declared.token);
+            let token = &declared.token;
             tracing::warn!(%queue, %token,
                 "messages are being dropped, because the private queues declared with this token \
                  have reached their combined size limit");
         }
-        self.declared.count(declared, DeathReason::MaxLength, false);
-        let losses = &self.declared.losses;
-        losses.note(&queue.name, Loss::OverShare, self.now());
     }
 }

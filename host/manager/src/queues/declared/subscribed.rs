@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::OnceLock;
 
-use oncue_core::declared::DeathReason;
 use oncue_core::exchange::{Binding, Creator, Destination, ExchangeName};
 use oncue_core::names::QueueName;
 
@@ -30,26 +29,23 @@ impl fmt::Debug for SubscriberRights {
 
 impl ManagerState {
     /// Removes a queue that has used up its share of the store from the messages that it may not
-    /// delay, and counts each such copy as dropped. Returns whether it removed any.
+    /// delay, and notes each such copy as dropped. Returns whether it removed any.
     #[cold]
     pub(crate) fn drop_subscribed_copies<'a>(
         &self,
         queue: &QueueName,
         messages: impl Iterator<Item = &'a mut Routed>,
     ) -> bool {
-        let state = self.queue_state(queue);
-        let Some(declared) = state.as_ref().and_then(|it| it.declared.as_deref()) else {
+        if self.queue_state(queue).is_none_or(|it| it.declared.is_none()) {
             return false;
-        };
+        }
         let (mut verdicts, mut has_dropped) = (BTreeMap::new(), false);
         for routed in messages.filter(|it| it.queues.contains(queue)) {
             let exchange = &routed.publish.exchange;
             let verdict = verdicts.entry(exchange.clone());
             if *verdict.or_insert_with(|| self.is_only_subscribed(queue, exchange)) {
                 routed.queues.retain(|it| it != queue);
-                self.declared.count(declared, DeathReason::MaxLength, false);
-                let losses = &self.declared.losses;
-                losses.note(queue, Loss::StoreShare, self.now());
+                routed.dropped.push((queue.clone(), Loss::StoreShare));
                 has_dropped = true;
             }
         }
@@ -63,7 +59,7 @@ impl ManagerState {
         let fitting = (MAX_FAN_OUT_BYTES / routed.publish.bytes().max(1)).min(MAX_FAN_OUT as u64);
         let share = (fitting / FAN_OUT_PARTS).max(1);
         let mut copies: BTreeMap<String, u64> = BTreeMap::new();
-        let mut surplus = BTreeMap::new();
+        let mut surplus = BTreeSet::new();
         for queue in routed.queues.iter().filter_map(|it| self.queue_state(it)) {
             let Some(declared) = queue.declared.as_deref().filter(|it| it.account.is_some()) else {
                 continue;
@@ -71,19 +67,15 @@ impl ManagerState {
             let count = copies.entry(declared.token.clone()).or_default();
             *count += 1;
             if *count > share && self.is_only_subscribed(&queue.name, &routed.publish.exchange) {
-                surplus.insert(queue.name.clone(), queue);
+                surplus.insert(queue.name.clone());
             }
         }
         if (routed.queues.len() - surplus.len()) as u64 > fitting {
             return false;
         }
-        routed.queues.retain(|it| !surplus.contains_key(it));
-        for (name, queue) in &surplus {
-            if let Some(declared) = queue.declared.as_deref() {
-                self.declared.count(declared, DeathReason::MaxLength, false);
-                self.declared.losses.note(name, Loss::FanOut, self.now());
-            }
-        }
+        routed.queues.retain(|it| !surplus.contains(it));
+        let dropped = surplus.into_iter().map(|queue| (queue, Loss::FanOut));
+        routed.dropped.extend(dropped);
         true
     }
 

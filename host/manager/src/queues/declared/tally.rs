@@ -1,15 +1,15 @@
-//! Counts discarded messages and reports their loss, either at once or after their commit.
+//! Counts discarded messages and reports their loss after their commit.
 //!
-//! A client's unit of work can be refused, or be built again with another result. Only the attempt
+//! A unit of work can be refused, or be built again with another result. Only the attempt
 //! that is committed may count.
 
 use oncue_core::declared::DeathReason;
 use oncue_core::message::DeadLetterReason;
 use oncue_core::names::QueueName;
 
+use super::Reservations;
 use super::losses::Loss;
-use super::{DeclaredQueue, Reservations};
-use crate::queues::{ManagerState, QueueState};
+use crate::queues::ManagerState;
 
 /// A change to the counters or to the alarm `messages-dropped`.
 #[derive(Debug)]
@@ -26,33 +26,40 @@ pub(super) enum Tally {
     Undeliverable,
 }
 
-impl ManagerState {
-    /// Counts a message that leaves a queue, now or in [`Self::count_committed`].
-    pub(super) fn count_discard(
-        &self,
-        (queue, declared): (&QueueState, &DeclaredQueue),
-        reason: DeathReason,
-        is_routed: bool,
-        reservations: &mut Reservations,
-    ) {
-        if reservations.defers_counts {
-            reservations.tallies.push(Tally::Discard {
-                queue: queue.name.clone(),
-                reason,
-                is_routed,
-            });
-        } else {
-            self.declared.count(declared, reason, is_routed);
-        }
+impl Reservations {
+    /// Notes a message that leaves a queue.
+    pub(super) fn note_discard(&mut self, queue: &QueueName, reason: DeathReason, is_routed: bool) {
+        self.tallies.push(Tally::Discard {
+            queue: queue.clone(),
+            reason,
+            is_routed,
+        });
     }
 
-    /// Applies a tally, now or in [`Self::count_committed`].
-    pub(super) fn tally(&self, tally: Tally, reservations: &mut Reservations) {
-        if reservations.defers_counts {
-            reservations.tallies.push(tally);
-        } else {
-            self.apply_tally(tally);
-        }
+    /// Notes a copy that is left out because of one of the queue's limits.
+    pub(crate) fn note_dropped_copy(&mut self, queue: &QueueName, loss: Loss) {
+        self.note_discard(queue, DeathReason::MaxLength, false);
+        self.tallies.push(Tally::Loss(queue.clone(), loss));
+    }
+
+    /// Returns whether any counts wait for the commit.
+    pub(crate) fn has_counts(&self) -> bool {
+        !self.tallies.is_empty()
+    }
+
+    /// Discards the counts that wait for the commit.
+    pub(crate) fn forget_counts(&mut self) {
+        self.tallies.clear();
+    }
+}
+
+impl ManagerState {
+    /// Counts at once a copy that a handler's publish leaves out.
+    #[cold]
+    pub(crate) fn count_dropped_copy(&self, queue: &QueueName, loss: Loss) {
+        let mut reservations = Reservations::default();
+        reservations.note_dropped_copy(queue, loss);
+        self.count_committed(&mut reservations);
     }
 
     /// Applies the deferred tallies of a unit of work that has been committed.
@@ -78,7 +85,12 @@ impl ManagerState {
                     None => self.declared.dropped[reason as usize].add(1),
                 }
             }
-            Tally::Loss(queue, loss) => self.declared.losses.note(&queue, loss, self.now()),
+            Tally::Loss(queue, loss) => {
+                if matches!(loss, Loss::OverShare) {
+                    self.warn_of_full_share(&queue);
+                }
+                self.declared.losses.note(&queue, loss, self.now());
+            }
             Tally::Undeliverable => {
                 let reason = DeadLetterReason::Undeliverable;
                 self.metrics.dead_letters(reason, 1);

@@ -33,7 +33,9 @@ const SPILL_PERIOD: Millis = 10_000;
 struct Submitted {
     commit: Commit,
     held: HeldBy,
-    _reservations: Reservations,
+    reservations: Reservations,
+    /// The number of expired messages in the unit of work.
+    expired: u64,
 }
 
 /// The discarded messages whose removal is not durable yet.
@@ -73,7 +75,10 @@ impl Discarding {
         self.submitted.retain_mut(|it| {
             match shared.inbox.poll(&mut it.commit) {
                 Poll::Pending => return true,
-                Poll::Ready(Ok(_)) => {}
+                Poll::Ready(Ok(_)) => {
+                    shared.count_committed(&mut it.reservations);
+                    shared.metrics.expired.add(it.expired);
+                }
                 Poll::Ready(Err(error)) => {
                     tracing::warn!(%error,
                         "could not discard messages of a client-declared queue; will retry");
@@ -97,7 +102,7 @@ impl Discarding {
         let owner = first.owner;
         let mut unit = settlement(owner, Vec::new());
         let (mut reservations, mut bytes) = (Reservations::default(), 0);
-        let mut next = Some(first);
+        let (mut next, mut expired) = (Some(first), 0);
         while let Some(Discard {
             queue,
             message,
@@ -110,7 +115,7 @@ impl Discarding {
                 Ok(()) => {
                     let disposition = Disposition::Remove;
                     if reason == DeathReason::Expired {
-                        shared.metrics.expired.add(1);
+                        expired += 1;
                         shared.remember(&queue.name, &message, &disposition, Settler::Timer);
                     }
                     queue.settled([sequence]);
@@ -141,7 +146,8 @@ impl Discarding {
         self.submitted.push(Submitted {
             held: (owner, places.collect()),
             commit: shared.store.commit(unit),
-            _reservations: reservations,
+            reservations,
+            expired,
         });
     }
 }

@@ -20,8 +20,7 @@ const MAX_BYTES: u64 = 32 << 20;
 #[cold]
 pub(super) fn redirect(shared: &ManagerState, taken: &mut [TakenMessage], unit: &mut Unit) {
     // No room stays reserved until the commit, as for a handler's own puts.
-    // The deferred counts are unused, because `letters` counts the messages that it routes.
-    let (mut reservations, mut room) = (Reservations::deferring_counts(), MAX_BYTES);
+    let (mut reservations, mut room) = (Reservations::default(), MAX_BYTES);
     // The unit has one settlement for each message with a disposition, in the same order.
     let decided = taken.iter_mut().filter(|it| it.disposition.is_some());
     for (taken, settle) in decided.zip(&mut unit.settles) {
@@ -62,6 +61,8 @@ fn letters(
     let (header, back) = (&mut message.header, Skew(-failed.skew.0));
     header.put_time = back.to_wall(header.put_time);
     header.expires = header.expires.map(|time| back.to_wall(time));
+    // An earlier message that went to the manager's dead-letter queue may have left counts.
+    reservations.forget_counts();
     let routed = shared.discard(&queue, &message, reason, &mut unit, reservations);
     let has_lost_copy = std::mem::take(&mut reservations.has_lost_copy);
     // A message that came straight back would fail again in a tight loop.
@@ -70,6 +71,6 @@ fn letters(
         return None;
     }
     *room = room.checked_sub(unit.puts.iter().map(|put| put.header.size).sum())?;
-    shared.declared.count(declared, reason, true);
+    shared.count_committed(reservations);
     Some(unit.puts)
 }

@@ -7,6 +7,7 @@ use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::declared::{Connection, DeleteIf, Quota};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::routing::Publish;
+use oncue_store::CommitError;
 
 use super::{
     bind_to_fanout, create, declare, delete, discarded, durable, exclusive, loss, new_queue,
@@ -154,4 +155,16 @@ fn a_put_gets_no_higher_priority_than_the_queue_was_declared_with() {
         rig.put_with(queue, "x", urgent);
         assert_eq!(rig.browse(queue)[0].message.header.priority, stored);
     }
+}
+
+#[test]
+fn an_expired_message_is_counted_only_when_its_removal_is_committed() {
+    let (mut rig, faulty) = Rig::faulty();
+    declare(&mut rig, "q", &[("x-message-ttl", Integer(100))]);
+    rig.put("q", "a");
+    faulty.refuse_commit(CommitError::Full);
+    for _ in 0..4 {
+        rig.advance(1_000);
+    }
+    assert_eq!((rig.depth("q"), discarded(&mut rig, "q")), (0, (0, 1)));
 }
