@@ -9,12 +9,13 @@ use std::task::Poll;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use oncue_core::amqp::{FieldValue, Publication};
+use oncue_core::amqp::FieldValue;
 use oncue_core::code::Code;
 use oncue_core::declared::Declaration;
 use oncue_core::message::Body;
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
+use oncue_manager::contract::amqp::for_consumer;
 use oncue_manager::contract::consumer::{
     Client, ConsumerEvent, ConsumerId, Delivery, Ending, Outcome, Subscribe,
 };
@@ -235,8 +236,7 @@ impl Consuming {
                 not load the message's body from the store";
             return Err(Exception::new(ReplyCode::InternalError, detail));
         };
-        let mut publication =
-            Publication::of(&delivery.message.header, &delivery.queue).for_consumer();
+        let mut publication = for_consumer(&delivery.message.header, &delivery.queue);
         if delivery.delivery_count > 0 {
             let count = FieldValue::Int(delivery.delivery_count.into());
             publication = publication.with_headers(&[("x-delivery-count", Some(count))]);

@@ -24,6 +24,7 @@ use crate::queues::consumers::mailbox::{Mail, Mailbox};
 use crate::queues::consumers::settlement::Settlement;
 use crate::queues::consumers::subscribers::{Consumer, Subscribers};
 use crate::queues::consumers::verdict::Verdict;
+use crate::queues::declared::show_own_expiry;
 
 /// The number of subscriptions that a receiver may have even if its token's share is used up.
 const GUARANTEED_CONSUMERS: usize = 4;
@@ -220,12 +221,7 @@ impl Receiver {
         if let Some(consumer) = &held.consumer {
             consumer.delivered.fetch_add(1, Ordering::Relaxed);
         }
-        if let Some(expires) = message.header.expires
-            && held.is_queue_lifetime(expires.since(message.header.put_time))
-        {
-            // A client that publishes its delivery again would pass the limit on to the copy.
-            message.header.expires = None;
-        }
+        show_own_expiry(&mut message.header, |it| held.is_queue_lifetime(it));
         let delivery = Delivery {
             tag: self.last_tag,
             consumer: held.consumer.as_ref().map(|it| it.id),

@@ -1,15 +1,15 @@
 //! Converts the properties of an AMQP publish to the options of a put.
 //!
-//! The opposite direction is [`Publication::of`].
+//! The opposite direction is [`for_consumer`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::amqp::names::MAX_AMQP_NAME;
 use oncue_core::amqp::{
-    IDEMPOTENCY_KEY, Properties, Publication, RawValue, correlation_bytes, correlation_text,
+    BCC, CC, FieldValue, IDEMPOTENCY_KEY, Properties, Publication, RawValue, correlation_bytes, correlation_text,
 };
 use oncue_core::code::Code;
-use oncue_core::message::MAX_PRIORITY;
+use oncue_core::message::{Header, MAX_PRIORITY};
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 
@@ -23,6 +23,30 @@ const PERSISTENT: u8 = 2;
 
 /// The longest expiration that RabbitMQ accepts (ten years), in milliseconds.
 const MAX_EXPIRATION: Millis = 315_360_000_000;
+
+/// The headers that carry the text properties [`CC`] and [`BCC`]. Under their own names, a publish
+/// would be refused because they are not arrays of routing keys.
+const CC_PROPERTY: &str = "oncue-property-CC";
+const BCC_PROPERTY: &str = "oncue-property-BCC";
+
+/// Returns the publication that a consumer of `queue` receives, and may publish again unchanged.
+#[inline]
+#[must_use]
+pub fn for_consumer(header: &Header, queue: &QueueName) -> Publication {
+    let mut publication = Publication::of(header, queue);
+    for (name, value) in &header.properties {
+        let renamed = match name.as_str() {
+            CC => CC_PROPERTY,
+            BCC => BCC_PROPERTY,
+            _ => continue,
+        };
+        let keys = publication.header(name);
+        let keys = keys.filter(|it| matches!(it, FieldValue::Array(_)));
+        let text = Some(FieldValue::from(value.as_str()));
+        publication = publication.with_headers(&[(name.as_str(), keys), (renamed, text)]);
+    }
+    publication.for_consumer()
+}
 
 /// Returns the put options for a publish. The options keep the publication, so that AMQP consumers
 /// receive its properties unchanged.
@@ -86,6 +110,8 @@ fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Re
     let text = || value.text().ok_or_else(|| invalid("a string"));
     match name {
         "oncue-group" => options.group = Some(text()?),
+        CC_PROPERTY => options.properties.push((CC.to_owned(), text()?)),
+        BCC_PROPERTY => options.properties.push((BCC.to_owned(), text()?)),
         IDEMPOTENCY_KEY => options.idempotency_key = Some(text()?),
         "oncue-group-sequence" => {
             let number = value.text().and_then(|text| text.parse().ok());

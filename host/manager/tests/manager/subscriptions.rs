@@ -361,6 +361,23 @@ fn a_rejection_and_a_transaction_wait_for_space() {
 }
 
 #[test]
+fn a_consumer_sees_an_own_expiry_that_the_queue_has_shortened() {
+    let mut rig = declared(&[("x-message-ttl", ArgumentValue::Integer(100))]);
+    let options = PutOptions {
+        expiry: Some(60_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("in", "a", options);
+    let mut receiver = subscribed(&mut rig, request(0));
+    let Some(ConsumerEvent::Delivery(delivery)) = events(&mut rig, &mut receiver).pop() else {
+        panic!("nothing was delivered");
+    };
+    let header = &delivery.message.header;
+    assert_eq!(header.expires, Some(header.put_time.after(60_000)));
+    assert!(header.properties.is_empty());
+}
+
+#[test]
 fn a_rejection_is_counted_only_when_it_is_committed() {
     let (mut rig, faulty) = Rig::faulty();
     crate::declared::declare(&mut rig, "in", &[]);

@@ -260,6 +260,18 @@ fn recorded_own_expiry(header: &Header) -> Option<Millis> {
     lifetime.parse::<Millis>().ok().filter(|_| is_own)
 }
 
+/// Prepares a header for a consumer, which must see only the message's own expiry. A client that
+/// publishes its delivery again would otherwise pass the queue's limit on to the copy.
+#[inline]
+pub(crate) fn show_own_expiry(header: &mut Header, is_queue_lifetime: impl FnOnce(Millis) -> bool) {
+    if let Some(expires) = header.expires
+        && is_queue_lifetime(expires.since(header.put_time))
+    {
+        header.expires = recorded_own_expiry(header).map(|own| header.put_time.after(own));
+    }
+    header.properties.retain(|(name, _)| name != OWN_EXPIRY);
+}
+
 fn fits_share(declared: &DeclaredQueue, put: &Put) -> bool {
     (declared.account.as_ref()).is_none_or(|it| it.admit(&put.header))
 }

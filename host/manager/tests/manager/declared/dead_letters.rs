@@ -5,6 +5,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::exchange::{Argument, Binding, Creator, Destination, ExchangeName};
 use oncue_core::unit_of_work::Unit;
+use oncue_manager::contract::amqp::{for_consumer, options_of};
 use oncue_manager::contract::declared::DeleteIf;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::routing::{Publish, RoutingChange};
@@ -260,4 +261,20 @@ fn the_text_property_of_a_dead_letter_still_matches_a_number_in_a_binding() {
     rig.put_with("retry", "x", options);
     rig.advance(100);
     assert_eq!((rig.depth("five"), rig.depth("six")), (1, 0));
+}
+
+#[test]
+fn the_text_properties_cc_and_bcc_survive_a_consumer_that_publishes_them_again() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[]);
+    let properties = ["CC", "BCC"].map(|it| (it.to_owned(), "ann".to_owned()));
+    let options = PutOptions {
+        properties: properties.to_vec(),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", "x", options);
+    let delivered = for_consumer(&rig.browse("q")[0].message.header, &name("q"));
+    assert_eq!((delivered.header("CC"), delivered.header("BCC")), (None, None));
+    let again = options_of(delivered).expect("valid properties");
+    assert!(properties.iter().all(|it| again.properties.contains(it)));
 }
