@@ -3,9 +3,10 @@
 
 use std::sync::atomic::Ordering;
 
+use oncue_core::amqp::Publication;
 use oncue_core::code::Code;
-use oncue_core::declared::{DeathReason, Length, Overflow, QueueKind};
-use oncue_core::message::{Header, MessageId};
+use oncue_core::declared::{DeathReason, Declaration, Length, Overflow, QueueKind};
+use oncue_core::message::{Header, MAX_PRIORITY, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::Put;
@@ -29,6 +30,10 @@ const PERSISTENT: u8 = 2;
 /// The property that keeps a lifetime which `x-message-ttl` has shortened. Its value is the
 /// message's id and the lifetime in milliseconds. The id invalidates the property on any copy.
 pub(crate) const OWN_EXPIRY: &str = "oncue-own-expiry";
+
+/// The header that marks a dead letter whose priority comes from a handler or an HTTP client. Such
+/// a priority is already on the store's scale.
+pub(super) const PRIORITY_SCALE: &str = "oncue-priority-scale";
 
 /// Whether a queue takes its copy of a published message.
 #[derive(Debug)]
@@ -88,7 +93,8 @@ impl ManagerState {
             let properties = own.properties();
             // The queue's default is persistent, for the sake of producers that do not use AMQP.
             put.header.persistent = properties.delivery_mode == Some(PERSISTENT);
-            put.header.priority = declaration.priority(properties.priority.unwrap_or(0));
+            let priority = properties.priority.unwrap_or(0);
+            put.header.priority = stored_priority(declaration, own, priority);
         }
         put.header.priority = queue.capped_priority(put.header.priority);
         // The limit counts ready messages, so `max-depth` applies only if an operator changed it.
@@ -165,9 +171,10 @@ impl ManagerState {
             }
         }
         // A forwarded or transferred message is ordered like one that was published to this queue.
-        let publication = put.header.amqp.as_ref();
-        if let Some(priority) = publication.and_then(|it| it.properties().priority) {
-            put.header.priority = declared.declaration.priority(priority);
+        if let Some(publication) = &put.header.amqp
+            && let Some(priority) = publication.properties().priority
+        {
+            put.header.priority = stored_priority(&declared.declaration, publication, priority);
         }
         put.header.priority = queue.capped_priority(put.header.priority);
         self.apply_lifetime(queue, self.now(), put);
@@ -270,6 +277,17 @@ pub(crate) fn show_own_expiry(header: &mut Header, is_queue_lifetime: impl FnOnc
         header.expires = recorded_own_expiry(header).map(|own| header.put_time.after(own));
     }
     header.properties.retain(|(name, _)| name != OWN_EXPIRY);
+}
+
+/// Maps the AMQP `priority` of a publication onto the scale of a declared queue.
+pub(super) fn stored_priority(queue: &Declaration, publication: &Publication, priority: u8) -> u8 {
+    let is_scaled = queue.arguments.max_priority > Some(MAX_PRIORITY)
+        && priority <= MAX_PRIORITY
+        && publication.header(PRIORITY_SCALE).is_some();
+    match is_scaled {
+        true => priority,
+        false => queue.priority(priority),
+    }
 }
 
 fn fits_share(declared: &DeclaredQueue, put: &Put) -> bool {

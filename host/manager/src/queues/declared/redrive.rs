@@ -7,6 +7,7 @@ use oncue_core::message::{DeadLetter, DeadLetterReason, Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Put;
 
+use super::admission::stored_priority;
 use crate::contract::error::ApiError;
 use crate::queues::databases::identity::own_origin;
 use crate::queues::{ManagerState, QueueState};
@@ -141,10 +142,10 @@ fn would_be_stranded(queue: &QueueState, message: &Message) -> bool {
 /// Returns a message's AMQP priority on the scale of `queue`, or its stored priority if either has
 /// none.
 fn scaled_priority(queue: &QueueState, header: &Header) -> u8 {
-    let published = header.amqp.as_ref().and_then(|it| it.properties().priority);
+    let published = (header.amqp.as_ref()).and_then(|it| Some((it, it.properties().priority?)));
     match (queue.declaration(), published) {
-        (Some(it), Some(published)) if it.arguments.max_priority.unwrap_or(0) > 0 => {
-            it.priority(published)
+        (Some(it), Some((own, priority))) if it.arguments.max_priority.unwrap_or(0) > 0 => {
+            stored_priority(it, own, priority)
         }
         _ => queue.capped_priority(header.priority),
     }

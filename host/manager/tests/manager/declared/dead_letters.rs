@@ -278,3 +278,19 @@ fn the_text_properties_cc_and_bcc_survive_a_consumer_that_publishes_them_again()
     let again = options_of(delivered).expect("valid properties");
     assert!(properties.iter().all(|it| again.properties.contains(it)));
 }
+
+#[test]
+fn the_priority_of_a_put_is_not_scaled_by_dead_lettering() {
+    let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(100)));
+    declare(&mut rig, "a", &[ttl, TO_DEFAULT, dead_letters_to("b")]);
+    declare(&mut rig, "b", &[ttl, TO_DEFAULT, dead_letters_to("c")]);
+    declare(&mut rig, "c", &[("x-max-priority", Integer(255))]);
+    let urgent = PutOptions {
+        priority: Some(9),
+        ..PutOptions::default()
+    };
+    rig.put_with("a", "x", urgent);
+    rig.advance(100);
+    rig.advance(100);
+    assert_eq!(rig.browse("c")[0].message.header.priority, 9);
+}

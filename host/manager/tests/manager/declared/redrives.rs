@@ -1,9 +1,11 @@
 //! Redrives of dead letters to a declared queue.
 
+use oncue_core::amqp::{Properties, Publication};
 use oncue_core::declared::ArgumentValue::Integer;
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
 use oncue_manager::api::{DeadLetterFilter, ExportedLetter};
+use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::VisibleQueues;
 
@@ -16,11 +18,14 @@ fn make_undeliverable(rig: &mut Rig, to: &str, bodies: &[&str]) {
     let ttl = ("x-message-ttl", Integer(100));
     declare(rig, "source", &[ttl, TO_DEFAULT, dead_letters_to(to)]);
     rig.define(to, &[("put", "disabled")]);
+    let properties = Properties {
+        priority: Some(9),
+        delivery_mode: Some(2),
+        ..Properties::default()
+    };
+    let publication = Publication::new("", "source", &properties.encode()).expect("well formed");
     for body in bodies {
-        let urgent = PutOptions {
-            priority: Some(9),
-            ..PutOptions::default()
-        };
+        let urgent = options_of(publication.clone()).expect("valid properties");
         rig.put_with("source", body, urgent);
         rig.advance(100);
     }
