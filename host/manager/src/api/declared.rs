@@ -300,6 +300,21 @@ impl Declared<'_> {
         }
     }
 
+    /// Checks that a queue, if it exists, allows gets.
+    ///
+    /// # Errors
+    /// `get-disabled`.
+    pub fn check_gets_enabled(self, name: &QueueName) -> Result<(), ApiError> {
+        if self.find(name).is_none_or(|it| it.attributes.load().get) {
+            return Ok(());
+        }
+        let text = format!(
+            "get is disabled for queue \"{name}\", so purging it needs the right operate; set the \
+             queue's attribute get=enabled, or use a token with that right"
+        );
+        Err(ApiError::new(Code::GetDisabled, text))
+    }
+
     /// Removes a queue's messages, except those that are in flight. Returns their number.
     ///
     /// # Errors

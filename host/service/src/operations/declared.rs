@@ -263,10 +263,17 @@ impl Declared<'_> {
     }
 
     /// Removes the messages that no consumer holds, and returns their number. The right `get` is
-    /// enough for a declared queue, as in RabbitMQ. Any other queue needs `operate`.
+    /// enough for a declared queue, as in RabbitMQ, unless its gets are disabled. Any other queue
+    /// needs `operate`.
     pub async fn purge(self, queue: &QueueName, owner: &QueueOwner) -> Result<u64> {
         let declared = self.handle().declared();
-        let work = declared.purge(queue, owner.connection());
+        let may_operate = self.identity().may_on(Right::Operate, queue);
+        let work = async {
+            if !may_operate {
+                declared.check_gets_enabled(queue)?;
+            }
+            declared.purge(queue, owner.connection()).await
+        };
         if !declared.is_lasting(queue) {
             let purged = match self.authorize(PurgeQueue, OnQueue(queue)) {
                 Ok(()) => work.await,
@@ -274,7 +281,6 @@ impl Declared<'_> {
             };
             return self.audit_refusal("queue-clear", queue, purged);
         }
-        let may_operate = self.identity().may_on(Right::Operate, queue);
         let operation = match declared.declaration(queue) {
             Some(_) if !may_operate => PurgeQueue,
             _ => ClearQueue,
