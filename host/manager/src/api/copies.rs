@@ -175,6 +175,11 @@ impl Copies {
         Ok(repeated)
     }
 
+    /// Returns whether the unit of work must be closed, because it has left out many copies.
+    pub(super) fn is_full(&self) -> bool {
+        self.reservations.is_full()
+    }
+
     /// Counts the copies that were left out. Call this directly only if nothing is committed.
     pub(super) fn count_drops(&mut self, handle: &Handle) {
         handle.shared.count_committed(&mut self.reservations);

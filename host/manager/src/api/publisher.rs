@@ -201,6 +201,7 @@ impl Publisher {
             if messages >= self.unit_limit
                 || unit.puts.len() >= UNIT_MESSAGES
                 || bytes >= UNIT_BYTES
+                || copies.is_full()
             {
                 break;
             }

@@ -104,3 +104,26 @@ pub struct Discarded {
     /// The messages that were deleted.
     pub dropped: u64,
 }
+
+/// Why a message was dropped.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Loss {
+    /// The private queues of the queue's token are full.
+    OverShare,
+    /// A subscriber's queue has used up its share of the store.
+    StoreShare,
+    /// A subscriber's private queues exceed their share of a message's copies.
+    FanOut,
+    /// The dead-letter exchange does not exist.
+    NoExchange,
+    /// No queue took the dead letter.
+    NoQueue,
+    /// A copy of the dead letter would have formed a cycle, while other queues took theirs.
+    Cycle,
+    /// The dead letter exceeded a limit on its branches or copies.
+    TooManyCopies,
+    /// The queue refused a dead letter at its `reject-publish` limit, while others took theirs.
+    Full,
+    /// `drop-head` pushed out a dead letter that an operator had redriven.
+    Redriven,
+}

@@ -12,9 +12,9 @@ use oncue_core::exchange::{
 use oncue_core::names::QueueName;
 use serde::{Deserialize, Serialize};
 
+use super::declared::Loss;
 use super::error::ApiError;
 use super::port::PutOptions;
-use crate::queues::declared::Loss;
 
 /// The maximum number of queues that one message may reach.
 pub const MAX_FAN_OUT: usize = 10_000;

@@ -8,34 +8,13 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
+pub(crate) use crate::contract::declared::Loss;
+
 /// How long the alarm stays raised after the last loss, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
 
 /// The maximum number of queues that have the alarm at once. Further losses are only counted.
 const MAX_QUEUES: usize = 1_000;
-
-/// Why a message was dropped.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Loss {
-    /// The private queues of the queue's token are full.
-    OverShare,
-    /// A subscriber's queue has used up its share of the store.
-    StoreShare,
-    /// A subscriber's private queues exceed their share of a message's copies.
-    FanOut,
-    /// The dead-letter exchange does not exist.
-    NoExchange,
-    /// No queue took the dead letter.
-    NoQueue,
-    /// A copy of the dead letter would have formed a cycle, while other queues took theirs.
-    Cycle,
-    /// The dead letter exceeded a limit on its branches or copies.
-    TooManyCopies,
-    /// The queue refused a dead letter at its `reject-publish` limit, while others took theirs.
-    Full,
-    /// `drop-head` pushed out a dead letter that an operator had redriven.
-    Redriven,
-}
 
 impl Loss {
     fn cause(self) -> &'static str {

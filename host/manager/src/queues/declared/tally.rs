@@ -11,6 +11,9 @@ use super::Reservations;
 use super::losses::Loss;
 use crate::queues::ManagerState;
 
+/// The number of waiting counts at which a unit of work is closed. One message can cause thousands.
+const MAX_TALLIES: usize = 4_096;
+
 /// A change to the counters or to the alarm `messages-dropped`.
 #[derive(Debug)]
 pub(super) enum Tally {
@@ -45,6 +48,11 @@ impl Reservations {
     /// Returns whether any counts wait for the commit.
     pub(crate) fn has_counts(&self) -> bool {
         !self.tallies.is_empty()
+    }
+
+    /// Returns whether so many counts wait that the unit of work must take no further message.
+    pub(crate) fn is_full(&self) -> bool {
+        self.tallies.len() >= MAX_TALLIES
     }
 
     /// Discards the counts that wait for the commit.

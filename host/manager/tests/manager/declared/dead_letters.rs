@@ -65,8 +65,8 @@ fn full_queues_that_dead_letter_to_each_other_share_one_fan_out_limit() {
         let bound = rig.ask(async move { handle.exchanges().change(bind, Creator::Host).await });
         assert!(bound.unwrap());
     }
-    let publish = Publish {
-        exchange,
+    let publish = || Publish {
+        exchange: exchange.clone(),
         key: String::new(),
         body: vec![0_u8; 512 << 10].into(),
         options: PutOptions::default(),
@@ -74,10 +74,15 @@ fn full_queues_that_dead_letter_to_each_other_share_one_fan_out_limit() {
     let handle = rig.handle.clone();
     let published = rig.ask(handle.exchanges().commit_publishing(
         Unit::default(),
-        vec![publish],
+        vec![publish()],
         None,
     ));
     assert_eq!(published.unwrap_err().code, Code::QueueFull);
+    // The refused unit of work dropped nothing, whereas a publisher's rejected message does.
+    assert!(queues.iter().all(|it| discarded(&mut rig, it) == (0, 0)));
+    let mut publisher = handle.exchanges().publisher(None);
+    publisher.push(handle.exchanges().route(publish()).expect("routed"));
+    publisher.flush();
     // The limit allows 512 copies of this size. Without it, the queues would make 2,072.
     let dropped: u64 = queues.iter().map(|it| discarded(&mut rig, it).1).sum();
     assert!((9..=8 + 512).contains(&dropped), "{dropped}");
