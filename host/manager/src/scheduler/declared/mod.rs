@@ -62,6 +62,12 @@ pub(super) fn row_deletion(shared: &ManagerState, queue: &QueueName) -> Option<R
     is_declared.then(|| delete_row(RecordKind::Host, row_name(queue)))
 }
 
+/// Returns the change that keeps a new, defined queue from inheriting a declaration. The deletion
+/// of an earlier queue of that name removed the row already, but a repair may lose that deletion.
+pub(super) fn row_tombstone(queue: &QueueName) -> RecordChange {
+    delete_row(RecordKind::Host, row_name(queue))
+}
+
 /// Returns why a queue must stay on this manager, if it must. A declaration does not move with its
 /// queue, so only a durable queue without arguments can have another home.
 pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option<&'static str> {

@@ -14,6 +14,7 @@ use oncue_core::unit_of_work::RecordKind;
 use self::queues::{prepare_queues, queue_rows};
 use super::catalog::Catalog;
 use super::context::Context;
+use super::declared::row_tombstone;
 use super::main_loop::Manager;
 use super::rows::{HOST_ROW, HostRow, TASKS_PER_START, process_row, queue_row, row};
 use super::staged::Staged;
@@ -62,6 +63,9 @@ impl Manager {
         }
         if new.iter().any(|(name, _)| name.is_encoded()) {
             self.shared.mark_for_amqp();
+        }
+        if !new.is_empty() && self.shared.amqp_gate.is_used() {
+            rows.extend(new.iter().map(|(name, _)| row_tombstone(name)));
         }
         let made = prepare_queues(&mut self.cx.catalog, &self.schedules, new, &mut rows, now);
         let staged = Staged {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::Integer;
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::GetRequest;
 use oncue_manager::contract::declared::{Connection, DeleteIf};
@@ -103,4 +104,25 @@ fn a_declaration_that_a_repair_may_have_revived_deletes_no_message() {
     let (mut rig, _store) = start(home.path());
     delete(&mut rig, "q", DeleteIf::default()).expect("the deletion ends");
     assert_eq!(rig.bodies("oncue.dead-letter"), ["a"]);
+}
+
+#[test]
+fn a_defined_queue_inherits_no_declaration_whose_deletion_was_lost() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "other", &[]);
+    let value = serde_json::json!({"declaration": {"durable": true}, "token": "app"});
+    let revived = RecordChange {
+        kind: RecordKind::Host,
+        name: "declared/q".to_owned(),
+        value: Some(value.to_string().into()),
+    };
+    let commit = rig.memory.commit(Unit {
+        records: vec![revived],
+        ..Unit::default()
+    });
+    rig.ask(commit).expect("committed");
+    rig.define("q", &[]);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.settle();
+    assert!(rig.queue("q").declaration.is_none());
 }
