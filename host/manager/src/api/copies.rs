@@ -78,7 +78,8 @@ impl Copies {
                     verdict.rejected_by = Some(queue.name.clone());
                 }
                 Admission::OverShare => {
-                    self.reservations.note_dropped_copy(&queue.name, Loss::OverShare);
+                    self.reservations
+                        .note_dropped_copy(&queue.name, Loss::OverShare);
                 }
                 Admission::Reject(dead_letters) => {
                     verdict.rejected_by = Some(queue.name.clone());

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::amqp::names::MAX_AMQP_NAME;
 use oncue_core::amqp::{
-    BCC, CC, FieldValue, IDEMPOTENCY_KEY, Properties, Publication, RawValue, correlation_bytes, correlation_text,
+    BCC, CC, FieldValue, IDEMPOTENCY_KEY, Properties, Publication, RawValue, correlation_bytes,
+    correlation_text,
 };
 use oncue_core::code::Code;
 use oncue_core::message::{Header, MAX_PRIORITY};

@@ -91,7 +91,11 @@ impl ManagerState {
                 self.resolve_message(&table, exchange, &keys, &headers)
             }
         };
-        let mut routed = Routed { publish, queues, dropped: Vec::new() };
+        let mut routed = Routed {
+            publish,
+            queues,
+            dropped: Vec::new(),
+        };
         let count = routed.queues.len();
         if count > 1
             && (count > MAX_FAN_OUT || routed.bytes() > MAX_FAN_OUT_BYTES)

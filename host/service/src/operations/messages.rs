@@ -311,6 +311,7 @@ impl Messages<'_> {
         let changes_content = edit.body.is_some()
             || !edit.unset.is_empty()
             || !edit.options.properties.is_empty()
+            || edit.options.content_type.is_some()
             || edit.options.correlation_id.is_some()
             || edit.options.reply_to.is_some();
         if name.is_empty() || !changes_content || self.identity().role.gives(Right::Operate) {

@@ -136,7 +136,9 @@ impl ManagerState {
             // Without a dead-letter exchange, the client has asked for the message to be dropped.
             let arguments = &source.1.declaration.arguments;
             if let Some(loss) = loss.filter(|_| arguments.dead_letter_exchange.is_some()) {
-                reservations.tallies.push(Tally::Loss(source.0.name.clone(), loss));
+                reservations
+                    .tallies
+                    .push(Tally::Loss(source.0.name.clone(), loss));
             }
         }
         puts
@@ -169,7 +171,10 @@ impl ManagerState {
             has_history: (header.put_by.as_ref()).is_some_and(|by| by.starts_with(PUT_BY_QUEUE)),
         };
         let mut original = Publication::of(&header, &queue.name);
-        let is_from_amqp = header.amqp.as_ref().is_some_and(Publication::has_properties);
+        let is_from_amqp = header
+            .amqp
+            .as_ref()
+            .is_some_and(Publication::has_properties);
         if header.priority > 0 && !is_from_amqp {
             let scale = Some(FieldValue::Int(MAX_PRIORITY.into()));
             original = original.with_headers(&[(PRIORITY_SCALE, scale)]);

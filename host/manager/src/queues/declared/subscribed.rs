@@ -36,7 +36,10 @@ impl ManagerState {
         queue: &QueueName,
         messages: impl Iterator<Item = &'a mut Routed>,
     ) -> bool {
-        if self.queue_state(queue).is_none_or(|it| it.declared.is_none()) {
+        if self
+            .queue_state(queue)
+            .is_none_or(|it| it.declared.is_none())
+        {
             return false;
         }
         let (mut verdicts, mut has_dropped) = (BTreeMap::new(), false);

@@ -134,7 +134,8 @@ impl Discarding {
                 }
             }
             bytes += message.header.size * (unit.puts.len() - before) as u64;
-            let has_room = unit.settles.len().max(unit.puts.len()) < UNIT_MESSAGES && !reservations.is_full();
+            let has_room =
+                unit.settles.len().max(unit.puts.len()) < UNIT_MESSAGES && !reservations.is_full();
             next = shared
                 .declared
                 .next_discard(|it| has_room && bytes < UNIT_BYTES && it.owner == owner);

@@ -279,7 +279,10 @@ fn the_text_properties_cc_and_bcc_survive_a_consumer_that_publishes_them_again()
     };
     rig.put_with("q", "x", options);
     let delivered = for_consumer(&rig.browse("q")[0].message.header, &name("q"));
-    assert_eq!((delivered.header("CC"), delivered.header("BCC")), (None, None));
+    assert_eq!(
+        (delivered.header("CC"), delivered.header("BCC")),
+        (None, None)
+    );
     let again = options_of(delivered).expect("valid properties");
     assert!(properties.iter().all(|it| again.properties.contains(it)));
 }
