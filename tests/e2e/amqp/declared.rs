@@ -187,6 +187,7 @@ fn a_token_declares_what_its_grants_allow_and_only_lasting_queues_are_audited() 
     let dirs = Dirs::new();
     let role = ["--role", "application"];
     let grants = ["--define", "app.*", "--put", "app.*"];
+    let admin = token(&dirs, &["admin", "--role", "admin"]);
     let app = token(&dirs, &[&["app"][..], &role, &grants].concat());
     let reader = token(
         &dirs,
@@ -205,6 +206,22 @@ fn a_token_declares_what_its_grants_allow_and_only_lasting_queues_are_audited() 
     assert_eq!(reader.delete("app.q", [false; 2]).unwrap_err().code, 403);
     assert_eq!(app.purge("app.q").unwrap_err().code, 403);
     assert_eq!(reader.purge("app.q"), Ok(0));
+    let bearer = format!("Bearer {admin}");
+    let headers = [
+        ("authorization", bearer.as_str()),
+        ("content-type", "application/json"),
+    ];
+    let altered = host.request(
+        "PATCH",
+        "/v1/queues/app.q",
+        &headers,
+        br#"{"get": "disabled"}"#,
+    );
+    altered.expect("the host answers").expect(200);
+    assert_eq!(
+        reader.purge("app.q").expect_err("gets are disabled").code,
+        406
+    );
 
     let private = reader.declare("", Kind::Exclusive).unwrap().name;
     reader.consume(&private, "c", [true, false]).unwrap();
