@@ -158,9 +158,11 @@ impl Publishing {
             let receipt = self.in_flight.pop_front();
             let accepted = match result {
                 Published::Routed { .. } => true,
-                Published::Unroutable(_) => {
-                    if let Some(message) = receipt.and_then(|it| it.returnable) {
-                        message.send_back(&self.context.outbox);
+                Published::Unroutable(publish) => {
+                    let Context { outbox, client, .. } = &self.context;
+                    match receipt.and_then(|it| it.returnable) {
+                        Some(message) => message.send_back(outbox),
+                        None => client.session.exchanges().report_dropped(&publish),
                     }
                     true
                 }

@@ -62,8 +62,12 @@ impl Transaction {
     pub(super) async fn commit(self, context: &Context, consuming: &mut Consuming) -> Result {
         let results = consuming.commit(self.messages).await?;
         for (result, returnable) in results.into_iter().zip(self.returnable) {
-            if let (Published::Unroutable(_), Some(message)) = (result, returnable) {
-                message.send_back(&context.outbox);
+            let Published::Unroutable(publish) = result else {
+                continue;
+            };
+            match returnable {
+                Some(message) => message.send_back(&context.outbox),
+                None => context.client.session.exchanges().report_dropped(&publish),
             }
         }
         Ok(())

@@ -192,6 +192,12 @@ impl Exchanges<'_> {
         routed.map_err(|error| self.refusal(error))
     }
 
+    /// Reports that an `Unroutable` message was accepted, and neither refused nor returned to its
+    /// publisher. This raises an alarm if an alternate exchange should have kept the message.
+    pub fn report_dropped(self, publish: &Publish) {
+        self.shared.report_dropped(publish);
+    }
+
     /// Commits `unit` together with the copies of `publishes`, and returns the result of each
     /// publish. The results are only `Routed` and `Unroutable`.
     ///

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use oncue_core::exchange::{ExchangeName, ExchangeTable};
+use oncue_core::exchange::{ExchangeName, ExchangeTable, Hop, MessageHeaders};
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
 use super::ManagerState;
+use super::routing::{copy_keys, resolve};
+use crate::contract::routing::Publish;
 
 /// How long the alarm stays raised after the last loss, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
@@ -45,24 +47,45 @@ impl AlternateLosses {
 }
 
 impl ManagerState {
-    /// Records a loss if `alternate`, to which `exchange` passes a message, can route nothing.
+    /// Records a loss if an accepted message reached no queue because of an unusable alternate.
+    ///
+    /// The message is routed a second time here, so that routed messages do not pay for the check.
     #[cold]
-    pub(super) fn check_alternate(
-        &self,
-        table: &ExchangeTable,
-        exchange: &ExchangeName,
-        alternate: &ExchangeName,
-    ) {
-        let can_route = table.get(alternate).is_some_and(|it| {
-            it.bindings().next().is_some() || it.entry.definition.alternate.is_some()
-        });
-        if can_route || alternate.is_default() {
+    pub(crate) fn report_dropped(&self, publish: &Publish) {
+        let (exchange, options) = (&publish.exchange, &publish.options);
+        if exchange.is_default() {
             return;
         }
-        if self.alternate_losses.note(exchange, self.now()) {
+        let publication = options.amqp.as_ref().filter(|it| it.has_properties());
+        let more_keys = publication.and_then(|it| copy_keys(it).ok());
+        let keys = more_keys.iter().flatten().chain([&publish.key]);
+        let keys = Vec::from_iter(keys.map(String::as_str));
+        let headers = MessageHeaders::new(&options.properties, options.amqp.as_ref());
+        let table = self.exchanges.read();
+        let mut unusable = None;
+        let queues = resolve(&table, exchange, &keys, &headers, &mut |hop| {
+            if let Hop::Alternate { from, to } = hop
+                && !can_route(&table, to)
+            {
+                unusable = Some((from.clone(), to.clone()));
+            }
+        });
+        drop(table);
+        if let Some((exchange, alternate)) = unusable
+            && !queues.iter().any(|queue| self.may_exist(queue))
+            && self.alternate_losses.note(&exchange, self.now())
+        {
             tracing::warn!(%exchange, %alternate,
                 "a message that matched no binding was dropped, because the alternate exchange \
                  does not exist or has no bindings");
         }
     }
+}
+
+/// Returns whether an exchange exists and can pass any message on.
+fn can_route(table: &ExchangeTable, name: &ExchangeName) -> bool {
+    name.is_default()
+        || table.get(name).is_some_and(|it| {
+            it.bindings().next().is_some() || it.entry.definition.alternate.is_some()
+        })
 }

@@ -36,26 +36,10 @@ impl ManagerState {
         if table.get(exchange).is_none() {
             return Err(RoutingError::Unknown(exchange.clone()).into());
         }
-        let mut queues = self.resolve_message(&table, exchange, keys, headers);
+        let mut queues = resolve(&table, exchange, keys, headers, &mut |_| {});
         drop(table);
         queues.retain(|queue| self.may_exist(queue));
         Ok(queues)
-    }
-
-    /// Works like [`resolve`], and reports a message that ends at an unusable alternate exchange.
-    #[inline]
-    fn resolve_message(
-        &self,
-        table: &ExchangeTable,
-        exchange: &ExchangeName,
-        keys: &[&str],
-        headers: &dyn Headers,
-    ) -> Vec<QueueName> {
-        resolve(table, exchange, keys, headers, &mut |hop| {
-            if let Hop::Alternate { from, to } = hop {
-                self.check_alternate(table, from, to);
-            }
-        })
     }
 
     /// Returns whether a queue is defined here, or belongs to another manager.
@@ -85,10 +69,10 @@ impl ManagerState {
             let table = self.exchanges.read();
             check_accepts_publishes(&table, exchange)?;
             if copy_keys.is_empty() {
-                self.resolve_message(&table, exchange, &[key.as_str()], &headers)
+                resolve(&table, exchange, &[key.as_str()], &headers, &mut |_| {})
             } else {
                 let keys = Vec::from_iter(copy_keys.iter().chain([key]).map(String::as_str));
-                self.resolve_message(&table, exchange, &keys, &headers)
+                resolve(&table, exchange, &keys, &headers, &mut |_| {})
             }
         };
         let mut routed = Routed {
@@ -237,7 +221,7 @@ pub(crate) fn prepare(publish: &mut Publish) -> Result<Vec<String>, ApiError> {
 }
 
 #[cold]
-fn copy_keys(publication: &Publication) -> Result<Vec<String>, ApiError> {
+pub(super) fn copy_keys(publication: &Publication) -> Result<Vec<String>, ApiError> {
     let mut keys = Vec::new();
     for name in [CC, BCC] {
         match publication.header(name) {

@@ -77,6 +77,9 @@ impl Task {
             shared.count_dropped_copy(queue, *loss);
         }
         shared.count_publish(&routed.publish.exchange, copies > 0);
+        if copies == 0 {
+            shared.report_dropped(&routed.publish);
+        }
         Ok(copies)
     }
 

@@ -48,7 +48,10 @@ impl Exchanges<'_> {
     pub async fn publish_counted(self, publish: Publish, may_drop: bool) -> Result<(u32, bool)> {
         match self.publish(publish).await? {
             Published::Routed { queues, repeated } => Ok((queues, repeated)),
-            Published::Unroutable(_) if may_drop => Ok((0, false)),
+            Published::Unroutable(publish) if may_drop => {
+                self.report_dropped(&publish);
+                Ok((0, false))
+            }
             Published::Unroutable(publish) => {
                 let text = format!(
                     "exchange \"{exchange}\" has no route to a queue for routing key \"{key}\", \

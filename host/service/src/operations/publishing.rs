@@ -36,6 +36,12 @@ impl Exchanges<'_> {
         admitted.map(drop).map_err(|error| self.redact(error))
     }
 
+    /// Reports that the `Unroutable` result of one of the caller's publishes was neither refused
+    /// nor returned, so that its message is lost.
+    pub fn report_dropped(self, publish: &Publish) {
+        self.handle().exchanges().report_dropped(publish);
+    }
+
     /// Creates a publisher, which publishes many messages in order without waiting for each.
     pub fn publisher(self) -> Publisher {
         Publisher {

@@ -289,6 +289,11 @@ fn a_message_that_an_alternate_cannot_keep_raises_an_alarm() {
         let published = publish(rig, message("front", "key", "x"));
         assert_eq!(published.expect("a publish"), copies);
         rig.advance(2_000);
+        // The caller may still refuse or return the message.
+        assert!(rig.alarm("messages-dropped").is_none());
+        let accepted = message("front", "key", "x");
+        rig.handle.exchanges().report_dropped(&accepted);
+        rig.advance(2_000);
         let alarm = rig.alarm("messages-dropped");
         alarm.is_some_and(|it| it.detail.contains("\"front\"") && it.cure.contains("alternate"))
     };
@@ -299,4 +304,13 @@ fn a_message_that_an_alternate_cannot_keep_raises_an_alarm() {
     rig.define("kept", &[("trigger", "none")]);
     bind(&mut rig, "rest", "kept", "");
     assert!(!is_reported(&mut rig, 1));
+    let side = ExchangeDefinition {
+        alternate: Some(exchange("missing")),
+        ..ExchangeDefinition::new(ExchangeKind::Direct)
+    };
+    declare(&mut rig, "side", side);
+    let onward = Destination::Exchange(exchange("side"));
+    let onward = Binding::new(exchange("rest"), onward, "");
+    assert_eq!(change(&mut rig, RoutingChange::Bind(onward)), Ok(true));
+    assert!(!is_reported(&mut rig, 1), "another queue has a copy");
 }
