@@ -85,6 +85,9 @@ api_types! {
     pub struct BindingChanged {
         /// False if the binding was already there, or was already gone.
         pub changed: bool,
+        /// Present if the binding ends with a non-durable exchange or queue.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub warning: Option<String>,
     }
 
     /// Where a message would go if it were published now.

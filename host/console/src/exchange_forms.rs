@@ -112,9 +112,13 @@ pub(super) async fn bind(viewer: Viewer, form: Form) -> PageResult {
             arguments: Arguments(arguments.collect()),
             ..Binding::new(name.clone(), destination, form.text("key"))
         };
-        Ok::<_, PageError>(match viewer.exchanges().bind(binding.clone()).await? {
+        let result = match viewer.exchanges().bind(binding.clone()).await? {
             true => format!("The binding from {binding} is added."),
             false => format!("The binding from {binding} already existed."),
+        };
+        Ok::<_, PageError>(match viewer.exchanges().binding_warning(&binding) {
+            Some(warning) => format!("{result} Warning: {warning}."),
+            None => result,
         })
     };
     let done = done.await;

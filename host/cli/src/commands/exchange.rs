@@ -242,7 +242,12 @@ fn bind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
     let binding = binding_of(args)?;
     let request = Request::post(&["bindings"]).json(&binding_to_raw(&binding));
     let answer = context.client.ask(request)?;
-    let what = match decode::<BindingChanged>(&answer)?.changed {
+    let BindingChanged { changed, warning } = decode(&answer)?;
+    if let Some(warning) = warning {
+        let warning = escape_line(&warning);
+        context.screen.say(&format!("warning: {warning}"));
+    }
+    let what = match changed {
         true => "is added",
         false => "already existed",
     };

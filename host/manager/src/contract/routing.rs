@@ -22,6 +22,11 @@ pub const MAX_FAN_OUT: usize = 10_000;
 /// The maximum total size of the copies of a message that reaches several queues, in bytes.
 pub const MAX_FAN_OUT_BYTES: u64 = 256 << 20;
 
+/// The reason why an operator cannot define an existing non-durable exchange, and the fix.
+pub const NON_DURABLE_EXCHANGE: &str = "a client declared the exchange as non-durable, so a \
+    restart deletes it with its bindings; delete the exchange, define it again, and have the \
+    client declare it as durable";
+
 /// Returns whether the token of this name exists, and may neither publish to nor define the
 /// exchange.
 pub type SubscriberCheck = Box<dyn Fn(&str, &ExchangeName) -> bool + Send + Sync>;

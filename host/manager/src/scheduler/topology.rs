@@ -15,6 +15,7 @@ use super::channels::PlannedChannel;
 use super::declared::conflicts::lifetime_fault;
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
+use crate::contract::routing::NON_DURABLE_EXCHANGE;
 use crate::queues::ManagerState;
 
 fn fault(table: &str, name: &str, reason: impl std::fmt::Display) -> Fault {
@@ -141,6 +142,10 @@ pub(super) fn plan_routing(
     let mut changes = Vec::new();
     for (name, wanted) in &topology.exchanges {
         let known = plan.table().get(name).map(|it| ExchangeView::of(name, it));
+        if wanted.definition.durable && known.as_ref().is_some_and(|it| !it.durable) {
+            faults.push(fault("exchange", &name.to_string(), NON_DURABLE_EXCHANGE));
+            continue;
+        }
         match plan.define(name, &wanted.definition, &wanted.subscribers, creator) {
             Ok(false) => {}
             Ok(true) => {

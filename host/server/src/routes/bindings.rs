@@ -82,8 +82,9 @@ async fn add_binding(
 ) -> RouteResult<Json<BindingChanged>> {
     query.nothing()?;
     let binding = fields.definition(parse_binding).await?;
-    let changed = session.exchanges().bind(binding).await?;
-    Ok(Json(BindingChanged { changed }))
+    let changed = session.exchanges().bind(binding.clone()).await?;
+    let warning = session.exchanges().binding_warning(&binding);
+    Ok(Json(BindingChanged { changed, warning }))
 }
 
 /// Removes a binding, if it exists.
@@ -106,5 +107,8 @@ async fn remove_binding(
     query.nothing()?;
     let binding = fields.definition(parse_binding).await?;
     let changed = session.exchanges().unbind(binding).await?;
-    Ok(Json(BindingChanged { changed }))
+    Ok(Json(BindingChanged {
+        changed,
+        warning: None,
+    }))
 }

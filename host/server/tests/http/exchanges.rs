@@ -364,3 +364,30 @@ async fn the_console_draws_bindings_and_shows_a_route() {
         .has("is deleted");
     server.get("/v1/exchanges/%3Cb%3E").await.is(404);
 }
+
+#[tokio::test]
+async fn a_non_durable_exchange_is_not_defined_and_its_bindings_get_a_warning() {
+    let server = server().await;
+    let path = "/v1/exchanges/brief";
+    let transient = json!({"type": "fanout", "durable": false});
+    for status in [201, 200] {
+        server.json("PUT", path, transient.clone()).await.is(status);
+    }
+    let defined = server.json("PUT", path, json!({"type": "fanout"})).await;
+    defined.problem(409, "exchange-mismatch");
+    let set = json!({"exchange": {"brief": {"type": "fanout"}}});
+    let applied = server.json("POST", "/v1/definitions", set).await;
+    assert!(String::from_utf8_lossy(&applied.body).contains("delete the exchange, define it"));
+
+    for (binding, is_temporary) in [
+        (json!({"exchange": "brief", "queue": "billing"}), true),
+        (json!({"exchange": "events", "to-exchange": "brief"}), true),
+        (json!({"exchange": "events", "queue": "archive"}), false),
+    ] {
+        let answer = server.json("POST", "/v1/bindings", binding).await;
+        let answer = answer.is(200).json();
+        let warning = answer["warning"].as_str().unwrap_or_default();
+        let is_warned = warning.starts_with("exchange \"brief\" is not durable");
+        assert_eq!(is_warned, is_temporary, "{answer}");
+    }
+}

@@ -5,9 +5,9 @@ use oncue_access::identity::ExchangeRight;
 use oncue_api_types::{ExchangeAttributes, ExchangeView};
 use oncue_core::code::Code;
 use oncue_core::definition::{Raw, cut_text};
-use oncue_core::exchange::{ExchangeName, RoutingError};
+use oncue_core::exchange::{Binding, Destination, ExchangeName, RoutingError};
 use oncue_manager::ApiError;
-use oncue_manager::contract::routing::{Publish, Published};
+use oncue_manager::contract::routing::{NON_DURABLE_EXCHANGE, Publish, Published};
 
 use super::Exchanges;
 use crate::error::{Result, internal};
@@ -15,6 +15,9 @@ use crate::error::{Result, internal};
 impl Exchanges<'_> {
     /// Creates an exchange, or changes the attributes that `patch` has. Also returns whether the
     /// exchange was created.
+    ///
+    /// # Errors
+    /// `exchange-mismatch` if the exchange is non-durable, unless `patch` says so too.
     pub async fn patch(self, name: &ExchangeName, patch: &Raw) -> Result<(ExchangeView, bool)> {
         self.require_on_exchange(ExchangeRight::Define, name)?;
         let current = self.show(name).ok();
@@ -23,9 +26,37 @@ impl Exchanges<'_> {
             let what = format!("exchange \"{name}\" is not valid");
             ApiError::with_faults(Code::InvalidDefinition, what, faults)
         })?;
+        let accepts_non_durable = matches!(patch.get("durable"), Some(Raw::Boolean(false)));
+        if !accepts_non_durable && current.as_ref().is_some_and(|it| !it.durable) {
+            let text =
+                format!("exchange \"{name}\" cannot be defined, because {NON_DURABLE_EXCHANGE}");
+            return Err(ApiError::new(Code::ExchangeMismatch, text));
+        }
         self.define(name.clone(), attributes.definition, attributes.subscribers)
             .await?;
         Ok((self.show(name)?, current.is_none()))
+    }
+
+    /// Returns a warning if a restart will remove a binding, because one of its ends is
+    /// non-durable. A caller who may not change the binding gets none.
+    #[must_use]
+    pub fn binding_warning(self, binding: &Binding) -> Option<String> {
+        self.check_binding(binding).ok()?;
+        let if_non_durable = |name: &ExchangeName| {
+            let view = self.handle().exchanges().get(name).ok()?;
+            (!view.durable).then(|| format!("exchange \"{name}\""))
+        };
+        let end = if_non_durable(&binding.source).or_else(|| match &binding.destination {
+            Destination::Exchange(name) => if_non_durable(name),
+            Destination::Queue(queue) => {
+                let declaration = self.handle().declared().declaration(queue)?;
+                (!declaration.durable).then(|| format!("queue \"{queue}\""))
+            }
+        })?;
+        Some(format!(
+            "{end} is not durable, so the binding ends with it, at the latest at the next restart \
+             or failover; to keep the binding, make both of its ends durable"
+        ))
     }
 
     /// Deletes an exchange that must exist. With `force`, its bindings are deleted too.
