@@ -41,7 +41,11 @@ impl Client {
         if status != 200 {
             let body = response.into_body().into_with_config().limit(MAX_LINE);
             let body = body.read_to_vec().unwrap_or_default();
-            return Err(self.refusal(&HttpResponse { status, body }));
+            return Err(self.refusal(&HttpResponse {
+                status,
+                body,
+                has_length: false,
+            }));
         }
         Ok(Events {
             lines: BufReader::new(response.into_body().into_reader()),

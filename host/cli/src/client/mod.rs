@@ -8,12 +8,14 @@ mod connect;
 mod decode;
 mod events;
 mod limits;
+mod message_body;
 mod pages;
 mod probe;
 mod problem;
 mod request;
 mod transport_error;
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use oncue_core::code::Code;
@@ -21,6 +23,7 @@ use oncue_core::printable::mask_url;
 use oncue_daemon::config::token::{self, Token};
 use oncue_daemon::config::{Config, tls};
 use oncue_terminal::exit::{Exit, Failure};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 use ureq::http;
 
@@ -42,6 +45,9 @@ const LONG_BODY: usize = 64 << 10;
 
 /// How long to wait for `100 Continue` before sending the body anyway. Some proxies never send it.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The HTTP status of a successful response that has no body.
+const NO_CONTENT: u16 = 204;
 
 /// The HTTP status for a request with a missing or unknown token.
 const NOT_AUTHORIZED: u16 = 401;
@@ -67,6 +73,8 @@ pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     /// The complete response body.
     pub(crate) body: Vec<u8>,
+    /// Whether the body was checked against a `Content-Length` header.
+    has_length: bool,
 }
 
 impl HttpResponse {
@@ -213,10 +221,20 @@ impl Client {
         let failed = |error: &ureq::Error| self.transport_error(error, when_unknown, when_lost);
         let response = sent?.map_err(|error| failed(&error))?;
         let status = response.status().as_u16();
+        let has_length = response.body().content_length().is_some();
+        let is_json = !request.is_raw && response.body().mime_type() == Some("application/json");
         let body = limits::read(response.into_body(), request.response_limit)
             .map_err(|error| failed(&error))?;
-        let answer = HttpResponse { status, body };
+        let answer = HttpResponse {
+            status,
+            body,
+            has_length,
+        };
         if (200..300).contains(&status) {
+            // Without a length, ureq takes a closed or reset connection for the end of the body.
+            if !has_length && is_json && status != NO_CONTENT && ends_early(&answer.body) {
+                return Err(failed(&ureq::Error::Io(ErrorKind::UnexpectedEof.into())));
+            }
             return Ok(answer);
         }
         let mut failure = self.refusal(&answer);
@@ -286,6 +304,11 @@ impl Client {
         }
         failure
     }
+}
+
+/// Returns whether `json` is empty or only the beginning of a JSON document.
+fn ends_early(json: &[u8]) -> bool {
+    serde_json::from_slice::<IgnoredAny>(json).is_err_and(|error| error.is_eof())
 }
 
 fn malformed(error: &http::Error) -> Failure {

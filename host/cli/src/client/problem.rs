@@ -50,11 +50,15 @@ pub(super) fn problem(answer: &HttpResponse) -> Failure {
     }
 }
 
-/// Returns whether a response is a server error without an error code. A proxy sends one if it
+/// Returns whether a response is a server error that is not a host's own. A proxy sends one if it
 /// loses or times out its connection to the host, even if the host has processed the request.
 pub(super) fn hides_outcome(answer: &HttpResponse) -> bool {
     let json: Value = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
-    answer.status >= 500 && !json.get("code").is_some_and(Value::is_string)
+    let text = |field: &str| json.get(field).and_then(Value::as_str).unwrap_or_default();
+    // API gateways also have a `code` field. A newer host's codes are recognized by their `type`.
+    let is_from_host =
+        text("code").parse::<Code>().is_ok() || text("type").starts_with("urn:oncue:problem:");
+    answer.status >= 500 && !is_from_host
 }
 
 /// Formats one validation error, which is either a string or an object with a path and a message.
@@ -103,6 +107,7 @@ mod tests {
         problem(&HttpResponse {
             status,
             body: body.as_bytes().to_vec(),
+            has_length: true,
         })
     }
 

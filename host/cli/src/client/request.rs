@@ -24,6 +24,8 @@ pub(crate) struct Request {
     pub(super) wait: Duration,
     /// The maximum size of the response, in bytes.
     pub(super) response_limit: u64,
+    /// Whether the response is a message's body instead of a document.
+    pub(super) is_raw: bool,
     pub(super) when_unknown: Option<String>,
     pub(super) when_lost: Option<String>,
 }
@@ -44,6 +46,7 @@ impl Request {
             body: None,
             wait: Duration::ZERO,
             response_limit: MAX_DOCUMENT,
+            is_raw: false,
             when_unknown: None,
             when_lost,
         }
@@ -124,8 +127,9 @@ impl Request {
     }
 
     /// Raises the response size limit to the maximum message length, for fetching a raw body.
-    pub(crate) fn raw_response(mut self) -> Self {
+    pub(super) fn raw_response(mut self) -> Self {
         self.response_limit = MAX_MESSAGE_LENGTH;
+        self.is_raw = true;
         self
     }
 

@@ -138,6 +138,8 @@ mod tests {
         for answer in [
             &b""[..],
             b"HTTP/1.1 201 Created\r\ncontent-length: 100\r\n\r\n{",
+            b"HTTP/1.1 201 Created\r\ncontent-type: application/json\r\n\r\n",
+            b"HTTP/1.1 201 Created\r\ncontent-type: application/json\r\n\r\n{",
         ] {
             let ask = |request: Request| {
                 let (url, host) = cut_off(answer);
@@ -185,6 +187,8 @@ mod tests {
         let failure = put(b"HTTP/1.1 504 Gateway Timeout\r\ncontent-length: 0\r\n\r\n");
         assert_eq!(failure.exit, Exit::Failed, "{failure}");
         let ending = "check the queue [commit-unknown]";
+        assert!(failure.message.ends_with(ending), "{failure}");
+        let failure = put(b"HTTP/1.1 504 Timeout\r\n\r\n{\"code\":\"GatewayTimeout\"}");
         assert!(failure.message.ends_with(ending), "{failure}");
         let failure =
             put(b"HTTP/1.1 503 Busy\r\ncontent-length: 19\r\n\r\n{\"code\":\"draining\"}");

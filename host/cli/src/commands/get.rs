@@ -128,11 +128,7 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
     let (screen, id) = (&context.screen, &message.id);
     let body = if message.body_omitted {
         // The response was too large to include this body. The lease lets us fetch it safely.
-        let path = ["queues", args.queue.as_str(), "messages", id];
-        context
-            .client
-            .send(Request::get(&path).raw_response())?
-            .body
+        context.client.message_body(args.queue.as_str(), id)?
     } else {
         body_of(message)?
     };

@@ -55,10 +55,10 @@ fn find(context: &Context, args: &IdArg) -> Result<(), Failure> {
 /// Prints a message's fields and body, and for a dead letter its log tail and backtrace.
 pub(super) fn show_one(context: &Context, queue: &str, id: &str, raw: bool) -> Result<(), Failure> {
     let (client, screen) = (&context.client, &context.screen);
-    let request = Request::get(&["queues", queue, "messages", id]);
     if raw {
-        return screen.raw(&client.send(request.raw_response())?.body);
+        return screen.raw(&client.message_body(queue, id)?);
     }
+    let request = Request::get(&["queues", queue, "messages", id]);
     let json = client.ask(request.header("accept", "application/json"))?;
     context.present(&json, |mut message: MessageJson| {
         screen.table(&fields(&json, MULTILINE_FIELDS), "")?;
@@ -81,8 +81,7 @@ pub(super) fn fetch_omitted_body(
     if !known.body_omitted {
         return Ok(());
     }
-    let request = Request::get(&["queues", queue, "messages", &known.id]);
-    let body = context.client.send(request.raw_response())?.body;
+    let body = context.client.message_body(queue, &known.id)?;
     if let Some(fields) = message.as_object_mut() {
         fields.shift_remove("body-omitted");
         fields.insert("body-base64".to_owned(), to_base64(&body).into());

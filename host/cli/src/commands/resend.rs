@@ -31,8 +31,7 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
         return send(context, args, body);
     }
     let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
-    let request = Request::get(&["queues", queue, "messages", &id]).raw_response();
-    let original = context.client.send(request)?.body;
+    let original = context.client.message_body(queue, &id)?;
     let file = tempfile::NamedTempFile::with_prefix("oncue-body-");
     let file = file
         .context("cannot create a temporary file for the editor")?
