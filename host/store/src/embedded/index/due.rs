@@ -36,7 +36,7 @@ impl Index {
                 break;
             }
             after = Some((time, sequence));
-            let found = match self.locate(engine, number, sequence) {
+            let found = match self.locate_listed(engine, number, sequence) {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
                 Err(error @ StoreError::Corrupt(_)) => {

@@ -205,3 +205,17 @@ fn an_accepted_loss_leaves_counts_and_order_that_are_true() {
     assert_eq!(all.len() + due.len(), 29);
     assert!(queue("q") == home.q && put.len() == 30);
 }
+
+#[test]
+fn a_delayed_message_without_its_body_is_reported_when_it_is_due() {
+    let due = Timestamp(u64::MAX / 2);
+    let home = closed(options(), |rig, q| {
+        rig.draft(q).due(due).send();
+    });
+    tamper(&home.path, Space::Body, |_| Some(None));
+    let store = open(&home.path);
+    let claimed = store.claim_due(OwnerId(1), due, 1);
+    assert!(matches!(claimed, Err(StoreError::Corrupt(_))));
+    assert_eq!(store.damaged_messages(&home.q), 1);
+    assert_eq!(store.next_due(), None);
+}
