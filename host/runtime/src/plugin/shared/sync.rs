@@ -189,8 +189,18 @@ impl Synchronizer {
             self.shared.contents.keep_only(&wanted);
         }
         self.write_back();
-        let is_complete = self.scan_error.is_none() && self.local.held().is_empty();
+        let is_complete = self.is_complete();
         self.store.synchronized(self.version.as_str(), is_complete)
+    }
+
+    /// Returns whether all shared files were compared with this host's. An unreadable file of a
+    /// plugin that was never shared does not make the host outdated.
+    fn is_complete(&self) -> bool {
+        let held = self.local.held();
+        let is_held =
+            |name: &String| plugin_file(name).is_some_and(|(stem, _)| held.contains(stem));
+        let mut known = self.listing.files.keys().chain(self.seen.keys());
+        self.scan_error.is_none() && self.local.writing().is_empty() && !known.any(is_held)
     }
 
     pub(super) fn view(&self) -> View {
