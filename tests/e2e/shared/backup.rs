@@ -116,6 +116,8 @@ fn a_host_that_missed_changes_cannot_be_the_first_to_join_a_restored_store() {
     let [kept, gone] = ["kept", "gone"].map(|name| token(&current, &[name, "--role", "admin"]));
     let old_tokens = fs::read(current.data().join("tokens.toml")).expect("read");
     current.write("old.toml", "[queue.old]\n");
+    // A file that is too large to be shared does not make its host outdated.
+    current.write("large.toml", "#".repeat(2 << 20));
     let a = join(&current, &url, "a", &STEADY);
     owner([&a]);
     assert_eq!(join(&stale, &url, "b", &STEADY).stop(), 0);
@@ -136,6 +138,8 @@ fn a_host_that_missed_changes_cannot_be_the_first_to_join_a_restored_store() {
     let refused = stale.try_start(&["--store", &url, "--accept-loss"], &[]);
     let log = refused.err().expect("refused");
     assert!(log.contains("missed changes"), "{log}");
+    refuses_a_host_without_its_tokens(&current, &url);
+    let new = new_host_after_failed_starts(&url);
     let a = join(&current, &url, "a", &["--accept-loss"]);
     owner([&a]);
     let b = join(&stale, &url, "b", &["--accept-loss"]);
@@ -148,8 +152,41 @@ fn a_host_that_missed_changes_cannot_be_the_first_to_join_a_restored_store() {
         fs::remove_dir_all(stale.data().join(folder)).expect("removed");
     }
     fs::remove_file(stale.data().join("tokens-shared.json")).expect("removed");
-    fs::write(stale.data().join("tokens.toml"), old_tokens).expect("written");
+    fs::write(stale.data().join("tokens.toml"), &old_tokens).expect("written");
     let b = join(&stale, &url, "b", &["--accept-stale-files"]);
     owner([&b]);
     assert_eq!([status(&b, &kept), status(&b, &gone)], [200, 401]);
+
+    // Neither does a restore into a single host.
+    fs::write(new.data().join("tokens.toml"), old_tokens).expect("written");
+    fs::copy(current.path().join("out"), new.path().join("out")).expect("copied");
+    expect(&new, "restore out --data-dir data", 0, "token \"gone\"");
+    let left = fs::read_to_string(new.data().join("tokens.toml")).expect("read");
+    assert!(
+        left.contains("\"kept\"") && !left.contains("\"gone\""),
+        "{left}"
+    );
+}
+
+fn refuses_a_host_without_its_tokens(current: &Dirs, url: &str) {
+    let (tokens, aside) = (
+        current.data().join("tokens.toml"),
+        current.path().join("aside"),
+    );
+    fs::rename(&tokens, &aside).expect("moved");
+    let refused = current.try_start(&["--store", url, "--accept-loss"], &[]);
+    let log = refused.err().expect("refused");
+    assert!(log.contains("tokens.toml is missing"), "{log}");
+    fs::rename(&aside, &tokens).expect("moved");
+}
+
+/// Checks that a failed start does not make a new host look like one of the old store.
+fn new_host_after_failed_starts(url: &str) -> Dirs {
+    let new = Dirs::new();
+    for _ in 0..2 {
+        let failed = new.try_start(&["--store", url, "--tls-key", "missing"], &[]);
+        let log = failed.err().expect("failed");
+        assert!(log.contains("set both"), "{log}");
+    }
+    new
 }

@@ -131,6 +131,34 @@ pub fn was_shared(path: &Path) -> bool {
     merged_set_path(path).exists()
 }
 
+/// Returns whether the tokens file at `path` is missing although the host's shared store had one.
+#[must_use]
+pub fn is_lost(path: &Path) -> bool {
+    let set = remembered(path).ok().flatten();
+    !path.exists() && set.is_some_and(|it| it.tokens.is_some())
+}
+
+/// Removes the tokens that a shared store has `revoked` from the tokens file at `path`, and returns
+/// their names.
+///
+/// # Errors
+/// Fails if the file cannot be read or written.
+pub fn remove_revoked(path: &Path, revoked: &BTreeSet<String>) -> Result<Vec<String>, TokensError> {
+    if revoked.is_empty() {
+        return Ok(Vec::new());
+    }
+    let _lock = lock(path)?;
+    let all = Tokens::read(path)?.map(|it| it.written());
+    let (removed, kept): (Vec<TokenEntry>, Vec<TokenEntry>) = all
+        .into_iter()
+        .flatten()
+        .partition(|it| revoked.contains(&hash_suffix(it)));
+    if !removed.is_empty() {
+        replace(path, &text_of(kept))?;
+    }
+    Ok(removed.into_iter().map(|it| it.name).collect())
+}
+
 fn is_of_shared_store(path: &Path) -> bool {
     merged_set_path(path).exists() && path.with_file_name("copy").exists()
 }

@@ -2,19 +2,22 @@
 //! is complete. No host can start on the data directory until then.
 
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use oncue_access::tokens::Tokens;
+use oncue_access::tokens::shared::{remove_revoked, was_shared};
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
 use oncue_daemon::home::{
     RESTORING, STORE, check_user, make_data, record_store, refuse_copy, refuse_store_directory,
 };
 use oncue_daemon::host_lock::HostLock;
+use oncue_daemon::saved_file_versions;
 use oncue_manager::queue_manager::trial_start;
-use oncue_store::backup::{Reader, RestoreError};
+use oncue_store::backup::{FileVersions, Reader, RestoreError};
 use oncue_store::embedded::EmbeddedStore;
 use oncue_terminal::exit::{Exit, Failure};
 
@@ -59,7 +62,7 @@ pub(in crate::commands) fn run(
         "to restore into this data directory, stop the host and remove its copy of the shared \
          store first; to restore into a PostgreSQL database instead, use --store",
     )?;
-    let _locks = claim(data)?;
+    let (directory_lock, _hosts) = claim(data)?;
     let staging = data.join(RESTORING);
     let built = staging.join(PARTIAL);
     build(context, &built, file, &mut reader).inspect_err(|_| {
@@ -71,6 +74,11 @@ pub(in crate::commands) fn run(
     record_store(data);
     // A leftover staging directory is ignored once the store exists.
     let _ = fs::remove_dir(&staging);
+    // Changing the tokens file takes the same lock.
+    drop(directory_lock);
+    if let Some(versions) = &reader.summary().shared_files {
+        check_shared_files(context, data, versions);
+    }
     BackupInfo::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
     screen.say(
         "backups do not include plugins, tokens or settings; restore those separately, then start \
@@ -78,6 +86,34 @@ pub(in crate::commands) fn run(
     );
     super::note_databases(screen, &reader);
     Ok(())
+}
+
+/// Applies the revocations in a shared store's backup to the tokens in `data`, and warns if that
+/// host may have missed other changes. Warnings are printed even with --quiet.
+fn check_shared_files(context: &Context, data: &Path, versions: &FileVersions) {
+    let path = Tokens::path(data);
+    match remove_revoked(&path, &versions.revoked) {
+        Ok(names) => {
+            for name in names {
+                let text = format!("removed token \"{name}\", which was revoked before the backup");
+                context.screen.say(&text);
+            }
+        }
+        Err(error) => {
+            let _ = writeln!(
+                io::stderr(),
+                "warning: tokens that were revoked before the backup may work again ({error}); \
+                 check \"oncue token list\" before you start the host"
+            );
+        }
+    }
+    if was_shared(&path) && !saved_file_versions(data).is_some_and(|it| it.covers(versions)) {
+        let _ = writeln!(
+            io::stderr(),
+            "warning: this host's tokens and plugins may be older than the backup; check \"oncue \
+             token list\" and the plugins directory before you start the host"
+        );
+    }
 }
 
 /// Checks a backup by restoring it, without message bodies, into a temporary directory. The check

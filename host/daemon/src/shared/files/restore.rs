@@ -8,14 +8,14 @@ use std::io;
 use std::path::Path;
 
 use oncue_access::tokens::Tokens;
-use oncue_access::tokens::shared::was_shared;
+use oncue_access::tokens::shared::{is_lost, was_shared};
 use oncue_postgres::{Files, Postgres};
 use oncue_store::backup::{FileVersions, Summary};
 use oncue_store::cluster::{Database as _, origin_of_copy};
 use oncue_terminal::exit::Failure;
 
 use super::tokens;
-use super::versions::saved_file_versions;
+use super::versions::{self, saved_file_versions};
 use crate::home::COPY;
 use crate::shared::joining::with_retries;
 use crate::store_settings::invalid;
@@ -77,7 +77,17 @@ pub(in crate::shared) async fn admit(
                 let why = format!("the database's record of the backup is unreadable ({error})");
                 refusal(database, &why, CHOOSE)
             })?;
-            is_up_to_date(database, origin, &backup, data)?
+            let is_current = is_up_to_date(database, origin, &backup, data)?;
+            if !is_current && saved_file_versions(data).is_none() {
+                // If this start fails after merging the tokens, the next one must not mistake this
+                // new host for a host of an earlier store.
+                let unknown = FileVersions {
+                    origin,
+                    ..FileVersions::default()
+                };
+                versions::save(data, &unknown);
+            }
+            is_current
         }
     };
     Ok(Admission {
@@ -88,6 +98,9 @@ pub(in crate::shared) async fn admit(
 
 const CHOOSE: &str = "Start the host that was running most recently first, once with \
     --accept-stale-files, and then start the other hosts";
+
+const REPLACE_TOKENS: &str = "Start another host first, put that file back, or create a token \
+    with \"oncue token create\"";
 
 const WAIT: &str = "First start a host that was running when the backup was taken, and then this \
     one. If no such host is left, check this host's tokens and plugins directory, and start it \
@@ -106,7 +119,13 @@ fn is_up_to_date(
     let saved_origin = saved.as_ref().map(|saved| saved.origin);
     let wanted: Option<&FileVersions> = backup.shared_files.as_deref();
     let (why, fix) = match (wanted, &saved) {
-        (Some(wanted), Some(saved)) if saved.covers(wanted) => return Ok(true),
+        (Some(wanted), Some(saved)) if saved.covers(wanted) => {
+            if !is_lost(&Tokens::path(data)) {
+                return Ok(true);
+            }
+            let why = "its tokens.toml is missing, so requests would need no token";
+            (why, REPLACE_TOKENS)
+        }
         _ if copy.or(saved_origin) == Some(origin) => return Ok(false),
         (Some(wanted), Some(saved)) if saved.origin == wanted.origin => {
             ("this host missed changes to them before the backup", WAIT)

@@ -91,7 +91,7 @@ impl VersionTracker {
             restore::admit_all(files)?;
             let mut state = self.state.lock();
             state.is_seeding = false;
-            self.save(&state.on_disk);
+            save(&self.data, &state.on_disk);
         }
         Ok(())
     }
@@ -103,24 +103,25 @@ impl VersionTracker {
             self.member.set_file_versions(state.in_effect.clone());
         }
         if is_on_disk && change(&mut state.on_disk) && !state.is_seeding {
-            self.save(&state.on_disk);
+            save(&self.data, &state.on_disk);
         }
     }
+}
 
-    fn save(&self, versions: &FileVersions) {
-        let write = || -> io::Result<()> {
-            let (path, draft) = (self.data.join(VERSIONS_FILE), self.data.join(DRAFT));
-            let mut file = fs::File::create(&draft)?;
-            file.write_all(&serde_json::to_vec(versions)?)?;
-            file.sync_data()?;
-            fs::rename(draft, path)
-        };
-        if let Err(error) = write() {
-            tracing::warn!(
-                "\"{VERSIONS_FILE}\" cannot be written ({error}), so a restored store would treat \
-                 this host's tokens and plugins as outdated; check this host's disk"
-            );
-        }
+/// Saves `versions` in the data directory `data`, and logs a failure.
+pub(super) fn save(data: &Path, versions: &FileVersions) {
+    let write = || -> io::Result<()> {
+        let (path, draft) = (data.join(VERSIONS_FILE), data.join(DRAFT));
+        let mut file = fs::File::create(&draft)?;
+        file.write_all(&serde_json::to_vec(versions)?)?;
+        file.sync_data()?;
+        fs::rename(draft, path)
+    };
+    if let Err(error) = write() {
+        tracing::warn!(
+            "\"{VERSIONS_FILE}\" cannot be written ({error}), so a restored store would treat \
+             this host's tokens and plugins as outdated; check this host's disk"
+        );
     }
 }
 
