@@ -12,11 +12,11 @@ use oncue_terminal::exit::{Exit, Failure};
 use serde_json::{Value, json};
 
 use super::holders;
-use super::selection::each;
+use super::selection::{each, warn_of_unknown_names};
 use crate::args::dead_letters::{ExportArgs, SelectionArgs};
 use crate::client::Request;
 use crate::commands::browse::check_none_damaged;
-use crate::commands::{Context, dangling, done, durable_output, message, messages};
+use crate::commands::{Context, done, durable_output, message, messages};
 
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let mut damaged = 0;
@@ -59,7 +59,7 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
         }
     };
     if exported == 0 {
-        dangling::warn_of_unknown_queue(context, args.selection.filter.from.as_ref());
+        warn_of_unknown_names(context, &args.selection.filter);
     }
     let count = messages(exported);
     match &args.out {

@@ -12,11 +12,11 @@ use oncue_terminal::render::values::items;
 use serde_json::{Value, json};
 
 use super::holders;
-use super::selection::{each, is_selected};
+use super::selection::{each, is_selected, warn_of_unknown_names};
 use crate::args::dead_letters::ListArgs;
 use crate::client::{Request, decode};
 use crate::commands::browse::{self, DETAIL_LENGTH, check_none_damaged};
-use crate::commands::{Context, dangling, messages};
+use crate::commands::{Context, messages};
 
 /// The number of messages that `dlq list --messages` shows by default.
 const LISTED: usize = 100;
@@ -42,7 +42,7 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
         holders::add(&mut total, view);
     }
     if items(&total["groups"]).is_empty() {
-        dangling::warn_of_unknown_queue(context, args.filter.from.as_ref());
+        warn_of_unknown_names(context, &args.filter);
     }
     let screen = &context.screen;
     let damaged = total["damaged"].as_u64().unwrap_or_default();
@@ -122,7 +122,7 @@ pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Fa
         Ok(())
     })?;
     if found.is_empty() {
-        dangling::warn_of_unknown_queue(context, args.filter.from.as_ref());
+        warn_of_unknown_names(context, &args.filter);
     }
     let mut list = json!({ "messages": found, "more": more });
     if damaged > 0 {

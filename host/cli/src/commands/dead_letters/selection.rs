@@ -2,13 +2,14 @@
 
 use oncue_api_types::FilterRequest;
 use oncue_api_types::client::{DeadLetterJson, MessageJson, PageJson};
+use oncue_core::message::DeadLetterReason;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::items;
 use serde_json::Value;
 
 use crate::args::dead_letters::{FilterArgs, SelectionArgs};
 use crate::client::{Request, decode};
-use crate::commands::Context;
+use crate::commands::{Context, dangling};
 
 /// The number of messages requested per page.
 const PAGE: usize = 1_000;
@@ -20,6 +21,25 @@ pub(super) fn is_selected(record: &DeadLetterJson, filter: &FilterArgs) -> bool 
     from.is_none_or(|from| from.as_str() == record.queue)
         && filter.reason.as_ref().is_none_or(is_reason)
         && detail.is_none_or(|text| record.detail.contains(text))
+}
+
+/// Warns if a filter that matched nothing names an unknown queue or reason. An unknown reason is
+/// not an error, because a newer host may have more reasons.
+pub(super) fn warn_of_unknown_names(context: &Context, filter: &FilterArgs) {
+    dangling::warn_of_unknown_queue(context, filter.from.as_ref());
+    if let Some(warning) = filter.reason.as_deref().and_then(unknown_reason) {
+        context.screen.warn_incomplete(&warning);
+    }
+}
+
+/// Returns the text of a warning if `reason` is not a known dead-letter reason or outcome.
+fn unknown_reason(reason: &str) -> Option<String> {
+    let known: Vec<&str> = DeadLetterReason::every_word().collect();
+    if known.contains(&reason) {
+        return None;
+    }
+    let known = known.join(", ");
+    Some(format!("reason {reason:?} is not known; use {known}"))
 }
 
 /// Passes each dead letter that matches `filter` to `take`, page by page, until `take` returns
@@ -118,6 +138,14 @@ mod tests {
         check(Some("trapped"), Some("below"), true);
         check(Some("rejected"), None, false);
         check(None, Some("above"), false);
+    }
+
+    #[test]
+    fn a_misspelled_reason_gets_a_warning() {
+        assert_eq!(unknown_reason("rejected"), None);
+        assert_eq!(unknown_reason("trapped"), None);
+        let warning = unknown_reason("rejectd").expect("a warning");
+        assert!(warning.contains(" rejected,"), "{warning}");
     }
 
     #[test]
