@@ -17,6 +17,7 @@ use crate::contract::error::ApiError;
 use crate::contract::status::{DeadLetterGroup, DeadLettersView};
 use crate::queues::damage::check_complete;
 use crate::queues::declared::RedriveRoom;
+use crate::tasks::request_marks::is_marked;
 
 /// The maximum number of dead letters in one redrive or discard.
 pub const MAX_REDRIVE: usize = 100_000;
@@ -179,6 +180,7 @@ impl DeadLetters<'_> {
     /// - Its source queue is at a declared length limit, and would discard a message to make room.
     /// - Its reason is `not-permitted`, and the filter does not select it by reason or id.
     /// - A redrive could repeat its database transaction, and the filter does not select it by id.
+    /// - A handler has sent a request for it, and its source queue is moving or has moved.
     /// - It is marked as expired or resent, and the filter does not include such messages.
     /// - The filter also selects an older dead letter of its message group on another queue.
     ///
@@ -198,6 +200,9 @@ impl DeadLetters<'_> {
         let mut room = RedriveRoom::default();
         let settled = self.settle_dead_letters(queue, filter, |message, record| {
             if filter.ids.is_empty() && self.evades_inbox(message, record) {
+                return None;
+            }
+            if self.would_repeat_request(message, record) {
                 return None;
             }
             let local = self.shared.look_up(&record.queue, std::sync::Arc::clone);
@@ -255,6 +260,15 @@ impl DeadLetters<'_> {
         properties.iter().any(|(name, _)| name == IMPORTED_FROM)
             || self.shared.home_elsewhere(queue).is_some()
             || self.shared.check_no_move(queue).is_err()
+    }
+
+    /// Returns whether a redrive would take a dead letter to another queue manager, which would
+    /// repeat a request that was sent for it here. An unreadable mark counts as a request.
+    fn would_repeat_request(self, message: &Message, record: &DeadLetter) -> bool {
+        let (shared, queue) = (self.shared, &record.queue);
+        let would_leave =
+            shared.home_elsewhere(queue).is_some() || shared.check_no_move(queue).is_err();
+        would_leave && is_marked(&*shared.store, message.header.id).unwrap_or(true)
     }
 
     /// Returns the queues to which a redrive would move messages.

@@ -52,13 +52,18 @@ impl RequestMark {
     }
 }
 
+/// Returns whether a handler has sent a request for the message. Such a message must not go to
+/// another queue manager, because it would get a new id there and a retry would repeat the request.
+pub(crate) fn is_marked(store: &dyn Store, message: MessageId) -> Result<bool, StoreError> {
+    Ok(!RequestMark::read(store, message)?.entries.is_empty())
+}
+
 /// Returns the write that deletes a message's mark, or `None` if the message has no mark.
 pub(crate) fn deletion_if_marked(
     store: &dyn Store,
     message: MessageId,
 ) -> Result<Option<StateWrite>, StoreError> {
-    let mark = RequestMark::read(store, message)?;
-    Ok((!mark.entries.is_empty()).then(|| deletion(message)))
+    Ok(is_marked(store, message)?.then(|| deletion(message)))
 }
 
 /// Returns the write that deletes a message's mark.

@@ -77,7 +77,9 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
          Its original queue was deleted or is being cleared. (3) Its reason is not-permitted; \
          redrive it with --reason not-permitted. (4) It could repeat a database transaction; \
          select it by id. (5) Its original queue is at its x-max-length or x-max-length-bytes; \
-         drain that queue and repeat the redrive",
+         drain that queue and repeat the redrive. (6) Its handler sent a request, and its original \
+         queue is moving or has moved to another queue manager; if the request may be sent again, \
+         use \"oncue message resend\"",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));

@@ -14,6 +14,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_store::{Browsed, MessageState, StoreError};
 use tokio::sync::oneshot;
 
+use super::safeguards::request_stall;
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::command::{Answer, Command};
 use crate::contract::error::ApiError;
@@ -23,6 +24,7 @@ use crate::contract::home::{
 use crate::contract::transfer::{Carried, CarriedKey, TransferAnswer};
 use crate::queues::{ManagerState, Phase};
 use crate::tasks::channel::Sender;
+use crate::tasks::request_marks::is_marked;
 
 /// The minimum and maximum retry delay of a move, in milliseconds. The delay doubles after each
 /// failure.
@@ -206,6 +208,10 @@ impl Mover {
             }
             if is_held {
                 return Err(MoveDelay::Wait(format!("message {} is in use", header.id)));
+            }
+            if is_marked(&**store, header.id)? {
+                let why = request_stall(&self.shared, &self.queue, header.id);
+                return Err(MoveDelay::Fault(why));
             }
             shipped.push(Shipped(header.id, header.put_time));
             cargo.messages.push(self.pack(found, self.shared.now())?);

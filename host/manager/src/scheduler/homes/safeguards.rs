@@ -1,5 +1,5 @@
 //! Checks that moving a queue to another manager does not undo a pause, a limit, a plugin rollback
-//! or the order of a message group.
+//! or the order of a message group, and does not repeat a handler's request.
 //!
 //! None of these is transferred to the destination, so the move is refused or delayed until it is
 //! safe.
@@ -9,11 +9,11 @@ use std::sync::Arc;
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::home::{MovePhase, Precautions, Safeguard, Safeguards};
-use oncue_core::message::Sequence;
+use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::gate::Control;
-use oncue_store::StoreError;
+use oncue_store::{MessageState, StoreError};
 
 use super::HomeTable;
 use super::holds::{LOOKED_THROUGH, users_of};
@@ -28,6 +28,10 @@ use crate::queues::databases::unsettled;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
 use crate::scheduler::targets::Targets;
+use crate::tasks::request_marks;
+
+/// The maximum number of request marks that the main loop examines before a move sends messages.
+const MARKS_EXAMINED: usize = 1_000;
 
 impl HomeTable {
     /// Describes what this manager must wait for before it takes the next step in moving a queue
@@ -65,6 +69,9 @@ impl HomeTable {
         check_no_restored_message(&cx.catalog, entry)?;
         if record.parts > 0 {
             return Ok(None);
+        }
+        if let Some(id) = message_with_request(&cx.shared, queue)? {
+            return Ok(Some(request_stall(&cx.shared, queue, id)));
         }
         // The queue's tasks have ended, so all their outputs have a lower sequence.
         let next = || cx.shared.store.next_id().sequence;
@@ -152,6 +159,14 @@ pub(super) fn precautions_of(
     }
     check_no_blocked_group(&catalog.shared, queue)?;
     check_no_restored_message(catalog, entry)?;
+    if let Some(id) = message_with_request(&catalog.shared, queue)? {
+        let why = format!(
+            "a handler has sent a request for message {id}, and a retry at the destination queue \
+             manager would send it again; wait until the message has been handled here, remove \
+             it, or resend it with --remove to allow a new request"
+        );
+        return Err(refused(queue, why));
+    }
     // The queue is not served while its move waits, so it must not wait for a broken channel.
     for channel in channels_with_outputs(catalog, entry, Sequence(u64::MAX))? {
         let state = channel.status.lock().word();
@@ -219,6 +234,35 @@ fn check_no_restored_message(catalog: &Catalog, entry: &QueueEntry) -> Result<()
          been handled here"
     );
     Err(refused(&entry.name, why))
+}
+
+/// Returns a message of the queue that awaits a retry after a handler sent a request for it. An
+/// in-flight message does not count, because the move waits for its task.
+///
+/// The search is bounded and can miss a message, so the mover also checks each message that it
+/// sends. Finding the message early spares the operator from cancelling a partly finished move.
+fn message_with_request(
+    shared: &ManagerState,
+    queue: &QueueName,
+) -> Result<Option<MessageId>, StoreError> {
+    let store = &shared.store;
+    let keys = store.state_keys(request_marks::NAMESPACE, None, MARKS_EXAMINED)?;
+    let mut ids = keys.iter().filter_map(|key| key.parse::<MessageId>().ok());
+    // An unreadable message may belong to another queue, so it must not prevent this move.
+    Ok(ids.find(|id| {
+        let found = store.find(queue, *id).ok().flatten();
+        found.is_some_and(|it| it.state != MessageState::InUnit)
+    }))
+}
+
+/// Explains why a move that has begun cannot send a message for which a request was sent.
+pub(super) fn request_stall(shared: &ManagerState, queue: &QueueName, id: MessageId) -> String {
+    format!(
+        "a handler has sent a request for message {id}, and a retry at the destination queue \
+         manager would send it again; cancel the move with \"oncue queue move {queue} --to \
+         {own}\", and repeat it after the message has been handled here",
+        own = shared.name
+    )
 }
 
 /// Returns the steps that an operator must take on this manager before a queue can safely be moved

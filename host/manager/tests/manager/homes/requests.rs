@@ -1,10 +1,15 @@
-//! A handler's request to a queue that moves.
+//! A handler's request when its target or its own queue moves.
+
+use std::sync::Arc;
 
 use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::port::PortError;
+use oncue_manager::tasks::TaskSession;
 
-use super::{A, B, C, Net, to};
-use crate::values::plain;
+use super::{A, B, C, Net, refused, to};
+use crate::channels::DEAD;
+use crate::values::{name, plain, retry};
 
 fn with_asker(site: usize) -> Net {
     let mut net = Net::new();
@@ -82,4 +87,57 @@ fn a_switch_ends_a_wait_for_another_queue_too() {
         ended.is_some()
     });
     assert!(matches!(ended, Some(Err(PortError::Cancelled(_)))));
+}
+
+/// Starts a task of the queue `q` at A, which sends a request and gets no reply.
+fn unanswered(attributes: &[(&str, &str)]) -> (Net, Arc<TaskSession>) {
+    let mut net = Net::new();
+    for site in [A, B] {
+        net.at[site].define("service", &[]);
+        net.at[site].trigger_plugin("p", &[("grants.put", "service")], &[("q", attributes)]);
+    }
+    net.at[A].put("q", "m");
+    let task = net.at[A].task_of("q");
+    net.at[A].got(&task);
+    let reply = net.at[A].ask(task.request(plain("service", "question"), 1));
+    assert!(matches!(reply, Err(PortError::NoReply(_))));
+    (net, task)
+}
+
+#[test]
+fn a_message_that_has_sent_a_request_does_not_move() {
+    let (mut net, task) = unanswered(&[]);
+    net.order(A, to(B)).expect("the attempt may still succeed");
+    net.at[A].end(&task, CallEnd::HostFailed("stopped".to_owned()));
+    net.run(3);
+    let sentence = net.home(A).sentence;
+    assert!(sentence.contains("has sent a request"), "{sentence}");
+    assert_eq!((net.at[A].depth("q"), net.at[B].depth("q")), (1, 0));
+
+    net.at[A].trigger("q", false);
+    net.order(A, to(A)).expect("the move is cancelled");
+    net.finish();
+    refused(net.order(A, to(B)), "has sent a request");
+
+    net.at[A].trigger("q", true);
+    net.until(|net| net.at[A].waiting() > 0);
+    let task = net.at[A].task_of("q");
+    net.at[A].got(&task);
+    net.at[A].end(&task, CallEnd::Ok);
+    net.order(A, to(B)).expect("the message is gone");
+    net.finish();
+    assert!(net.home(B).is_here);
+}
+
+#[test]
+fn a_dead_letter_that_has_sent_a_request_is_not_redriven_to_another_home() {
+    let (mut net, task) = unanswered(&[("backout-threshold", "1")]);
+    net.at[A].end(&task, retry());
+    assert_eq!(net.at[A].depth(DEAD), 1);
+    net.order(A, to(B)).expect("dead letters stay behind");
+    net.finish();
+    let (handle, all) = (net.at[A].handle.clone(), DeadLetterFilter::default());
+    let redriven = net.at[A].ask(handle.dead_letters().redrive(&name(DEAD), &all));
+    let redriven = redriven.expect("the store is readable");
+    assert_eq!((redriven.done, redriven.stayed), (0, 1));
 }
