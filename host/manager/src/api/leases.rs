@@ -127,14 +127,11 @@ impl<'a> Leases<'a> {
             let taken = self.shared.clock.timeout(wait, taking).await;
             taken.unwrap_or(Ok(None))?
         };
-        match taken {
-            Some((held, messages)) => self.lease(held, messages, &request, selective).await,
-            None if selective => Ok(Vec::new()),
-            None => {
-                self.shared.check_undamaged(&request.queue)?;
-                Ok(Vec::new())
-            }
-        }
+        let Some((held, messages)) = taken else {
+            self.shared.check_undamaged(&request.queue)?;
+            return Ok(Vec::new());
+        };
+        self.lease(held, messages, &request, selective).await
     }
 
     async fn take_waiting(

@@ -239,7 +239,7 @@ impl Messages<'_> {
     /// Returns one message without taking it.
     ///
     /// # Errors
-    /// `unknown-queue` or `unknown-message`.
+    /// `unknown-queue`, `unknown-message`, or `store-corrupt` if the message may be damaged.
     pub fn peek(self, queue: &QueueName, id: MessageId) -> Result<Browsed, ApiError> {
         if queue.is_remote() {
             // A message for a remote queue is visible on the transmission queue until it is sent.
@@ -252,6 +252,9 @@ impl Messages<'_> {
         }
         self.handle.queue_state(queue)?;
         let found = self.shared.to_wall(self.shared.store.find(queue, id)?);
+        if found.is_none() {
+            self.shared.check_undamaged(queue)?;
+        }
         found.ok_or_else(|| unknown_message(queue, id))
     }
 

@@ -43,6 +43,11 @@ impl LiveSession {
             got.unwrap_or(Ok(Got::Empty))
         };
         self.report_first_get();
+        if matches!(answer, Ok(Got::Empty))
+            && (options.id.is_some() || options.correlation_id.is_some())
+        {
+            self.shared.check_undamaged(&queue_state.name)?;
+        }
         answer
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::Integer;
+use oncue_core::message::MessageId;
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::GetRequest;
@@ -30,10 +31,11 @@ fn start(home: &Path) -> (Rig, Arc<EmbeddedStore>) {
 }
 
 /// Creates a full queue `q` with the messages "a" and "b", and deletes the body of the first.
-fn create_damaged(home: &Path) {
+/// Returns the id of that message.
+fn create_damaged(home: &Path) -> MessageId {
     let (mut rig, store) = start(home);
     declare(&mut rig, "q", &[("x-max-length", Integer(2))]);
-    rig.put("q", "a");
+    let id = rig.put("q", "a");
     rig.put("q", "b");
     store.flush_all().expect("flushed");
     store.close();
@@ -41,6 +43,7 @@ fn create_damaged(home: &Path) {
     let first = tables.scan(Space::Body, &[], &[0xff]).next();
     let (key, _) = first.expect("a row").expect("readable");
     tables.ingest(Space::Body, &[(key, None)]).expect("deleted");
+    id.parse().expect("a message id")
 }
 
 #[test]
@@ -79,6 +82,29 @@ fn a_damaged_message_is_reported_and_no_other_is_dropped_in_its_place() {
     for expected in [Ok(2), Err(Code::StoreCorrupt)] {
         let got = rig.ask(handle.leases().get(request.clone()));
         assert_eq!(got.map(|it| it.len()).map_err(|it| it.code), expected);
+    }
+}
+
+#[test]
+fn a_search_for_a_damaged_message_does_not_report_it_as_absent() {
+    let home = tempfile::tempdir().expect("a directory");
+    let id = create_damaged(home.path());
+    let (mut rig, _store) = start(home.path());
+    assert_eq!(rig.bodies("q"), ["b"]);
+    let handle = rig.handle.clone();
+    let shown = handle.messages().peek(&name("q"), id);
+    assert_eq!(shown.err().map(|it| it.code), Some(Code::StoreCorrupt));
+    for (id, correlation_id) in [(Some(id), None), (None, Some("order-1".to_owned()))] {
+        let request = GetRequest {
+            queue: name("q"),
+            wait: 0,
+            max: 1,
+            lease: 30_000,
+            id,
+            correlation_id,
+        };
+        let got = rig.ask(handle.leases().get(request));
+        assert_eq!(got.err().map(|it| it.code), Some(Code::StoreCorrupt));
     }
 }
 
