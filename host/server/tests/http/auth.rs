@@ -395,9 +395,12 @@ async fn a_definer_cannot_make_failed_messages_fall_back_to_the_dead_letter_queu
         let answer = guarded.call(&made[0], "DELETE", path).await;
         answer.problem(403, "not-permitted");
     }
-    for path in [backout, source] {
-        guarded.call(&made[1], "DELETE", path).await.is(204);
-    }
+    guarded.call(&made[1], "DELETE", source).await.is(204);
+    let body = json!({"backout-queue": "b"});
+    guarded.json(&admin, "PUT", source, body).await.is(201);
+    guarded.call(&made[1], "DELETE", backout).await.is(204);
+    // Without its backout queue, the source already sends failures to the dead-letter queue.
+    guarded.call(&made[0], "DELETE", source).await.is(204);
 }
 
 #[tokio::test]

@@ -66,9 +66,12 @@ impl Definitions<'_> {
         self.may_read(&QueueName::dead_letter()) && !self.may_read(queue)
     }
 
-    /// Refuses if an unreadable queue has a backout queue that the caller may not read either.
+    /// Refuses if an unreadable queue has a backout queue that the caller may not read either. If
+    /// that queue does not exist, failed messages already go to the dead-letter queue.
     fn check_as_source(self, queue: &QueueName) -> Result<()> {
-        match self.handle().dead_letters().backout_queue(queue) {
+        let letters = self.handle().dead_letters();
+        let backout = letters.backout_queue(queue);
+        match backout.filter(|it| letters.attributes(it).is_some()) {
             Some(backout) if !self.may_read(&backout) => Err(self.fallback_refusal(queue)),
             _ => Ok(()),
         }
