@@ -148,8 +148,11 @@ fn a_host_that_missed_changes_cannot_be_the_first_to_join_a_restored_store() {
 
     // The operator may choose outdated files, but they bring back no revoked token.
     let url = restore("second");
-    for folder in ["copy", "previous"] {
-        fs::remove_dir_all(stale.data().join(folder)).expect("removed");
+    // The host may have stopped before it made a copy of either store.
+    for folder in ["copy", "previous"].map(|name| stale.data().join(name)) {
+        if folder.exists() {
+            fs::remove_dir_all(folder).expect("removed");
+        }
     }
     fs::remove_file(stale.data().join("tokens-shared.json")).expect("removed");
     fs::write(stale.data().join("tokens.toml"), &old_tokens).expect("written");
