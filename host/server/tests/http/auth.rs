@@ -371,9 +371,12 @@ async fn a_definer_cannot_make_failed_messages_fall_back_to_the_dead_letter_queu
         };
         (name, Role::Application, grants)
     };
+    let mut worker = definer("worker", &[]);
+    worker.2.work = patterns(&["oncue.dead-letter"]);
     let tokens = [
         definer("support", &["oncue.dead-letter"]),
         definer("owner", &["oncue.dead-letter", "a"]),
+        worker,
     ];
     let (guarded, admin, made) = Guarded::with(&tokens).await;
     let (source, backout) = ("/v1/queues/a", "/v1/queues/b");
@@ -391,8 +394,8 @@ async fn a_definer_cannot_make_failed_messages_fall_back_to_the_dead_letter_queu
     ] {
         guarded.json(&made[0], "PATCH", path, body).await.is(status);
     }
-    for path in [source, backout] {
-        let answer = guarded.call(&made[0], "DELETE", path).await;
+    for (token, path) in [(0, source), (0, backout), (2, source)] {
+        let answer = guarded.call(&made[token], "DELETE", path).await;
         answer.problem(403, "not-permitted");
     }
     guarded.call(&made[1], "DELETE", source).await.is(204);

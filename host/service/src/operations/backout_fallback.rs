@@ -61,9 +61,12 @@ impl Definitions<'_> {
         Ok(())
     }
 
-    /// Returns whether the caller may read the dead-letter queue, but not `queue`.
+    /// Returns whether the caller may read or process the dead-letter queue, but not `queue`.
     fn gains_from_fallback(self, queue: &QueueName) -> bool {
-        self.may_read(&QueueName::dead_letter()) && !self.may_read(queue)
+        let dead_letter = QueueName::dead_letter();
+        let has_there = |right| self.identity().may_on(right, &dead_letter);
+        (self.may_read(&dead_letter) || self.gains_processing(queue, has_there))
+            && !self.may_read(queue)
     }
 
     /// Refuses if an unreadable queue has a backout queue that the caller may not read either. If
