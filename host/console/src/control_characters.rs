@@ -44,8 +44,27 @@ pub(super) fn mark_page(html: String) -> String {
     marked
 }
 
+/// Converts line endings to LF, because browsers submit every line ending as CR LF.
+pub(super) fn with_lf(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+/// Returns the line ending that `stored` uses throughout, or `None` if it mixes several kinds.
+fn line_ending(stored: &str) -> Option<&'static str> {
+    let count = |ending: &str| stored.matches(ending).count();
+    match (count("\r"), count("\n"), count("\r\n")) {
+        (0, _, _) => Some("\n"),
+        (_, 0, _) => Some("\r"),
+        (returns, feeds, pairs) => (returns == pairs && feeds == pairs).then_some("\r\n"),
+    }
+}
+
+/// Returns the characters of `stored` that a form field shows as marks. They include CR if the line
+/// endings are mixed, because a browser does not preserve the difference.
 fn hidden_in(stored: &str) -> BTreeSet<char> {
-    stored.chars().filter(|it| needs_mark(*it)).collect()
+    let is_mixed = line_ending(stored).is_none();
+    let is_hidden = |it: &char| needs_mark(*it) || (is_mixed && *it == '\r');
+    stored.chars().filter(is_hidden).collect()
 }
 
 /// Replaces invisible control characters in `text` with visible marks such as `⟨U+202E⟩`, for
@@ -57,11 +76,33 @@ pub(super) fn mark_field(text: &str, stored: &str) -> String {
 }
 
 /// Converts visible marks such as `⟨U+202E⟩` in submitted form text back to the control characters
-/// that they stand for. This reverses [`mark_field`].
+/// that they stand for, and line endings back to those of `stored`. This reverses [`mark_field`].
 pub(super) fn restore_field(text: &str, stored: &str) -> String {
-    hidden_in(stored)
-        .into_iter()
-        .fold(text.to_owned(), |text, it| {
-            text.replace(&mark_of(it), &it.to_string())
-        })
+    let text = with_lf(text).replace('\n', line_ending(stored).unwrap_or("\n"));
+    hidden_in(stored).into_iter().fold(text, |text, it| {
+        text.replace(&mark_of(it), &it.to_string())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_keeps_the_line_endings_of_the_stored_text() {
+        for stored in [
+            "1",
+            "1\nb\n",
+            "1\r\nb\r\n",
+            "1\rb\r",
+            "1\r\nb\nc\n",
+            "1\nb\rc\n",
+            "1\r\r\nb",
+        ] {
+            let submitted = with_lf(&mark_field(stored, stored)).replace('\n', "\r\n");
+            assert_eq!(restore_field(&submitted, stored), stored);
+            let edited = restore_field(&submitted.replacen('1', "2", 1), stored);
+            assert_eq!(edited, stored.replacen('1', "2", 1));
+        }
+    }
 }

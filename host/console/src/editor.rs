@@ -7,7 +7,7 @@ use oncue_core::code::Code;
 use oncue_server::web::Problem;
 use sha2::{Digest as _, Sha256};
 
-use super::control_characters::{mark_field, restore_field};
+use super::control_characters::{mark_field, restore_field, with_lf};
 use super::frame::Frame;
 use super::page::{PageError, PageResult, not_done, page};
 use super::params::Params;
@@ -33,11 +33,6 @@ pub(super) struct Field {
     pub(super) is_fixed: bool,
 }
 
-/// Converts line endings to LF, because browsers submit every line ending as CR LF.
-fn lines(text: &str) -> String {
-    text.replace("\r\n", "\n").replace('\r', "\n")
-}
-
 fn digest_of(text: &str) -> String {
     let digest = Sha256::digest(text.as_bytes());
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -50,7 +45,7 @@ impl Field {
     /// does not undo a change that someone else made while the form was open.
     pub(super) fn new(name: &'static str, was: String, hint: &str, form: &Params) -> Self {
         let sent = form.all(name).next();
-        let sent = sent.map(|text| lines(&text[..text.floor_char_boundary(MAX_FIELD)]));
+        let sent = sent.map(|text| with_lf(&text[..text.floor_char_boundary(MAX_FIELD)]));
         let shown = form
             .get(&format!("was.{name}"))
             .filter(|_| !form.is_on("new"));
@@ -58,7 +53,7 @@ impl Field {
         let sent = sent.map(|text| restore_field(&text, &was));
         Self {
             name,
-            typed: sent.filter(|text| *text != lines(&was)),
+            typed: sent.filter(|text| *text != was),
             has_lines: was.contains(['\n', '\r']),
             was,
             hint: hint.to_owned(),
@@ -76,7 +71,7 @@ impl Field {
     }
 
     fn was_digest(&self) -> String {
-        digest_of(&lines(&mark_field(&self.was, &self.was)))
+        digest_of(&with_lf(&mark_field(&self.was, &self.was)))
     }
 
     fn is_folded(&self) -> bool {

@@ -173,7 +173,9 @@ fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Prob
             None => form
                 .all("body")
                 .next()
-                .and_then(|typed| changed_body(&restore_field(typed, original), original)),
+                .map(|typed| restore_field(typed, original))
+                .filter(|typed| typed.as_str() != original)
+                .map(Bytes::from),
         },
         remove: form.get("remove").is_some(),
         ..Edit::default()
@@ -197,17 +199,4 @@ fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Prob
         }
     }
     Ok(edit)
-}
-
-/// Returns the message body that the user typed, or `None` if it equals the original body.
-///
-/// Browsers submit every line ending as CR LF, so line endings are converted back to the style that
-/// the original uses.
-fn changed_body(typed: &str, original: &str) -> Option<Bytes> {
-    let unify = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
-    let line_end = ["\r\n", "\r"]
-        .into_iter()
-        .find(|end| original.contains(end));
-    let typed = unify(typed);
-    (typed != unify(original)).then(|| typed.replace('\n', line_end.unwrap_or("\n")).into())
 }
