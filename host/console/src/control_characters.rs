@@ -79,9 +79,9 @@ pub(super) fn mark_field(text: &str, stored: &str) -> String {
 /// that they stand for, and line endings back to those of `stored`. This reverses [`mark_field`].
 pub(super) fn restore_field(text: &str, stored: &str) -> String {
     let text = with_lf(text).replace('\n', line_ending(stored).unwrap_or("\n"));
-    hidden_in(stored).into_iter().fold(text, |text, it| {
-        text.replace(&mark_of(it), &it.to_string())
-    })
+    hidden_in(stored)
+        .into_iter()
+        .fold(text, |text, it| text.replace(&mark_of(it), &it.to_string()))
 }
 
 #[cfg(test)]

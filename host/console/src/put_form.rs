@@ -41,25 +41,21 @@ const PERSISTENCE: [(&str, &str); 3] = [
     ("non-persistent", "non-persistent"),
 ];
 
-/// A single-line form field, as (name, label, placeholder, maximum length).
-type Line = (&'static str, &'static str, &'static str, usize);
+/// A single-line form field, as (name, label, placeholder). It has no `maxlength`, because a
+/// browser would silently truncate pasted text instead of letting the host refuse it.
+type Line = (&'static str, &'static str, &'static str);
 
 /// The single-line form fields, each of which sets the put option of the same name.
 const LINES: [Line; 9] = [
-    (
-        "content-type",
-        "Content type",
-        "such as application/json",
-        200,
-    ),
-    ("correlation-id", "Correlation id", "", 256),
-    ("priority", "Priority", "0 to 9", 20),
-    ("reply-to", "Reply to", "a queue", 128),
-    ("delay", "Delay", "such as 5s", 20),
-    ("expiry", "Expiry", "such as 10m, or never", 20),
-    ("group", "Group", "", 256),
-    ("group-sequence", "Group sequence", "a number", 20),
-    ("idempotency-key", "Idempotency key", "", 256),
+    ("content-type", "Content type", "such as application/json"),
+    ("correlation-id", "Correlation id", ""),
+    ("priority", "Priority", "0 to 9"),
+    ("reply-to", "Reply to", "a queue"),
+    ("delay", "Delay", "such as 5s"),
+    ("expiry", "Expiry", "such as 10m, or never"),
+    ("group", "Group", ""),
+    ("group-sequence", "Group sequence", "a number"),
+    ("idempotency-key", "Idempotency key", ""),
 ];
 
 /// A single-line form field with the user's input and its validation error.
@@ -68,7 +64,6 @@ struct Field {
     name: &'static str,
     label: &'static str,
     hint: &'static str,
-    longest: usize,
     typed: String,
     fault: Option<String>,
 }
@@ -124,11 +119,10 @@ fn form_page(
         body: too_long.map_or(body, |_| String::new()),
         had_file: form.file.is_some(),
         lines: LINES
-            .map(|(name, label, hint, longest)| Field {
+            .map(|(name, label, hint)| Field {
                 name,
                 label,
                 hint,
-                longest,
                 typed: typed(name),
                 fault: fault(name),
             })
