@@ -99,6 +99,7 @@ impl BackwardScan<'_> {
                 offset -= line.len() as u64;
                 // A line that is still being written is left for the next query.
                 if !line.ends_with(b"\n") {
+                    self.damaged += usize::from(part.is_rotated);
                     continue;
                 }
                 let Some(entry) = entry(line) else {

@@ -76,8 +76,6 @@ struct AuditInner {
 struct Open {
     file: File,
     length: u64,
-    /// Whether the file may end with a partial line, left by a failed write or a power failure.
-    may_be_torn: bool,
     /// The number of entries that could not be written and have not been reported in the log yet.
     missed: u64,
     /// The error of the last write or rotation, if it failed.
@@ -110,11 +108,11 @@ impl Open {
                 before = self.length
             );
             self.length = length;
-            self.may_be_torn = true;
         }
     }
 
     /// Terminates a partial last line, which would otherwise make the next entry unreadable too.
+    /// A failed write, a power failure or another program can leave such a line.
     fn end_partial_line(&mut self) -> io::Result<()> {
         self.length = self.file.metadata()?.len();
         let mut last = *b"\n";
@@ -256,11 +254,8 @@ impl Audit {
                 Err(error) => return Err(error),
             }
         }
-        if std::mem::replace(&mut open.may_be_torn, true) {
-            open.end_partial_line()?;
-        }
+        open.end_partial_line()?;
         open.file.write_all(&line)?;
-        open.may_be_torn = false;
         open.has_unsynced_entries = true;
         open.length += length;
         Ok(())
@@ -316,7 +311,6 @@ fn open(path: &Path) -> io::Result<Open> {
     Ok(Open {
         file,
         length,
-        may_be_torn: true,
         missed: 0,
         fault: None,
         has_unsynced_entries: false,

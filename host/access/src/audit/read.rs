@@ -144,6 +144,8 @@ pub(super) struct AuditFile {
     inode: u64,
     pub(super) length: u64,
     changed: u64,
+    /// Whether the host no longer writes to the file, so that a partial last line is damage.
+    pub(super) is_rotated: bool,
 }
 
 impl AuditFile {
@@ -205,6 +207,7 @@ fn parts(directory: &Path) -> io::Result<Vec<AuditFile>> {
             inode: meta.ino(),
             length: meta.len(),
             changed: changed.saturating_add(1).saturating_mul(1_000),
+            is_rotated: number > 0,
         });
     }
     parts.reverse();
@@ -281,6 +284,7 @@ fn forward(parts: &mut [AuditFile], offset: u64, query: &AuditQuery) -> io::Resu
         if exceeds_limit {
             return Ok(AuditEntries::forward(entries, next, true, damaged));
         }
+        damaged += usize::from(part.is_rotated && end < part.length);
     }
     Ok(AuditEntries::forward(entries, next, false, damaged))
 }

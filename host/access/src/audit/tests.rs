@@ -409,6 +409,28 @@ fn a_query_counts_the_damaged_lines_that_it_skips() {
 }
 
 #[test]
+fn a_damaged_last_line_is_counted_and_spares_the_next_entry() {
+    for is_rotated in [false, true] {
+        let folder = tempfile::tempdir().expect("a directory");
+        let audit = Audit::with(folder.path().to_owned(), 1 << 20).expect("opened");
+        audit.note(&entry(1));
+        let path = folder.path().join(FILE);
+        let length = std::fs::read(&path).expect("readable").len();
+        std::fs::write(&path, vec![0_u8; length]).expect("overwritten");
+        if is_rotated {
+            rotate(audit.directory(), FILE_BYTES).expect("rotated");
+        }
+        audit.note(&entry(2));
+        for since in [None, Some(0)] {
+            let wanted = AuditQuery { since, ..query(9) };
+            let page = read(audit.directory(), &wanted).expect("readable");
+            assert_eq!(objects(&page), ["q-2"]);
+            assert_eq!(page.damaged, 1);
+        }
+    }
+}
+
+#[test]
 fn a_file_that_was_cut_at_a_line_end_is_reported_at_the_next_start() {
     let folder = tempfile::tempdir().expect("a directory");
     let restart = || {
