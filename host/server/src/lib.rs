@@ -48,6 +48,7 @@ mod routes;
 mod routing;
 mod security;
 mod stream;
+mod watched;
 pub mod web;
 mod wire;
 mod workers;

@@ -12,12 +12,13 @@ use oncue_service::Effect;
 use tokio::time::Instant;
 
 use super::Front;
-use super::body::{self, Watched};
+use super::body;
 use super::delivery::Outcome;
 use super::link::Link;
 use super::process::Process;
 use super::proof::{FORWARDED, Forwarded, Greeting};
 use super::request::{Buffered, remove_hop_headers};
+use crate::watched::Watched;
 
 /// The response header that reports the outcome of a forwarded request to the host that forwarded
 /// it. Its value is an error code, or one of the constants below.

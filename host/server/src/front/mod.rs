@@ -13,7 +13,7 @@
 //! | `tunnel` | relays the connections of AMQP clients to the owner |
 //! | `reach` | tests the connections to other hosts before they are needed |
 //! | `rivals` | checks before claiming the store that no other host still serves |
-//! | `body` | streams response bodies |
+//! | `body` | recognises event streams |
 //! | `own` | handles the requests that each host answers itself |
 //! | `handover` | performs a planned change of owner |
 

@@ -16,13 +16,14 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tower::Service as _;
 
-use super::body::{self, Watched};
+use super::body;
 use super::delivery::Outcome;
 use super::request::Buffered;
 use super::{Front, Route};
 use crate::app::App;
 use crate::guard::Api;
 use crate::options::ServerOptions;
+use crate::watched::Watched;
 
 /// How long an owner waits for requests in flight before it releases the store. New requests are
 /// held back meanwhile.

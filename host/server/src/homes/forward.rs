@@ -28,6 +28,7 @@ use serde::Deserialize;
 
 use crate::error::Problem;
 use crate::reply::{RouteResult, protect};
+use crate::watched::Watched;
 use crate::wire::header::{EVENT_PREFIX, PREFIX, REPEAT_ONLY};
 
 /// Forwards a put to the queue's home (the queue manager that stores its messages) by building a
@@ -184,6 +185,7 @@ impl<'a> Forward<'a> {
             self.headers.insert(header::AUTHORIZATION, value);
         }
         let this = &self;
+        let stall = Duration::from_millis(channel.timeout) + SWITCH_WAIT;
         let answer = async {
             match reach
                 .ask(|peer: Peer| async move { peer.send(this.request(body)).await })
@@ -195,7 +197,7 @@ impl<'a> Forward<'a> {
             }
         };
         let limit = Duration::from_millis(channel.timeout + wait) + SWITCH_WAIT;
-        tokio::time::timeout(limit, answer)
+        let response = tokio::time::timeout(limit, answer)
             .await
             .unwrap_or_else(|_late| {
                 Err(this.unknown(format!(
@@ -203,7 +205,9 @@ impl<'a> Forward<'a> {
                      {timeout})",
                     timeout = format_millis(channel.timeout)
                 )))
-            })
+            })?;
+        // The home can also stop responding after it has sent the headers.
+        Ok(response.map(|body| Watched::finite(body, stall, || ())))
     }
 
     fn add_hop(&mut self) -> Result<(), Problem> {
