@@ -75,7 +75,8 @@ pub(crate) async fn refuse_misplaced(
     if is_exempt || endpoint.is_page || request.method().is_safe() {
         return Ok(request);
     }
-    check_headers(operation, request.headers())?;
+    let query = request.uri().query().unwrap_or_default();
+    check_headers(operation, query, request.headers())?;
     if endpoint.takes_body
         || request.body().is_end_stream()
         || named_length(request.headers()) == Some(0)
@@ -85,7 +86,8 @@ pub(crate) async fn refuse_misplaced(
     let (parts, body) = request.into_parts();
     // Boxed, so that the future of a request without a body stays small.
     let payload = Box::pin(Payload::read(app, holder_of(&parts), &parts, body)).await?;
-    if !has_parameters(operation, without_bom(&payload.bytes).trim_ascii()) {
+    let query = parts.uri.query().unwrap_or_default();
+    if !has_parameters(operation, query, without_bom(&payload.bytes).trim_ascii()) {
         return Ok(Request::from_parts(parts, Body::from(payload.bytes)));
     }
     let hint = match operation {
@@ -99,30 +101,67 @@ pub(crate) async fn refuse_misplaced(
 }
 
 /// Returns whether a JSON or form body has a field that looks like a parameter of the operation.
-fn has_parameters(operation: Operation, body: &[u8]) -> bool {
+fn has_parameters(operation: Operation, query: &str, body: &[u8]) -> bool {
     let text = String::from_utf8_lossy(body);
+    // Any field could be meant to narrow these, even in JSON whose quotes a shell has removed.
+    let is_strict = matches!(
+        operation,
+        Operation::GetMessages
+            | Operation::ClearQueue
+            | Operation::RetryMessages
+            | Operation::ResetChannel
+            | Operation::HandOver
+            | Operation::DrainMachine
+    );
+    if is_strict
+        && ((text.starts_with('{') && text.contains(':'))
+            || pairs(&text).any(|(name, _)| SELECTORS.contains(&name)))
+    {
+        return true;
+    }
+    // A client may send back the message that it acknowledges, which can have any fields.
+    let is_ack = operation == Operation::AckLease;
     let is_parameter = |name: &str, value: &str| {
-        name == "puts" || parameter_hint(operation, name, value).is_some()
+        name == "puts"
+            || ((!is_ack || name == "force")
+                && !is_redundant(query, name, value)
+                && parameter_hint(operation, name, value).is_some())
     };
     if let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(&text) {
-        // Any field could be meant to narrow these, and they cannot be undone.
-        let selects = matches!(operation, Operation::GetMessages | Operation::ClearQueue);
         let mut fields = fields.iter();
-        return fields.any(|(name, it)| selects || is_parameter(name, it.get().trim_matches('"')));
+        return fields.any(|(name, it)| is_parameter(name, it.get().trim_matches('"')));
     }
-    let mut pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-    (text.starts_with('[') && text.contains('{'))
-        || pairs.any(|(name, value)| is_parameter(name, value))
+    // A put names its queue and, unlike a received message, has no id.
+    let has_objects = match is_ack {
+        true => text.contains("\"queue\"") && !text.contains("\"id\""),
+        false => text.contains('{'),
+    };
+    (text.starts_with('[') && has_objects)
+        || pairs(&text).any(|(name, value)| is_parameter(name, value))
+}
+
+/// Splits a query string or a form into names and values, without decoding them.
+fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.split('&').filter_map(|pair| pair.split_once('='))
+}
+
+/// Returns whether a misplaced parameter only repeats the query string or the default of `force`.
+fn is_redundant(query: &str, name: &str, value: &str) -> bool {
+    match pairs(query).find(|(given, _)| *given == name) {
+        Some((_, given)) => given == value,
+        None => name == "force" && value == "false",
+    }
 }
 
 /// Rejects each `oncue-` header that looks like a parameter of the operation.
-fn check_headers(operation: Operation, headers: &HeaderMap) -> Result<(), Problem> {
+fn check_headers(operation: Operation, query: &str, headers: &HeaderMap) -> Result<(), Problem> {
     let mut faults = Faults::default();
     for (name, value) in headers {
-        let name = name.as_str();
+        let (name, value) = (name.as_str(), value.to_str().unwrap_or_default());
         if name != REQUEST_ID
             && let Some(field) = name.strip_prefix(PREFIX)
-            && let Some(hint) = parameter_hint(operation, field, value.to_str().unwrap_or_default())
+            && let Some(hint) = parameter_hint(operation, field, value)
+            && !is_redundant(query, field, value)
         {
             let message = format!("is not accepted as a header in this request; {hint}");
             faults.add(name, message);

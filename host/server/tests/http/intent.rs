@@ -89,6 +89,35 @@ async fn a_lease_is_kept_if_its_settlement_has_misplaced_parameters() {
 }
 
 #[tokio::test]
+async fn an_echoed_message_or_a_redundant_parameter_is_accepted() {
+    let server = started().await;
+    for body in [r#"{"to": "bob"}"#, r#"[{"id": "1", "queue": "q"}]"#] {
+        server.put("q", &[], "a").await;
+        let got = server.post(GET).await.is(200);
+        let path = format!("/v1/leases/{}/ack", got.header("oncue-lease"));
+        server.call("POST", &path, &[JSON], body).await.is(204);
+    }
+    for (query, force) in [("", false), ("?force=true", true)] {
+        server.json("PUT", "/v1/queues/r", json!({})).await.is(201);
+        let path = format!("/v1/queues/r{query}");
+        let deleted = server.json("DELETE", &path, json!({"force": force})).await;
+        deleted.is(204);
+    }
+}
+
+#[tokio::test]
+async fn a_bulk_change_refuses_unknown_fields_and_unquoted_json() {
+    let server = started().await;
+    for verb in ["get", "clear", "retry"] {
+        for body in ["{id:1}", r#"{"message-id": "1"}"#] {
+            let path = format!("/v1/queues/q/{verb}");
+            let refused = server.call("POST", &path, &[JSON], body).await;
+            refused.problem(400, "invalid-parameter");
+        }
+    }
+}
+
+#[tokio::test]
 async fn no_change_ignores_a_body_or_a_query_parameter_sent_as_a_header() {
     let server = started().await;
     let document = server.get("/openapi.json").await.is(200).json();
