@@ -210,10 +210,11 @@ async fn routed(
     api: &Api,
     endpoint: Endpoint,
     session: &Session,
-    request: Request,
+    mut request: Request,
 ) -> RouteResult<Response> {
+    request.extensions_mut().insert(session.clone());
     // Checked before any forwarding, because the queue's home may run an older version.
-    let mut request = refuse_misplaced(&api.app, endpoint, request).await?;
+    let request = refuse_misplaced(&api.app, endpoint, request).await?;
     // Unauthenticated routes are static, and anonymous clients must not fill the memory pool.
     let is_counted = request.method() == Method::GET && endpoint.operation.need() != Need::Nothing;
     let home = match api.app.service.has_homes() {
@@ -226,15 +227,13 @@ async fn routed(
         Ok(Some(home)) => {
             Box::pin(homes::pass_on(&api.app, session, endpoint, home, request)).await?
         }
-        Ok(None) => {
-            request.extensions_mut().insert(session.clone());
-            api.site
-                .router
-                .clone()
-                .oneshot(request)
-                .await
-                .into_response()
-        }
+        Ok(None) => api
+            .site
+            .router
+            .clone()
+            .oneshot(request)
+            .await
+            .into_response(),
     };
     if is_counted {
         return Ok(response_memory::count(

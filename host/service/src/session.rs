@@ -115,6 +115,17 @@ impl Session {
         })
     }
 
+    /// Checks the caller's credentials again, after a front end has waited for the request's body.
+    ///
+    /// # Errors
+    /// Returns `not-authorized` if the token or console session is no longer valid.
+    pub fn check_credentials(&self) -> Result<()> {
+        if self.name().is_none() || self.waiting_caller().is_valid() {
+            return Ok(());
+        }
+        Err(WaitingCaller::error())
+    }
+
     /// Redacts an error for the caller. A "did you mean" suggestion is kept only if the caller may
     /// see the suggested object. A refused put does not name a queue that the caller may not see,
     /// such as the transmission queue for `QUEUE@MANAGER`.

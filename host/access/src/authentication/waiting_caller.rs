@@ -70,6 +70,11 @@ impl WaitingCaller {
         }
     }
 
+    /// Returns whether the caller's token or session is still valid. Its rights may have changed.
+    pub fn is_valid(&self) -> bool {
+        self.access.valid_until(&self.proof, now()).is_some()
+    }
+
     /// Reloads the caller's rights from its bearer token, and returns the updated identity. Returns
     /// `None` if the token is no longer valid or the caller did not use a bearer token.
     pub fn renew(&mut self) -> Option<Arc<Identity>> {

@@ -38,6 +38,8 @@ pub(crate) struct BodyRead(pub(crate) Arc<AtomicBool>);
 #[derive(Debug)]
 pub struct Payload {
     pub bytes: Bytes,
+    /// Whether the server had to wait for the body, so that the token may since have been revoked.
+    pub(crate) was_delayed: bool,
     share: Share,
 }
 
@@ -91,7 +93,8 @@ impl Payload {
     ///
     /// # Errors
     /// Returns `body-too-large`, `too-many-requests` or `timed-out`, or `invalid-parameter` for a
-    /// truncated body.
+    /// truncated body. Returns `not-authorized` if `parts` has a session whose credentials became
+    /// invalid while the body arrived.
     pub(crate) fn read(
         app: &App,
         holder: Holder,
@@ -190,8 +193,13 @@ impl Payload {
         if let Some(read) = parts.extensions.get::<BodyRead>() {
             read.0.store(true, Ordering::SeqCst);
         }
+        let was_delayed = late.is_some();
+        if was_delayed && let Some(session) = parts.extensions.get::<Session>() {
+            session.check_credentials()?;
+        }
         Ok(Self {
             bytes: whole.into(),
+            was_delayed,
             share,
         })
     }

@@ -128,6 +128,10 @@ pub(crate) async fn put_to(
     let (parts, body) = request.into_parts();
     require_length(&parts)?;
     let mut payload = Payload::read(app, session.holder(), &parts, body).await?;
+    // A plain put bypasses the router, so `parts` has no session for the body reader to check.
+    if payload.was_delayed {
+        session.check_credentials()?;
+    }
     if app.service.has_homes()
         && let Some(answer) =
             Box::pin(crate::homes::put(app, session, queue, &parts, &payload)).await?

@@ -1,6 +1,12 @@
 //! A host with tokens: who is refused what.
 
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::body::Body;
 use axum::http::StatusCode;
+use bytes::Bytes;
 use oncue_access::identity::{Grants, Role};
 use oncue_access::tokens::Tokens;
 use oncue_access::{Access, Mode, tokens};
@@ -446,4 +452,51 @@ async fn a_revoked_token_is_refused_from_the_next_request_on() {
         .iter()
         .filter(|entry| entry["action"] == "tokens-read");
     assert_eq!(read.count(), 2);
+}
+
+/// An empty body that runs an action while the server waits for it.
+struct Delayed(Option<Box<dyn FnOnce() + Send>>);
+
+impl futures_core::Stream for Delayed {
+    type Item = Result<Bytes, Infallible>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(action) = self.0.take() else {
+            return Poll::Ready(None);
+        };
+        action();
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+#[tokio::test]
+async fn a_token_that_is_revoked_while_the_body_arrives_is_refused() {
+    let requests = [
+        ("plain", "POST", "/v1/queues/a/messages"),
+        ("unit", "POST", "/v1/units"),
+        ("alter", "PATCH", "/v1/queues/a"),
+        ("clear", "POST", "/v1/queues/a/clear"),
+    ];
+    let admins = requests.map(|(name, _, _)| (name, Role::Admin, Grants::default()));
+    let (guarded, admin, made) = Guarded::with(&admins).await;
+    let send = async |token: &str, method: &str, path: &str, body: Delayed| {
+        let bearer = format!("Bearer {token}");
+        let headers = [("authorization", bearer.as_str())];
+        let body = Body::from_stream(body);
+        guarded.server.call(method, path, &headers, body).await
+    };
+    for ((name, method, path), token) in requests.into_iter().zip(&made) {
+        let file = Tokens::path(guarded.folder.path());
+        let access = guarded.security.access.clone();
+        let body = Delayed(Some(Box::new(move || {
+            tokens::revoke(&file, name).expect("revoked");
+            access.refresh(None, true);
+        })));
+        let answer = send(token, method, path, body).await;
+        answer.problem(401, "not-authorized");
+    }
+    let body = Delayed(Some(Box::new(|| {})));
+    let answer = send(&admin, "POST", "/v1/queues/a/messages", body).await;
+    answer.is(201);
 }
