@@ -109,12 +109,13 @@ impl Session {
             true => format!("queue \"{queue}\""),
             false => "one of the message's queues".to_owned(),
         };
+        // A client that retries a refused put also gets here, so the text must not say that its
+        // message is stored. The warning comes first, because AMQP cuts a reply text at 255 bytes.
         let text = format!(
-            "the put is refused, because an earlier put to {place} has this idempotency key. This \
-             token has reused keys for different messages too often, so the host no longer \
-             reveals whether the two messages match (that now needs the right \"browse\"). If \
-             this is a retry, the message is already stored; otherwise give each message its own \
-             key"
+            "this put stored nothing: an earlier put to {place} has its idempotency key, and may \
+             be a different message. This token has reused keys too often to be told whether the \
+             two match (that needs the right \"browse\"). If the message was never accepted, send \
+             it with a new key"
         );
         Err(ApiError::new(Code::NotPermitted, text))
     }
