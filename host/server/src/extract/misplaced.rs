@@ -119,6 +119,15 @@ fn has_parameters(operation: Operation, query: &str, body: &[u8]) -> bool {
     {
         return true;
     }
+    // A clear cannot be undone, so it also refuses a list, for example of ids, and any form field
+    // except the console's `confirm`.
+    if operation == Operation::ClearQueue {
+        let has_field = pairs(&text).any(|(name, _)| name != "confirm");
+        let list = text.strip_prefix('[');
+        if has_field || list.is_some_and(|items| items.trim_start() != "]") {
+            return true;
+        }
+    }
     // A client may send back the message that it acknowledges, which can have any fields.
     let is_ack = operation == Operation::AckLease;
     let is_parameter = |name: &str, value: &str| {

@@ -118,6 +118,20 @@ async fn a_bulk_change_refuses_unknown_fields_and_unquoted_json() {
 }
 
 #[tokio::test]
+async fn a_clear_refuses_a_form_or_a_list_instead_of_removing_every_message() {
+    let server = started().await;
+    server.put("q", &[], "a").await;
+    let clear = "/v1/queues/q/clear";
+    let multipart = "--b\r\nContent-Disposition: form-data; name=\"id\"\r\n\r\n1\r\n--b--";
+    for body in ["message-id=1", r#"["1"]"#, multipart] {
+        let refused = server.call("POST", clear, &[], body).await;
+        refused.problem(400, "invalid-parameter");
+    }
+    assert_eq!(server.ids("q").await.len(), 1);
+    server.call("POST", clear, &[], "[ ]").await.is(200);
+}
+
+#[tokio::test]
 async fn no_change_ignores_a_body_or_a_query_parameter_sent_as_a_header() {
     let server = started().await;
     let document = server.get("/openapi.json").await.is(200).json();
