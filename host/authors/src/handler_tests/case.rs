@@ -28,6 +28,9 @@ pub(crate) const INPUT: &str = "input.json";
 /// The name of the file that holds a test case's expected results.
 pub(crate) const EXPECTED: &str = "expected.json";
 
+/// The files that `oncue task export` adds to a test case. Neither holds recorded responses.
+const EXPORTED: [&str; 2] = ["failure.json", "recording.json"];
+
 /// The maximum size of `input.json` or `expected.json`, in bytes.
 const MAX_FILE: u64 = 64 << 20;
 
@@ -246,10 +249,14 @@ impl Case {
         let bodies = bodies
             .chain(self.input.state.values())
             .chain(self.input.replies.iter().map(|reply| &reply.body));
-        let used: Vec<PathBuf> = bodies
+        let mut used: Vec<PathBuf> = bodies
             .filter_map(|body| Some(self.folder.join(body.file.as_ref()?)))
             .chain([INPUT, EXPECTED].map(|name| self.folder.join(name)))
             .collect();
+        // Only in an exported case, because `recording.json` is also a likely wrong name.
+        if self.folder.join(EXPORTED[0]).is_file() {
+            used.extend(EXPORTED.map(|name| self.folder.join(name)));
+        }
         let mut names = Vec::new();
         for entry in entries.flatten() {
             let (path, name) = (entry.path(), entry.file_name());

@@ -123,3 +123,15 @@ fn a_misnamed_recording_is_found() {
     let cases = find(folder.path()).expect("a case");
     assert_eq!(cases[0].unknown_files(), ["response.json", "responses.jsn"]);
 }
+
+#[test]
+fn the_files_of_an_exported_task_are_not_a_misnamed_recording() {
+    let folder = folder(&[
+        ("input.json", json!({"messages": [{"text": "a"}]})),
+        ("failure.json", json!({})),
+        ("recording.json", json!({})),
+        ("response.json", json!({})),
+    ]);
+    let cases = find(folder.path()).expect("a case");
+    assert_eq!(cases[0].unknown_files(), ["response.json"]);
+}
