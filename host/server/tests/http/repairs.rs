@@ -447,6 +447,11 @@ async fn resends_count_against_the_limit_on_guesses_at_a_body() {
         let edit = json!({"to": "b", "body": format!("pin {pin}"), "idempotency-key": "k"});
         host.json(&made[0], "POST", &resend, edit).await.is(status);
     }
+    // A retry of a refused message must not be reported as stored.
+    let retry = json!({"to": "b", "body": "pin 1", "idempotency-key": "k"});
+    let refused = host.json(&made[0], "POST", &resend, retry).await;
+    let problem = refused.is(403).json().to_string();
+    assert!(problem.contains("this put stored nothing"), "{problem}");
 }
 
 #[tokio::test]
