@@ -62,7 +62,7 @@ pub fn the_backlog_is_found_behind_many_delayed_messages(rig: &mut Rig) {
     assert_eq!(oldest(), Some(7));
     draft(6).priority(3).group("g").send();
     assert_eq!(oldest(), Some(6));
-    draft(5).priority(4).volatile().send();
+    draft(5).priority(0).volatile().send();
     assert_eq!(oldest(), Some(5));
 }
 
