@@ -103,7 +103,7 @@ fn required_tokens(log: &Audit) -> bool {
 }
 
 /// Loads the TLS certificate and key, or returns `None` if neither is configured.
-fn tls(config: &Config) -> Result<Option<Tls>, Failure> {
+pub(super) fn tls(config: &Config) -> Result<Option<Tls>, Failure> {
     let lonely = |there: &str, missing: &str| {
         let message = format!("setting \"{there}\" is set but \"{missing}\" is not; set both");
         Err(Failure::coded(Code::InvalidConfiguration, message))

@@ -101,3 +101,19 @@ fn a_doctor_looks_with_and_without_a_host() {
     );
     assert!(talk.contains("free space"), "{talk}");
 }
+
+#[test]
+fn the_doctor_fails_settings_that_a_start_would_refuse() {
+    let home = Dirs::new();
+    let plugins = format!("--plugins-dir={}", home.plugins().display());
+    let (code, text) = home.offline(&[
+        "doctor",
+        "--here",
+        plugins.as_str(),
+        "--auth=required",
+        "--plugin-keys=junk",
+    ]);
+    assert_eq!(code, 1, "{text}");
+    assert!(text.contains("access (fail)"), "{text}");
+    assert!(text.contains("plugin keys (fail)"), "{text}");
+}

@@ -9,6 +9,7 @@ mod databases;
 mod disk;
 mod line;
 mod machine;
+mod settings;
 mod shared;
 
 use std::path::Path;
@@ -21,6 +22,7 @@ use oncue_runtime::SandboxLimits;
 use oncue_service::{Doctor, Finding};
 
 pub use self::line::{FindingState, Line, Of};
+pub use self::settings::check_settings;
 use crate::config::Config;
 
 /// Runs the checks locally, to find the problems that a host started with these settings would

@@ -8,7 +8,7 @@
 mod host;
 
 use oncue_daemon::config::Config;
-use oncue_daemon::doctor::{FindingState, Line, Of, own};
+use oncue_daemon::doctor::{FindingState, Line, Of, check_settings, own};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use serde_json::{Value, json};
@@ -48,7 +48,7 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     flags.extend(settings);
     let config = Config::load(flags, cli.globals.config.as_deref())?;
     let lines = if args.here {
-        own(&config)
+        check_start(&config)
     } else {
         check_all(context, &config)
     };
@@ -85,10 +85,17 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     Err(Failure::new(Exit::Failed, message))
 }
 
+/// Checks whether a host could start on this machine with these settings.
+fn check_start(config: &Config) -> Vec<Line> {
+    let mut lines = own(config);
+    lines.extend(check_settings(config));
+    lines
+}
+
 fn check_all(context: &Context, config: &Config) -> Vec<Line> {
     let (mut lines, runs) = host::check(context, config);
     if !runs {
-        lines.extend(own(config));
+        lines.extend(check_start(config));
         return lines;
     }
     match context.client.ask(Request::get(&["doctor"])) {

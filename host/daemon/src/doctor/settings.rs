@@ -1,0 +1,48 @@
+//! Checks the settings that name tokens, certificates and keys, by loading them as a start does.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use oncue_terminal::exit::{Exit, Failure};
+
+use super::Line;
+use crate::config::Config;
+use crate::{for_workers, host, network, security};
+
+/// Returns a finding for each group of settings that would stop a host from starting.
+pub fn check_settings(config: &Config) -> Vec<Line> {
+    let failures = [
+        ("access", access(config).err()),
+        ("handler network", network::of(config).err()),
+        ("plugin keys", host::plugin_keys(config).err()),
+        ("worker timeout", for_workers::timeout(config).err()),
+    ];
+    failures
+        .into_iter()
+        .filter_map(|(name, failure)| failure.map(|failure| finding(name, failure)))
+        .collect()
+}
+
+fn finding(name: &'static str, failure: Failure) -> Line {
+    // A TLS file may be readable only while the service runs, as a systemd credential is.
+    if matches!(failure.exit, Exit::Failed) {
+        let cure = "A host starts only if its user can read this file.";
+        return Line::warn(name, failure.message, cure);
+    }
+    let cure = "Correct this first, because a host cannot start with it.";
+    Line::fail(name, failure.message, cure)
+}
+
+/// Checks the tokens and the TLS certificate, and whether they permit the listen address.
+fn access(config: &Config) -> Result<(), Failure> {
+    // A host of a shared store fetches its tokens from the database when it starts.
+    if config.optional("store").is_some() {
+        return security::tls(config).map(drop);
+    }
+    let security = security::of(config, Path::new(config.text("data-dir")))?;
+    let Ok(address) = config.text("listen").parse::<SocketAddr>() else {
+        return Ok(());
+    };
+    oncue_server::check_address(address, &security)
+        .map_err(|refused| Failure::new(Exit::Usage, format!("the host {refused}")))
+}
