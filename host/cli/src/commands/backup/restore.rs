@@ -59,8 +59,10 @@ pub(in crate::commands) fn run(
     refuse_other_host(context, &config, "restore", Effect::Keeps)?;
     refuse_copy(
         data,
-        "to restore into this data directory, stop the host and remove its copy of the shared \
-         store first; to restore into a PostgreSQL database instead, use --store",
+        "if the database is lost, the copy may be the only record of messages that the backup \
+         lacks, so save it first with \"oncue backup FILE --data-dir DIR\". To restore into this \
+         data directory, stop the host and move the copy out of it; to restore into a PostgreSQL \
+         database instead, use --store",
     )?;
     let (directory_lock, _hosts) = claim(data)?;
     let staging = data.join(RESTORING);
