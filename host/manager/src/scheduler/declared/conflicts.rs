@@ -1,7 +1,7 @@
 //! Refuses an operator's definitions that would report success while a queue's declaration goes on
 //! deleting messages.
 
-use oncue_core::definition::{Fault, Origin, QueueDefinition};
+use oncue_core::definition::{Change, Fault, Origin, QueueDefinition, QueuePatch};
 use oncue_core::names::QueueName;
 
 use crate::queues::ManagerState;
@@ -23,6 +23,26 @@ pub(crate) fn lifetime_fault(shared: &ManagerState, queue: &QueueName) -> Option
         path: Vec::new(),
         message: message.to_owned(),
     })
+}
+
+/// Restores the declared `x-message-ttl` as the `default-expiry` of `definition`, if `patch` has
+/// reset that attribute and no manifest sets it.
+pub(crate) fn restore_declared_expiry(
+    shared: &ManagerState,
+    queue: &QueueName,
+    patch: &QueuePatch,
+    definition: &mut QueueDefinition,
+) {
+    if matches!(patch.default_expiry, Some(Change::Reset))
+        && definition.origin("default-expiry") == Origin::Default
+        && let Some(state) = shared.queue_state(queue)
+        && let Some(declaration) = state.declaration()
+    {
+        definition.alter(&QueuePatch {
+            default_expiry: declaration.attributes().default_expiry,
+            ..QueuePatch::default()
+        });
+    }
 }
 
 /// Returns a fault for each attribute that `definition` changes to a value above the limit that the

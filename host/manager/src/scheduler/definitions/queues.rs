@@ -24,7 +24,7 @@ use crate::scheduler::channels::ChannelTable;
 use crate::scheduler::context::Context;
 use crate::scheduler::dead_letter_alarms::{former_holder, former_holder_row};
 use crate::scheduler::declared;
-use crate::scheduler::declared::conflicts::{lifetime_fault, limit_faults};
+use crate::scheduler::declared::conflicts::{lifetime_fault, limit_faults, restore_declared_expiry};
 use crate::scheduler::exchanges::with_unbound;
 use crate::scheduler::homes::holds::home_fault;
 use crate::scheduler::main_loop::Manager;
@@ -129,6 +129,7 @@ impl Manager {
         let entry = self.cx.catalog.queue(&name)?;
         let mut definition = entry.definition.clone();
         definition.alter(patch);
+        restore_declared_expiry(&self.shared, &name, patch, &mut definition);
         check_queue(&self.cx, &self.channels, &name, &definition)?;
         let (before, after) = (entry.attributes.entries(), definition.resolve().entries());
         let dropped = dropped_parts(&before, &after, |name| patch.sets(name));
