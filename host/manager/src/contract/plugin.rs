@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 pub use oncue_api_types::{IgnoredFile, NEXT_VERSION, PINNED, PluginView};
 use oncue_core::code::Code;
-use oncue_core::definition::{ProcessDefinition, ProcessPatch, QueuePatch};
+use oncue_core::definition::{Change, ProcessDefinition, ProcessPatch, QueuePatch};
 use oncue_core::exchange::{Binding, ExchangeName};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::process_table::ComponentState;
@@ -73,29 +73,38 @@ pub struct PluginDefinitions {
     pub routing: PluginRouting,
 }
 
-/// Returns a warning for each queue that was probably listed only to receive the handler's output.
-/// The handler serves every queue in its manifest, so it would consume that output. An explicit
-/// `trigger` shows that the author has decided, and a sole queue can only be the input.
+/// Returns a warning for each queue that was probably listed only to receive the handler's output
+/// or its failed messages. The handler serves every queue in its manifest, so it would consume
+/// them. An explicit `trigger` shows that the author has decided. A sole queue is the input, so a
+/// grant to put to it gets no warning, but naming it as the process's `output` does.
 #[must_use]
 pub fn consumed_outputs<'a>(
     process: &ProcessPatch,
     queues: &'a [(QueueName, QueuePatch)],
 ) -> BTreeMap<&'a QueueName, String> {
     let mut warnings = BTreeMap::new();
-    if queues.len() < 2 {
-        return warnings;
-    }
     let process = ProcessDefinition::from_manifest(process.clone()).resolve();
     for (queue, patch) in queues {
-        let is_output = process.output.as_ref() == Some(queue) || process.grants.may_put(queue);
-        if is_output && patch.trigger.is_none() {
-            let warning = format!(
-                "queue \"{queue}\" is in the manifest, so on a host the handler consumes the \
-                 messages that it puts there; set trigger = \"none\" on the queue to keep them, \
-                 or trigger = \"first\" if this is intended"
-            );
-            warnings.insert(queue, warning);
+        if patch.trigger.is_some() {
+            continue;
         }
+        let is_output = process.output.as_ref() == Some(queue);
+        let is_backout = queues.iter().any(
+            |(_, other)| matches!(&other.backout_queue, Some(Change::Set(Some(it))) if it == queue),
+        );
+        let keep = "set trigger = \"none\" on the queue to keep them";
+        let (messages, fix) = match queues.len() {
+            1 if is_output => ("messages that it puts there", "set output to another queue"),
+            1 => continue,
+            _ if is_output || process.grants.may_put(queue) => ("messages that it puts there", keep),
+            _ if is_backout => ("failed messages that are moved there", keep),
+            _ => continue,
+        };
+        let warning = format!(
+            "queue \"{queue}\" is in the manifest, so on a host the handler consumes the \
+             {messages}; {fix}, or set trigger = \"first\" if this is intended"
+        );
+        warnings.insert(queue, warning);
     }
     warnings
 }

@@ -184,3 +184,15 @@ fn a_queue_whose_handler_consumes_its_own_output_has_a_warning() {
         assert!(!rig.queue("in").warnings.concat().contains("consumes"));
     }
 }
+
+#[test]
+fn a_served_backout_queue_or_a_sole_queue_that_is_the_output_has_a_warning() {
+    let mut rig = Rig::new();
+    let input = &[("backout-queue", "failed")][..];
+    rig.plugin("p", &[], &[("in", input), ("failed", &[])]);
+    let warnings = rig.queue("failed").warnings.concat();
+    assert!(warnings.contains("consumes the failed"), "{warnings}");
+    rig.plugin("q", &[("output", "sole")], &[("sole", &[])]);
+    let warnings = rig.queue("sole").warnings.concat();
+    assert!(warnings.contains("set output to another"), "{warnings}");
+}
