@@ -2,8 +2,8 @@
 //! would make the host do something other than what the client asked for.
 //!
 //! Every `/v1` request that changes something passes through this module before its route runs,
-//! except a put, which validates its own headers. Unrelated headers, unrelated fields and bodies such
-//! as `{}` or `null` are accepted, because clients of earlier releases may send them.
+//! except a put, which validates its own headers. Unrelated headers, unrelated fields and bodies
+//! such as `{}` or `null` are accepted, because clients of earlier releases may send them.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +92,8 @@ pub(crate) async fn refuse_misplaced(
     }
     let hint = match operation {
         Operation::AckLease => {
-            "to acknowledge a message and put others, use POST /v1/leases/settle"
+            "to acknowledge a message and put others, use POST /v1/leases/settle; to requeue it, \
+             use /nack instead of /ack"
         }
         _ => "send any parameters in the query string (see /openapi.json)",
     };
@@ -132,6 +133,8 @@ fn has_parameters(operation: Operation, query: &str, body: &[u8]) -> bool {
     let is_ack = operation == Operation::AckLease;
     let is_parameter = |name: &str, value: &str| {
         name == "puts"
+            || (is_ack && name == "requeue" && value == "true")
+            || (is_ack && name == "put" && value.starts_with('['))
             || ((!is_ack || name == "force")
                 && !is_redundant(query, name, value)
                 && parameter_hint(operation, name, value).is_some())

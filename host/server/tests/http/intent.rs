@@ -95,6 +95,10 @@ async fn an_echoed_message_or_a_redundant_parameter_is_accepted() {
         server.put("q", &[], "a").await;
         let got = server.post(GET).await.is(200);
         let path = format!("/v1/leases/{}/ack", got.header("oncue-lease"));
+        for misplaced in [r#"{"requeue": true}"#, r#"{"put": [{"queue": "q"}]}"#] {
+            let refused = server.call("POST", &path, &[JSON], misplaced).await;
+            refused.problem(400, "invalid-parameter");
+        }
         server.call("POST", &path, &[JSON], body).await.is(204);
     }
     for (query, force) in [("", false), ("?force=true", true)] {
