@@ -118,12 +118,22 @@ impl Session {
     /// Checks the caller's credentials again, after a front end has waited for the request's body.
     ///
     /// # Errors
-    /// Returns `not-authorized` if the token or console session is no longer valid.
+    /// Returns `not-authorized` if the token or console session is no longer valid. Returns
+    /// `timed-out`, which clients retry, if the token is valid but its rights have changed.
     pub fn check_credentials(&self) -> Result<()> {
-        if self.name().is_none() || self.waiting_caller().is_valid() {
+        if self.name().is_none() {
             return Ok(());
         }
-        Err(WaitingCaller::error())
+        let caller = self.waiting_caller();
+        if !caller.is_valid() {
+            return Err(WaitingCaller::error());
+        }
+        if caller.was_altered() {
+            let detail = "the access token's rights changed before the request's body had \
+                arrived, so the request had no effect; repeat the request";
+            return Err(ApiError::new(Code::TimedOut, detail));
+        }
+        Ok(())
     }
 
     /// Redacts an error for the caller. A "did you mean" suggestion is kept only if the caller may

@@ -85,7 +85,8 @@ impl WaitingCaller {
         Some(Arc::clone(&self.identity))
     }
 
-    fn was_altered(&self) -> bool {
+    /// Returns whether the caller's token has changed since the request arrived.
+    pub fn was_altered(&self) -> bool {
         let (Proof::Token(token) | Proof::Session { token, .. }) = &self.proof else {
             return false;
         };
