@@ -71,7 +71,8 @@ impl Need {
     #[cold]
     fn refusal(self, identity: &Identity, right: Right, scope: Scope<'_>) -> ApiError {
         let place = match (self, scope) {
-            (Self::Everywhere(_), _) => "the host".to_owned(),
+            // Only a role gives `observe`, so no grant on a queue would help.
+            (Self::Everywhere(_) | Self::Somewhere(Right::Observe), _) => "the host".to_owned(),
             (Self::Somewhere(_), _) | (_, Scope::Unnamed) => "any queue".to_owned(),
             (_, Scope::Queue(queue)) => format!("queue \"{queue}\""),
             (_, Scope::Invalid(name)) => format!("queue \"{}\"", printable(name)),

@@ -62,7 +62,7 @@ pub struct RunArgs {
     /// The header fields that every message gets.
     #[command(flatten)]
     pub fields: FieldArgs,
-    /// The queue to put the messages on [default: the first queue that the plugin serves]
+    /// The queue to put the messages on [default: the first listed queue whose trigger is not none]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub queue: Option<QueueName>,
     /// The trigger type: first, every, depth or depth=NUMBER [default: the manifest's]

@@ -47,7 +47,8 @@ const MAX_MESSAGES: usize = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub(super) struct Input {
-    /// The queue that triggers the handler. Defaults to the first queue that the plugin serves.
+    /// The queue that triggers the handler. Defaults to the first listed queue whose trigger is not
+    /// `none`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) queue: Option<QueueName>,
     /// The trigger type (`first`, `every` or `depth`) or a table of queue attributes. Defaults to

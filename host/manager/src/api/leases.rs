@@ -305,7 +305,7 @@ impl<'a> Leases<'a> {
             return Err(ApiError::new(Code::InvalidParameter, text));
         }
         self.settle_lease(token, Some(ConsumerAction::Nack), |queue, message| {
-            let why = reason.as_deref().unwrap_or("given back by the consumer");
+            let why = reason.as_deref().unwrap_or("nacked by the consumer");
             let trouble = Trouble::Nack(why[..why.floor_char_boundary(MAX_REASON)].to_owned());
             consumer_failed(self.shared, queue, message, &trouble, delay)
                 .unwrap_or(Disposition::Requeue(message.attempts))
