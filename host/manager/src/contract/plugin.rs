@@ -96,7 +96,9 @@ pub fn consumed_outputs<'a>(
         let (messages, fix) = match queues.len() {
             1 if is_output => ("messages that it puts there", "set output to another queue"),
             1 => continue,
-            _ if is_output || process.grants.may_put(queue) => ("messages that it puts there", keep),
+            _ if is_output || process.grants.may_put(queue) => {
+                ("messages that it puts there", keep)
+            }
             _ if is_backout => ("failed messages that are moved there", keep),
             _ => continue,
         };

@@ -162,16 +162,17 @@ pub(crate) fn is_refused_by(request: &PutRequest, attributes: &QueueAttributes) 
 /// Returns a validation error if the message would expire before its delay ends.
 fn expires_before_due(options: &PutOptions, attributes: &QueueAttributes) -> Option<Fault> {
     let delay = options.delay.filter(|delay| *delay > 0)?;
-    let (expiry, name) = match options.expiry {
-        Some(expiry) => (expiry, "its expiry"),
-        None => (attributes.default_expiry?, "the queue's default-expiry"),
-    };
+    let expiry = options.expiry.or(attributes.default_expiry)?;
     (delay >= expiry).then(|| {
         let (delay, expiry) = (format_millis(delay), format_millis(expiry));
-        let message = format!(
-            "is {delay}, but {name} removes the message {expiry} after the put; give an expiry \
-             longer than the delay"
-        );
+        let cause = match options.expiry {
+            Some(_) => format!("its expiry removes the message {expiry} after the put"),
+            None => format!(
+                "a put without an expiry gets the queue's default-expiry of {expiry}, which \
+                 counts from the put"
+            ),
+        };
+        let message = format!("is {delay}, but {cause}; give an expiry longer than the delay");
         Fault::new("delay", message)
     })
 }

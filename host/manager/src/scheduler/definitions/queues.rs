@@ -24,7 +24,9 @@ use crate::scheduler::channels::ChannelTable;
 use crate::scheduler::context::Context;
 use crate::scheduler::dead_letter_alarms::{former_holder, former_holder_row};
 use crate::scheduler::declared;
-use crate::scheduler::declared::conflicts::{lifetime_fault, limit_faults, restore_declared_expiry};
+use crate::scheduler::declared::conflicts::{
+    lifetime_fault, limit_faults, restore_declared_expiry,
+};
 use crate::scheduler::exchanges::with_unbound;
 use crate::scheduler::homes::holds::home_fault;
 use crate::scheduler::main_loop::Manager;
