@@ -3,7 +3,7 @@
 //! The runtime crate owns the directory, including its files, compilation and versions. To the
 //! manager, a plugin is a name, a state and the definitions in its manifest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use oncue_api_types::{IgnoredFile, NEXT_VERSION, PINNED, PluginView};
 use oncue_core::code::Code;
@@ -84,14 +84,17 @@ pub fn consumed_outputs<'a>(
 ) -> BTreeMap<&'a QueueName, String> {
     let mut warnings = BTreeMap::new();
     let process = ProcessDefinition::from_manifest(process.clone()).resolve();
+    let mut backouts = BTreeSet::<&QueueName>::new();
+    for (_, patch) in queues {
+        if let Some(Change::Set(Some(backout))) = &patch.backout_queue {
+            backouts.insert(backout);
+        }
+    }
     for (queue, patch) in queues {
         if patch.trigger.is_some() {
             continue;
         }
         let is_output = process.output.as_ref() == Some(queue);
-        let is_backout = queues.iter().any(
-            |(_, other)| matches!(&other.backout_queue, Some(Change::Set(Some(it))) if it == queue),
-        );
         let keep = "set trigger = \"none\" on the queue to keep them";
         let (messages, fix) = match queues.len() {
             1 if is_output => ("messages that it puts there", "set output to another queue"),
@@ -99,7 +102,7 @@ pub fn consumed_outputs<'a>(
             _ if is_output || process.grants.may_put(queue) => {
                 ("messages that it puts there", keep)
             }
-            _ if is_backout => ("failed messages that are moved there", keep),
+            _ if backouts.contains(queue) => ("failed messages that are moved there", keep),
             _ => continue,
         };
         let warning = format!(
