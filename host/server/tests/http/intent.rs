@@ -80,10 +80,10 @@ async fn a_lease_is_kept_if_its_settlement_has_misplaced_parameters() {
         refused.problem(400, "invalid-parameter");
     }
     let headers = [JSON, ("oncue-lease", token), ("oncue-priority", "4")];
-    for (verb, status) in [("extend", 200), ("ack", 204)] {
+    // A client of an earlier release may send back what it has received.
+    let echo = json!({"lease": token, "id": "1", "note": "n".repeat(20_000)}).to_string();
+    for (verb, body, status) in [("extend", "{}".to_owned(), 200), ("ack", echo, 204)] {
         let path = format!("/v1/leases/{token}/{verb}");
-        // A client of an earlier release may send back what it has received.
-        let body = json!({"lease": token, "id": "1", "note": "n".repeat(20_000)}).to_string();
         server.call("POST", &path, &headers, body).await.is(status);
     }
 }

@@ -138,15 +138,24 @@ pub(crate) async fn stream(
     path: &str,
     headers: &[(&str, &str)],
 ) -> BodyDataStream {
+    let response = request_stream(server, path, headers).await;
+    assert_eq!(response.status(), 200, "{path}");
+    response.into_body().into_data_stream()
+}
+
+/// Sends a GET request, and returns the response without reading its body.
+async fn request_stream(
+    server: &Server,
+    path: &str,
+    headers: &[(&str, &str)],
+) -> axum::response::Response {
     let mut request = Request::builder().uri(path);
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
     let request = request.body(Body::empty()).expect("a request");
     let response = server.router.clone().oneshot(request).await;
-    let response = response.expect("infallible");
-    assert_eq!(response.status(), 200, "{path}");
-    response.into_body().into_data_stream()
+    response.expect("infallible")
 }
 
 /// Reads a stream to its end.
@@ -194,7 +203,7 @@ async fn what_waits_ends_with_its_token() {
 
 #[tokio::test]
 async fn a_stream_ends_when_its_token_expires() {
-    // A machine under load may be slower than the first of them.
+    // On a busy machine, a short-lived token may expire before the stream opens.
     for seconds in [1, 10, 60] {
         let folder = tempfile::tempdir().expect("a directory");
         let end_of_it = SystemClock.now().0 + seconds * 1_000;
@@ -211,11 +220,12 @@ async fn a_stream_ends_when_its_token_expires() {
         let server = Server::with(options).await;
         let bearer = format!("Bearer {token}");
         let with = [("authorization", bearer.as_str())];
-        if server.call("GET", "/v1/queues", &with, "").await.status == 401 {
+        let response = request_stream(&server, "/v1/events", &with).await;
+        if response.status() == 401 {
             continue;
         }
-        let stream = stream(&server, "/v1/events", &with).await;
-        return end(stream).await;
+        assert_eq!(response.status(), 200);
+        return end(response.into_body().into_data_stream()).await;
     }
     panic!("a token of a minute had expired before it was used");
 }
