@@ -101,6 +101,8 @@ pub(super) struct Editor {
     pub(super) runs: Vec<ScheduledRun>,
     pub(super) changes: Option<Vec<Change>>,
     faults: Vec<String>,
+    /// Whether the change may have been made in spite of the error.
+    is_in_doubt: bool,
     /// The names of the attributes that failed validation. A nested attribute is written as a
     /// dotted path, such as `schedule.cron`.
     faulty: Vec<String>,
@@ -118,6 +120,7 @@ impl Editor {
             runs: Vec::new(),
             changes: None,
             faults: Vec::new(),
+            is_in_doubt: false,
             faulty: Vec::new(),
         }
     }
@@ -153,6 +156,7 @@ impl Editor {
 
     /// Renders the form again with the user's input and the error.
     pub(super) fn refused(mut self, error: &PageError) -> PageResult {
+        self.is_in_doubt = error.is_in_doubt();
         let faults = error.problem().faults();
         self.faulty = faults.iter().map(|fault| fault.path.join(".")).collect();
         self.faults = match faults {

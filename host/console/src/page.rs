@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
+use oncue_core::code::Code;
 use oncue_manager::contract::error::ApiError;
 use oncue_server::web::{NotDone, Problem};
 
@@ -38,6 +39,11 @@ impl PageError {
 
     pub(super) fn text(&self) -> &str {
         self.0.detail()
+    }
+
+    /// Returns whether the action may have taken effect in spite of the error.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.0.code() == Code::CommitUnknown
     }
 }
 

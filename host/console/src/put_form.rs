@@ -197,10 +197,20 @@ fn notice(queue: &QueueName, answer: &PutAnswer) -> String {
     }
 }
 
+/// Returns the notice that reports a failed put.
+fn failure_notice(error: &PageError) -> String {
+    let outcome = if error.is_in_doubt() {
+        "The message may have been put, so check before you put it again"
+    } else {
+        "Nothing was put"
+    };
+    format!("{outcome}: {}", error.text())
+}
+
 /// Renders the put form again with the user's input and the errors.
 async fn show_again(it: &OnQueue, faults: &[Fault], error: &PageError) -> PageResult {
     let frame = Frame::new(&it.viewer, "/queues", &Params::default()).await?;
-    let text = Some(error.text().to_owned());
+    let text = Some(failure_notice(error));
     let filled = form_page(frame, &it.queue, &it.form, faults, text);
     let response = (error.status(), page(&filled)?).into_response();
     Ok(not_done(response, error))
@@ -312,6 +322,13 @@ mod tests {
         );
         let pair = |name: &str, text: &str| (name.to_owned(), text.to_owned());
         assert_eq!(options.properties, [pair("x", "1"), pair("y", "2")]);
+    }
+
+    #[test]
+    fn a_put_with_an_unknown_outcome_is_not_reported_as_refused() {
+        let text = |code: Code| failure_notice(&PageError::from(Problem::new(code, "why")));
+        assert!(text(Code::QueueFull).starts_with("Nothing was put: "));
+        assert!(text(Code::CommitUnknown).starts_with("The message may have been put"));
     }
 
     #[test]
