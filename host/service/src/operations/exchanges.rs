@@ -172,6 +172,8 @@ impl Exchanges<'_> {
             Some(it) => it.summary(),
             None => name.as_str().to_owned(),
         };
+        // An HTTP request has an audit entry even if its change is transient or has no effect.
+        self.0.name_object(&object);
         let rights = rights.and_then(|()| self.authorize(operation, OnHost));
         if rights.is_ok() {
             match exchanges.preview(&change, &creator) {
