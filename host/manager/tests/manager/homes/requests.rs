@@ -99,8 +99,14 @@ fn unanswered(attributes: &[(&str, &str)]) -> (Net, Arc<TaskSession>) {
     net.at[A].put("q", "m");
     let task = net.at[A].task_of("q");
     net.at[A].got(&task);
-    let reply = net.at[A].ask(task.request(plain("service", "question"), 1));
-    assert!(matches!(reply, Err(PortError::NoReply(_))));
+    let mut asking = Box::pin(task.request(plain("service", "question"), 100));
+    let mut reply = None;
+    net.until(|net| {
+        reply = net.at[A].poll(&mut asking);
+        reply.is_some()
+    });
+    drop(asking);
+    assert!(matches!(reply, Some(Err(PortError::NoReply(_)))));
     (net, task)
 }
 
