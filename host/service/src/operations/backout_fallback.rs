@@ -95,8 +95,8 @@ impl Definitions<'_> {
         let text = format!(
             "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", and \
              this change could send failed messages from a backout queue to the dead-letter \
-             queue, which the token may read; ask an administrator to make this change, or for a \
-             token that has the right",
+             queue, where the token can reach them; ask an administrator to make this change, or \
+             for a token that has the right",
             token = self.identity().name
         );
         ApiError::new(Code::NotPermitted, text)
