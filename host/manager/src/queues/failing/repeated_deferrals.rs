@@ -23,13 +23,13 @@ const GRACE: Millis = 30_000;
 /// How long the alarm stays raised after the last overdue message is due again.
 const ALARM_TIME: Millis = 300_000;
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Overdue {
     id: MessageId,
     /// When the message was first seen to be overdue.
     noticed: Timestamp,
-    /// When this entry is removed, unless another deferral extends it.
-    until: Timestamp,
+    /// When the latest deferral ends.
+    due: Timestamp,
     /// How long the message has been deferred, or `None` until the alarm is raised.
     lasted: Option<Millis>,
 }
@@ -57,18 +57,34 @@ impl RepeatedDeferrals {
         if lasted <= limit || lasted / DELAYS < delay {
             return;
         }
-        let until = now.after(delay).after(ALARM_TIME);
-        let mut queues = self.0.lock();
-        let overdue = queues.entry(queue.clone()).or_insert(Overdue {
+        self.note_overdue(queue, id, lasted, now.after(delay), now);
+    }
+
+    /// Records that an overdue message, first deferred `lasted` ago, is deferred until `due`.
+    fn note_overdue(
+        &self,
+        queue: &QueueName,
+        id: MessageId,
+        lasted: Millis,
+        due: Timestamp,
+        now: Timestamp,
+    ) {
+        let first = Overdue {
             id,
             noticed: now,
-            until,
+            due,
             lasted: None,
-        });
+        };
+        let mut queues = self.0.lock();
+        let overdue = queues.entry(queue.clone()).or_insert(first);
+        // A message that was not deferred again has probably finished, and must not hide this one.
+        if overdue.id != id && overdue.lasted.is_none() && now > overdue.due.after(GRACE) {
+            *overdue = first;
+        }
         if overdue.id == id || overdue.lasted.is_some() {
             let is_raised = now.since(overdue.noticed) >= GRACE;
             overdue.id = id;
-            overdue.until = overdue.until.max(until);
+            overdue.due = overdue.due.max(due);
             overdue.lasted = is_raised.then_some(lasted);
         }
     }
@@ -82,7 +98,7 @@ impl RepeatedDeferrals {
     ) -> Vec<(QueueName, Option<String>)> {
         let mut alarms = Vec::new();
         self.0.lock().retain(|queue, overdue| {
-            let is_current = now < overdue.until && has_messages(queue);
+            let is_current = now < overdue.due.after(ALARM_TIME) && has_messages(queue);
             let detail = overdue.lasted.filter(|_| is_current).map(|lasted| {
                 format!(
                     "queue \"{queue}\": message {id} has been deferred repeatedly for {duration}",
@@ -94,5 +110,25 @@ impl RepeatedDeferrals {
             is_current
         });
         alarms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_has_finished_does_not_hide_one_that_is_stuck() {
+        let (deferrals, queue) = (RepeatedDeferrals::default(), QueueName::replies());
+        let [finished, stuck] =
+            [1, 2].map(|it| format!("{it:024x}").parse::<MessageId>().expect("an id"));
+        let defer = |id, second: u64| {
+            let now = Timestamp(second * 1_000);
+            deferrals.note_overdue(&queue, id, 600_000, now.after(1_000), now);
+            deferrals.alarms(now, |_| true).remove(0).1
+        };
+        assert_eq!(defer(finished, 0), None);
+        let alarm = (1..=70).find_map(|second| defer(stuck, second));
+        assert!(alarm.expect("an alarm").contains(&stuck.to_string()));
     }
 }
