@@ -170,7 +170,7 @@ fn an_attempt_that_failed_says_so_and_put_nothing() {
     let status = work.status.as_ref().expect("a status");
     assert_eq!(status.code, 2, "{status:?}");
     assert!(!status.message.is_empty());
-    // A put that is refused is told, too.
+    // A refused put has a span too.
     let path = "/v1/queues/traps/messages";
     host.send_json(
         "PATCH",
