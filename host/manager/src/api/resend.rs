@@ -15,6 +15,7 @@ use crate::contract::amqp::resent;
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
+use crate::queues::declared::stored_priority;
 use crate::tasks::request_marks::deletion_if_marked;
 
 /// The property of a resent copy that holds the id of the original message.
@@ -132,9 +133,14 @@ impl Messages<'_> {
     /// Returns a message's AMQP priority on the scale of `queue`, if that is a declared queue. The
     /// stored priority is on the scale of the queue that has the message now.
     pub(super) fn declared_priority(self, queue: &QueueName, header: &Header) -> Option<u8> {
-        let published = header.amqp.as_ref()?.properties().priority?;
+        let publication = header.amqp.as_ref()?;
+        let published = publication.properties().priority?;
         let queue = self.shared.queue_state(queue)?;
-        queue.declaration().map(|it| it.priority(published))
+        Some(stored_priority(
+            queue.declaration()?,
+            publication,
+            published,
+        ))
     }
 
     /// Puts a copy built by [`Messages::copy_of`], and records it as a child of `original` in the

@@ -280,7 +280,7 @@ pub(crate) fn show_own_expiry(header: &mut Header, is_queue_lifetime: impl FnOnc
 }
 
 /// Maps the AMQP `priority` of a publication onto the scale of a declared queue.
-pub(super) fn stored_priority(queue: &Declaration, publication: &Publication, priority: u8) -> u8 {
+pub(crate) fn stored_priority(queue: &Declaration, publication: &Publication, priority: u8) -> u8 {
     let is_scaled = queue.arguments.max_priority > Some(MAX_PRIORITY)
         && priority <= MAX_PRIORITY
         && publication.header(PRIORITY_SCALE).is_some();

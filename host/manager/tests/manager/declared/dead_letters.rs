@@ -302,3 +302,20 @@ fn the_priority_of_a_put_is_not_scaled_by_dead_lettering() {
     rig.advance(100);
     assert_eq!(rig.browse("c")[0].message.header.priority, 9);
 }
+
+#[test]
+fn the_priority_of_a_put_is_not_scaled_by_resending_its_dead_letter() {
+    let (mut rig, ttl) = (Rig::new(), ("x-message-ttl", Integer(100)));
+    declare(&mut rig, "a", &[ttl, TO_DEFAULT, dead_letters_to("b")]);
+    declare(&mut rig, "b", &[("x-max-priority", Integer(255))]);
+    let urgent = PutOptions {
+        priority: Some(9),
+        ..PutOptions::default()
+    };
+    rig.put_with("a", "x", urgent);
+    rig.advance(100);
+    let letter = rig.browse("b").remove(0).message;
+    let edit = oncue_manager::api::Edit::default();
+    let copy = rig.handle.messages().copy_of(&name("b"), &letter, edit);
+    assert_eq!(copy.expect("a copy").options.priority, Some(9));
+}
