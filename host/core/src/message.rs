@@ -8,7 +8,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::amqp::Publication;
+use crate::amqp::{OWN_EXPIRY, Publication};
 use crate::names::QueueName;
 use crate::outcome::Outcome;
 use crate::time::Timestamp;
@@ -151,6 +151,7 @@ impl Header {
     /// can be masked in them.
     #[must_use]
     pub fn into_text_form(mut self) -> Self {
+        self.properties.retain(|(name, _)| name != OWN_EXPIRY);
         if self.amqp.is_some() {
             self.properties = self.text_properties().into_owned();
             self.amqp = None;

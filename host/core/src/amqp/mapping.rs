@@ -29,6 +29,10 @@ const APP_ID: &str = "amqp-app-id";
 /// The property that shows the authenticated `user-id` of an AMQP publisher.
 pub const USER_ID: &str = "amqp-user-id";
 
+/// The private property that keeps a lifetime which `x-message-ttl` has shortened. Its value is the
+/// message's id and the lifetime in milliseconds. The id invalidates the property on any copy.
+pub const OWN_EXPIRY: &str = "oncue-own-expiry";
+
 /// The prefix of a correlation id that is not UTF-8. Its bytes follow in hexadecimal.
 const BINARY: &str = "amqp-hex:";
 
@@ -54,14 +58,18 @@ fn is_derived_property(name: &str) -> bool {
 
 /// Returns the properties that handlers and HTTP clients see. For a published message these include
 /// its scalar AMQP headers, its exchange and routing key, and the basic properties that have no
-/// field in [`Header`].
+/// field in [`Header`]. [`OWN_EXPIRY`] is left out.
 #[inline]
 #[must_use]
 pub fn text_properties(header: &Header) -> Cow<'_, [(String, String)]> {
-    match &header.amqp {
-        None => Cow::Borrowed(&header.properties),
+    let mut shown = match &header.amqp {
+        None => Cow::Borrowed(header.properties.as_slice()),
         Some(publication) => Cow::Owned(merged(&header.properties, publication)),
+    };
+    if header.properties.iter().any(|(name, _)| name == OWN_EXPIRY) {
+        shown.to_mut().retain(|(name, _)| name != OWN_EXPIRY);
     }
+    shown
 }
 
 #[cold]

@@ -16,7 +16,8 @@ mod value;
 
 pub use cursor::Malformed;
 pub use mapping::{
-    EXCHANGE, ROUTING_KEY, USER_ID, correlation_bytes, correlation_text, text_properties,
+    EXCHANGE, OWN_EXPIRY, ROUTING_KEY, USER_ID, correlation_bytes, correlation_text,
+    text_properties,
 };
 pub use properties::Properties;
 pub use publication::{BCC, CC, IDEMPOTENCY_KEY, MAX_ENCODED_PROPERTIES, Publication};

@@ -5,7 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use oncue_core::amqp::Publication;
+use oncue_core::amqp::{OWN_EXPIRY, Publication};
 use oncue_core::channel::envelope::Envelope;
 use oncue_core::channel::{Position, ReceiverPosition};
 use oncue_core::definition::limits::MAX_BATCH;
@@ -202,7 +202,14 @@ impl CarriedKey {
 }
 
 impl Carried {
-    pub(crate) fn new(header: Header, envelope: &Envelope, body: Bytes, now: Timestamp) -> Self {
+    pub(crate) fn new(
+        mut header: Header,
+        envelope: &Envelope,
+        body: Bytes,
+        now: Timestamp,
+    ) -> Self {
+        // The receiver would count the host's property toward the limits of the message.
+        header.properties.retain(|(name, _)| name != OWN_EXPIRY);
         Self {
             to: envelope.to.clone(),
             id: header.id,

@@ -5,6 +5,7 @@
 //! alike.
 
 use bytes::Bytes;
+use oncue_core::amqp::OWN_EXPIRY;
 use oncue_core::amqp::Publication;
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
@@ -24,7 +25,6 @@ use crate::contract::put::{is_refused_by, property_bytes, valid_key};
 use crate::contract::reply::{self, NO_REQUEST, REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
-use crate::queues::declared::OWN_EXPIRY;
 use crate::queues::request_secret::RequestTagger;
 use crate::queues::route::Route;
 

@@ -274,6 +274,30 @@ fn a_forwarded_copy_inherits_its_own_expiry_but_not_the_ttl_of_its_queue() {
 }
 
 #[test]
+fn clients_can_neither_see_nor_set_the_record_of_an_own_expiry() {
+    let mut rig = Rig::new();
+    let ttl = ("x-message-ttl", ArgumentValue::Integer(60_000));
+    crate::declared::declare(&mut rig, "limited", &[ttl]);
+    let long = PutOptions {
+        expiry: Some(90_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("limited", "m", long);
+    let header = only_header(&rig, "limited");
+    assert_eq!(header.properties.len(), 1);
+    assert!(header.text_properties().is_empty());
+    assert!(header.clone().into_text_form().properties.is_empty());
+
+    rig.define("plain", &[]);
+    let forged = PutOptions {
+        properties: header.properties,
+        ..PutOptions::default()
+    };
+    rig.put_with("plain", "m", forged);
+    assert!(only_header(&rig, "plain").properties.is_empty());
+}
+
+#[test]
 fn a_forwarded_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
     let mut rig = Rig::new();
     rig.trigger_plugin("rpc", &[("grants.put", "next")], &[("rpc", &[])]);

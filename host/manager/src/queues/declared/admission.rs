@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use oncue_core::amqp::Publication;
+use oncue_core::amqp::{OWN_EXPIRY, Publication};
 use oncue_core::code::Code;
 use oncue_core::declared::{DeathReason, Declaration, Length, Overflow, QueueKind};
 use oncue_core::message::{Header, MAX_PRIORITY, MessageId};
@@ -26,10 +26,6 @@ const DELIVERY_TTL: Millis = 250;
 
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
-
-/// The property that keeps a lifetime which `x-message-ttl` has shortened. Its value is the
-/// message's id and the lifetime in milliseconds. The id invalidates the property on any copy.
-pub(crate) const OWN_EXPIRY: &str = "oncue-own-expiry";
 
 /// The header that marks a dead letter whose priority comes from a handler or an HTTP client. Such
 /// a priority is already on the store's scale.

@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use oncue_core::amqp::{FieldValue, Publication};
+use oncue_core::amqp::{FieldValue, OWN_EXPIRY, Publication};
 use oncue_core::channel::envelope;
 use oncue_core::declared::{Death, DeathReason, Overflow};
 use oncue_core::exchange::{Argument, ExchangeName, Headers, MessageHeaders};
@@ -18,7 +18,7 @@ use super::admission::PRIORITY_SCALE;
 use super::dead_letter_limits::branches_of;
 use super::losses::Loss;
 use super::tally::Tally;
-use super::{Admission, DeclaredQueue, OWN_EXPIRY, Reservations};
+use super::{Admission, DeclaredQueue, Reservations};
 use crate::contract::error::ApiError;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES};
 use crate::queues::{ManagerState, QueueState};

@@ -30,7 +30,7 @@ use oncue_store::count::Count;
 use oncue_store::{Due, DueWhat};
 use parking_lot::Mutex;
 
-pub(crate) use admission::{Admission, OWN_EXPIRY, show_own_expiry, stored_priority};
+pub(crate) use admission::{Admission, show_own_expiry, stored_priority};
 use length::Limit;
 pub(crate) use length::Reservations;
 pub(crate) use losses::Loss;
