@@ -306,3 +306,27 @@ fn a_token_that_may_only_put_gets_three_guesses_at_a_body_and_a_new_token_can_re
     }
     assert_eq!(berlin.depth("orders"), 1);
 }
+
+#[test]
+fn a_forwarded_reply_to_is_checked_and_qualified_even_if_it_is_percent_encoded() {
+    let (paris, berlin) = pair();
+    let rights = [
+        "reader",
+        "--role",
+        "application",
+        "--put",
+        "orders",
+        "--browse",
+        "orders",
+    ];
+    let bearer = format!("Bearer {}", token(&paris.home, &rights));
+    let put = |reply_to: &str| {
+        let headers = [("authorization", &*bearer), ("oncue-reply-to", reply_to)];
+        paris.request("POST", MESSAGES, &headers, b"m").unwrap()
+    };
+    for reply_to in ["amq.gen-x@berlin", "amq.gen-x%40berlin"] {
+        assert_eq!(put(reply_to).expect(403).json()["code"], "not-permitted");
+    }
+    put("my%2Eanswers").expect(201);
+    assert_eq!(berlin.browse("orders")[0]["reply-to"], "my.answers@paris");
+}

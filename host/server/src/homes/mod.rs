@@ -24,7 +24,7 @@ use crate::endpoints::{Endpoint, wait_of};
 use crate::extract::Payload;
 use crate::reply::{RouteResult, json};
 use crate::routes::messages::{is_structured, read_put};
-use crate::wire::lease;
+use crate::wire::{lease, text};
 
 pub(crate) mod forward;
 
@@ -144,12 +144,13 @@ pub(crate) async fn put(
         return Ok(None);
     };
     let mut forward = Forward::new(app.options.peers.as_ref(), &home, parts);
+    // The header must be decoded as the home decodes it. The home refuses an invalid name.
     if let Some(value) = forward.headers.get_mut("oncue-reply-to")
-        && let Ok(Ok(reply_to)) = value.to_str().map(QueueName::new)
-        && let Ok(abroad) = HeaderValue::from_str(session.name_abroad(&reply_to).as_str())
+        && let Ok(decoded) = text::decode(value.as_bytes())
+        && let Ok(reply_to) = decoded.parse::<QueueName>()
     {
         session.check_reply_to(&reply_to)?;
-        *value = abroad;
+        *value = text::encode(session.name_abroad(&reply_to).as_str());
     }
     let answer = forward.send(&payload.bytes, 0).await;
     let is_same = match &answer {
