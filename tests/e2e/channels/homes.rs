@@ -1,6 +1,6 @@
 //! Clients that use a queue through a manager that is not the queue's home.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 
 use serde_json::json;
@@ -329,4 +329,33 @@ fn a_forwarded_reply_to_is_checked_and_qualified_even_if_it_is_percent_encoded()
     }
     put("my%2Eanswers").expect(201);
     assert_eq!(berlin.browse("orders")[0]["reply-to"], "my.answers@paris");
+}
+
+#[test]
+fn a_forwarded_response_that_stalls_after_its_headers_ends_with_an_error() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut connection in listener.incoming().flatten() {
+            std::thread::spawn(move || {
+                let lines = BufReader::new(&connection).lines().map_while(Result::ok);
+                lines.take_while(|line| !line.is_empty()).for_each(drop);
+                let _ = connection.write_all(
+                    b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\noncue-request-id: x\r\n\r\n{",
+                );
+                // Keeps the connection open until the forwarding manager closes it.
+                let _ = connection.read_to_end(&mut Vec::new());
+            });
+        }
+    });
+    let paris = Site::start("paris");
+    let channel = json!({ "url": [url], "timeout": "1s" });
+    paris
+        .send_json("PUT", "/v1/channels/other", &channel)
+        .expect(201);
+    paris.define("far", json!({ "home": "other" }));
+    match paris.request("GET", "/v1/queues/far/messages", &[], b"") {
+        Ok(answer) => assert!(answer.status >= 500, "{}", answer.status),
+        Err(error) => assert!(!matches!(error, ureq::Error::Timeout(_)), "{error}"),
+    }
 }
