@@ -359,3 +359,12 @@ fn a_forwarded_response_that_stalls_after_its_headers_ends_with_an_error() {
         Err(error) => assert!(!matches!(error, ureq::Error::Timeout(_)), "{error}"),
     }
 }
+
+#[test]
+fn a_forced_move_warns_that_it_can_repeat_a_request() {
+    let (paris, _berlin) = pair();
+    let warning = "warning: a forced move can repeat a handler's request";
+    let line = "queue move orders --to paris --force";
+    paris.says(line, 2, warning);
+    paris.says(&format!("{line} --yes --quiet"), 0, warning);
+}

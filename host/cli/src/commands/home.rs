@@ -45,6 +45,13 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
              the destination queue manager \"{to}\" first, then on the other queue managers. A \
              forced move does not keep message order, leases or idempotency keys"
         ));
+        // Only an ordinary move refuses to transfer such messages.
+        context.screen.warn_incomplete(&format!(
+            "a forced move can repeat a handler's request. If a handler has sent a request for a \
+             message of queue \"{name}\" that is still being handled or awaits a retry, the \
+             message gets a new id at \"{to}\", and the handler sends the request again. To \
+             prevent that, let those messages finish or remove them first"
+        ));
         context.screen.confirm(&what, name, args.yes)?;
     }
     let order = MoveRequest {
