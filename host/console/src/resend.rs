@@ -180,9 +180,11 @@ fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Prob
         remove: form.get("remove").is_some(),
         ..Edit::default()
     };
+    // The form always submits the content type, but only a change needs the right `publish`.
     edit.options.content_type = form
         .get("content-type")
-        .map(|typed| restore_field(typed, content_type));
+        .map(|typed| restore_field(typed, content_type))
+        .filter(|typed| typed.as_str() != content_type);
     edit.options.idempotency_key = form.get("key").map(str::to_owned);
     for (number, line) in (1..).zip(form.text("properties").lines()) {
         match line

@@ -3,6 +3,7 @@
 mod actions;
 mod dead_letters;
 mod pages;
+mod resend;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request, StatusCode};
