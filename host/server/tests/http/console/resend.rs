@@ -65,3 +65,14 @@ async fn the_form_keeps_mixed_line_endings_and_lets_the_browser_cut_no_field() {
     let copy = server.get(&format!("/v1/queues/q/messages/{copy}")).await;
     assert_eq!(&copy.body[..], b"2\r\nb\nc");
 }
+
+#[tokio::test]
+async fn the_form_promises_a_mark_only_to_a_caller_who_may_set_it() {
+    let (host, admin, support, path) = with_published_message().await;
+    let (promise, warning) = ("a redrive skips it", "a redrive delivers it a second time");
+    host.page(&admin, &path).await.has(promise).has_not(warning);
+    host.page(&support, &path)
+        .await
+        .has(warning)
+        .has_not(promise);
+}
