@@ -1,11 +1,13 @@
 //! The plugins directory without a directory: settled files, scripted checks, a scripted manager.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use oncue_core::admission::Demand;
 use oncue_core::definition::Style;
 
 use super::super::archive::Record;
+use super::super::digest::Digest;
 use super::*;
 
 mod claims;

@@ -1,0 +1,115 @@
+//! The values that the catalog exchanges with its caller: actions, updates and check results.
+
+use std::sync::Arc;
+
+use oncue_core::code::Code;
+use oncue_core::definition::{ProcessAttributes, Style};
+use oncue_core::names::PluginName;
+
+use super::super::archive::{Pin, Record};
+use super::super::digest::Digest;
+use super::super::manifest::Definitions;
+use super::super::refusal::Refusal;
+use super::candidate::Key;
+use super::rollout::Next;
+
+/// Identifies a rollback request, so that its result reaches the right caller.
+pub(crate) type RollbackId = u64;
+
+/// A component's digest and the style in which its handler is called.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Version {
+    pub(crate) component: Digest,
+    pub(crate) style: Style,
+}
+
+/// The state of a plugin, which determines whether a version of it can run tasks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ServingState {
+    Compiling,
+    Ready(Version),
+    Quarantined {
+        reason: Refusal,
+        serving: Option<Version>,
+    },
+    Missing,
+    Removed,
+}
+
+impl ServingState {
+    /// Returns the version that runs new tasks, if there is one.
+    pub(crate) fn serving(&self) -> Option<&Version> {
+        match self {
+            Self::Ready(version) => Some(version),
+            Self::Quarantined { serving, .. } => serving.as_ref(),
+            Self::Compiling | Self::Missing | Self::Removed => None,
+        }
+    }
+}
+
+/// The new state of one plugin, to be published to the manager.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Update {
+    pub(crate) plugin: PluginName,
+    /// The component's file name.
+    pub(crate) file: String,
+    pub(crate) state: ServingState,
+    /// During a rollout, the state of the new version that runs alongside the current version.
+    pub(crate) next: Option<Next>,
+    /// The plugin's definitions, or `None` to leave them unchanged.
+    pub(crate) definitions: Option<Arc<Definitions>>,
+    /// The versions that a rollback can go to, newest first.
+    pub(crate) previous: Vec<Digest>,
+    pub(crate) facts: Vec<(String, String)>,
+    /// Whether this update only reports that a new version is being loaded and tested. The active
+    /// version is unchanged.
+    pub(crate) is_interim: bool,
+    /// The record of the rollback or rollout that keeps an older version running, to be saved in
+    /// the store. [`super::Catalog::with_record`] sets this field.
+    pub(crate) pin: Option<Pin>,
+}
+
+/// A request to load and smoke-test one version of a plugin.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct CheckJob {
+    pub(crate) plugin: PluginName,
+    pub(crate) key: Key,
+    /// The component's file name, for error messages.
+    pub(crate) file: String,
+    /// The process attributes, which set the limits and the requested style.
+    pub(crate) attributes: ProcessAttributes,
+}
+
+/// The reason why a version could not be loaded and smoke-tested.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CheckError {
+    /// The file is at fault, so a retry would fail too. The message names the file.
+    Refused(Refusal),
+    /// The host could not complete the check, and a retry may succeed.
+    Host(Refusal),
+}
+
+impl CheckError {
+    /// Creates a [`Self::Host`] error from a message that has no code.
+    pub(crate) fn host(message: String) -> Self {
+        Self::Host(message.into())
+    }
+}
+
+/// An effect that the catalog asks its caller to perform. Actions must be performed in order.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Action {
+    /// Load and smoke-test a version, then call [`super::Catalog::checked`].
+    Check(Box<CheckJob>),
+    /// Send the update to the manager, then call [`super::Catalog::published`].
+    Publish(Box<Update>),
+    /// Write the plugin's version history to disk.
+    Remember(PluginName, Record),
+    /// Delete the plugin's version history.
+    Forget(PluginName),
+    /// Reply to a rollback request with the digest of the version that is now active, or with an
+    /// error.
+    Answer(RollbackId, Result<Digest, (Code, Refusal)>),
+    /// Log a warning for the operator.
+    Warn(String),
+}

@@ -1,0 +1,63 @@
+//! Prevents two plugins from serving the same queue.
+
+use std::collections::BTreeSet;
+
+use oncue_core::code::Code;
+use oncue_core::names::{PluginName, QueueName};
+
+use super::super::refusal::Refusal;
+use super::Catalog;
+
+/// Returns the error message for two plugins that claim one queue. The order of `one` and `other`
+/// does not matter.
+pub(crate) fn both_claim(one: &str, other: &str, queue: &QueueName) -> Refusal {
+    let (first, second) = if one < other {
+        (one, other)
+    } else {
+        (other, one)
+    };
+    let text = format!(
+        "\"{first}\" and \"{second}\" both claim queue \"{queue}\"; remove one of the plugins, or \
+         name another queue in its manifest"
+    );
+    Refusal::new(Code::QueueClaimed, text)
+}
+
+impl Catalog {
+    /// Returns an error message if another plugin serves or claims one of `queues`.
+    pub(super) fn conflict(
+        &self,
+        plugin: &PluginName,
+        queues: &BTreeSet<QueueName>,
+    ) -> Option<Refusal> {
+        let own = self.entries.get(plugin)?;
+        let file = own
+            .wanted
+            .as_ref()
+            .map(|wanted| wanted.source_name.as_str())
+            .unwrap_or_default();
+        let others = || self.entries.iter().filter(|(name, _)| *name != plugin);
+        for queue in queues.difference(&own.bound) {
+            if let Some((name, other)) = others().find(|(_, other)| other.bound.contains(queue)) {
+                let holder = match &other.wanted {
+                    Some(wanted) => wanted.source_name.clone(),
+                    None => name.to_string(),
+                };
+                let text = format!(
+                    "\"{file}\" claims queue \"{queue}\", which \"{holder}\" already serves; \
+                     remove one of the plugins, or name another queue in its manifest"
+                );
+                return Some(Refusal::new(Code::QueueClaimed, text));
+            }
+            let rival = others().find_map(|(name, other)| {
+                let wanted = other.effective(name)?;
+                let claims = wanted.queues().contains(queue);
+                claims.then(|| wanted.source_name.clone())
+            });
+            if let Some(rival) = rival {
+                return Some(both_claim(file, &rival, queue));
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,101 @@
+//! Decides which components stay archived or loaded, and records the removal of plugins that have a
+//! stored history but no files.
+
+use std::collections::BTreeSet;
+
+use super::super::digest::Digest;
+use super::entry::{PluginEntry, VersionCheck};
+use super::{Action, Catalog, FileState};
+
+impl Catalog {
+    /// Records the removal of the plugins whose files were deleted while the host was down. Their
+    /// histories and rollbacks are kept, because the same files may come back. Call this only after
+    /// [`Self::decide`] has seen a complete listing of the plugins directory.
+    pub(crate) fn mark_absent_as_removed(&mut self) -> Vec<Action> {
+        let mut actions = Vec::new();
+        for (plugin, record) in &mut self.records {
+            if self.unsettled.is_empty() && !record.removed {
+                record.removed = true;
+                actions.push(Action::Warn(format!(
+                    "plugin \"{plugin}\" is no longer in the plugins directory, so it counts as \
+                     removed and its earlier versions will not serve as a fallback; if you did \
+                     not remove it, check the setting \"plugins-dir\" and restore its files"
+                )));
+                actions.push(Action::Remember(plugin.clone(), record.clone()));
+            }
+        }
+        actions
+    }
+
+    /// Records the removal of the plugins that were uninstalled from a shared store while no owner
+    /// saw it. `with_removals` names the plugins of which the store lists a removed file. Call this
+    /// after [`Self::decide`], which takes the histories of the plugins that still have files.
+    pub(crate) fn mark_uninstalled(&mut self, with_removals: &BTreeSet<String>) -> Vec<Action> {
+        let mut actions = Vec::new();
+        for (plugin, record) in &mut self.records {
+            if !record.removed && with_removals.contains(plugin.as_str()) {
+                record.removed = true;
+                actions.push(Action::Remember(plugin.clone(), record.clone()));
+            }
+        }
+        actions
+    }
+
+    /// Returns the digests of all components that must stay in the archive.
+    pub(crate) fn components(&self) -> BTreeSet<Digest> {
+        let entries = self
+            .entries
+            .values()
+            .flat_map(PluginEntry::components)
+            .cloned();
+        let records = self.records.values().flat_map(|record| {
+            let versions = record.versions.iter().map(|version| &version.component);
+            versions
+                .chain(record.pin.iter().map(|pin| &pin.component))
+                .cloned()
+        });
+        // Include files whose plugin is waiting for another file.
+        let files = self.files.values().filter_map(|state| match state {
+            FileState::Component(digest, _) => Some(digest.clone()),
+            FileState::Manifest(_) | FileState::Unreadable(_) => None,
+        });
+        // If a record is damaged, only the store still names the pinned version.
+        let pinned = self.stored_pins.values().map(|pin| pin.component.clone());
+        entries.chain(records).chain(files).chain(pinned).collect()
+    }
+
+    /// Returns the digests of the components that must stay loaded in the sandbox.
+    pub(crate) fn loaded(&self) -> BTreeSet<Digest> {
+        let checks = self.entries.values().flat_map(|entry| entry.checks.iter());
+        let loaded = checks.filter(|(_, check)| {
+            matches!(check, VersionCheck::Asked { .. } | VersionCheck::Passed(_))
+        });
+        let serving = self
+            .entries
+            .values()
+            .filter_map(|entry| entry.good.as_ref());
+        let serving = serving.map(|good| good.version.component.clone());
+        loaded
+            .map(|(key, _)| key.component.clone())
+            .chain(serving)
+            .collect()
+    }
+
+    /// Removes one item from the archive of old plugin versions to free disk space. Returns `None`
+    /// if nothing can be removed.
+    ///
+    /// The first choice is the oldest version of the plugin that has the most versions. The second
+    /// is the whole history of a plugin whose files have not been seen since start-up.
+    pub(crate) fn evict_oldest(&mut self) -> Option<Action> {
+        let entries = self
+            .entries
+            .iter_mut()
+            .filter(|(_, entry)| entry.can_evict());
+        if let Some((plugin, entry)) = entries.max_by_key(|(_, it)| it.record.versions.len()) {
+            entry.record.versions.pop();
+            return Some(Action::Remember(plugin.clone(), entry.record.clone()));
+        }
+        let (plugin, _) = self.records.pop_first()?;
+        Some(Action::Forget(plugin))
+    }
+}
