@@ -65,7 +65,11 @@ impl HostFiles {
             })?;
             own.extend(keys.into_iter().map(|key| (client_certs::SETTING, key)));
         }
-        match own.iter().find(|(_, path)| is_same_file(path, file)) {
+        // The paths are compared too, because a renewal may replace or delete the file meanwhile.
+        let is_own = |path: &Path| {
+            is_same_file(path, file) || path.canonicalize().ok() == file.canonicalize().ok()
+        };
+        match own.iter().find(|(_, path)| is_own(path.as_path())) {
             None => Ok(()),
             Some((setting, _)) => Err(SecretError(format!(
                 "secret \"{name}\" is a key or password of the setting {setting}, which no handler \
@@ -316,6 +320,18 @@ mod tests {
         assert!(!secrets.share_a_file("absent", "unset"));
         write("certs.toml", "[[");
         assert!(refusal("client").contains("may be the key"));
+    }
+
+    #[test]
+    fn a_key_of_the_host_that_is_deleted_just_after_it_was_read_is_refused() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let key = folder.path().join("server");
+        let files = HostFiles {
+            named: vec![("tls-key", key.clone())],
+            client_certs: None,
+        };
+        let refusal = files.check("server", &key, "key").expect_err("a refusal");
+        assert!(refusal.0.contains("setting tls-key"));
     }
 
     #[test]
