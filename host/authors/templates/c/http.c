@@ -285,6 +285,16 @@ static void follow(hop_t *hop, int status, const char *target) {
     }
 }
 
+// Returns whether the request has a body that is shorter than its own Content-Length header.
+static bool is_truncated(const http_request_t *request) {
+    if (request->body == NULL) return false;
+    for (const char *const *pair = request->headers; pair != NULL && *pair != NULL; pair += 2) {
+        if (strcasecmp(pair[0], "content-length") != 0) continue;
+        if (strtoull(pair[1], NULL, 10) > request->length) return true;
+    }
+    return false;
+}
+
 // Sends one request. If it is redirected, sets `target` to a URL that the caller frees.
 static const char *exchange(const hop_t *hop, http_response_t *response, char **target) {
     const http_request_t *request = &hop->request;
@@ -292,6 +302,9 @@ static const char *exchange(const hop_t *hop, http_response_t *response, char **
     // A forgotten length would otherwise send an empty body without any error.
     if (request->body != NULL && request->length == 0 && *(const char *)request->body != '\0') {
         return "the request has a body but its length is 0; set .length, or use \"\" for none";
+    }
+    if (is_truncated(request)) {
+        return "the body is shorter than its Content-Length; correct .length or the header";
     }
     handle_t outgoing;
     if (!make(hop, &outgoing)) {
