@@ -184,6 +184,8 @@ class Socket:
 
     def shutdown(self, how: int) -> None:
         self.connection.shut_down(how)
+        if how != _socket.SHUT_RD and not self._has_cut_send:
+            waiting.run(self.connection.wait_for_tls_close(), self._timeout or None)
 
     def close(self) -> None:
         if self._connection:

@@ -181,6 +181,9 @@ class Connection:
         return _text(local.address), local.port
 
     def shut_down(self, how: int) -> None:
+        if not self._resources:
+            # The garbage collector has dropped them, and a call to the host would trap.
+            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
         try:
             if how != _socket.SHUT_RD and self._tls:
                 self._tls.close_output()
@@ -189,3 +192,9 @@ class Connection:
         except Err as error:
             raise _error(error.value, "shutdown") from None
         self._has_ended |= how != _socket.SHUT_WR
+
+    def wait_for_tls_close(self) -> Steps[None]:
+        """Waits until `shut_down` has sent the alert `close_notify`, which `close` would cancel."""
+        if self._tls:
+            with self._writer.subscribe() as pollable:
+                yield pollable

@@ -2,6 +2,7 @@
 and writing block, so no written data is left in a buffer when the handler returns."""
 
 import asyncio
+import contextlib
 import socket
 import ssl
 from collections.abc import Callable
@@ -97,9 +98,14 @@ class Transport(asyncio.Transport):
         return self._is_closing
 
     def close(self) -> None:
+        # Without the alert `close_notify`, a server may discard the data as truncated.
+        if isinstance(self._socket, ssl.SSLSocket):
+            with contextlib.suppress(OSError):
+                self.write_eof()
         self._close(None)
 
-    abort = close
+    def abort(self) -> None:
+        self._close(None)
 
     def _close(self, error: OSError | None) -> None:
         if not self._is_closing:
