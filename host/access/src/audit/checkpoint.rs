@@ -48,7 +48,7 @@ fn read(directory: &Path) -> Option<(u64, u64)> {
     Some((length.parse().ok()?, hash.parse().ok()?))
 }
 
-fn hash_of_tail(file: &File, length: u64) -> io::Result<u64> {
+pub(super) fn hash_of_tail(file: &File, length: u64) -> io::Result<u64> {
     let start = length.saturating_sub(TAIL_BYTES);
     let mut tail = vec![0; (length - start) as usize];
     file.read_exact_at(&mut tail, start)?;

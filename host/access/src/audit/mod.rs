@@ -10,6 +10,7 @@
 mod backward;
 mod checkpoint;
 mod in_progress;
+mod inventory;
 mod read;
 mod retention;
 
@@ -17,12 +18,13 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub use oncue_api_types::AuditEntry as Entry;
 use oncue_manager::{Clock as _, SystemClock};
 
 pub use in_progress::InProgress;
+use inventory::Inventory;
 pub use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read};
 
 /// The name of the audit log's directory within the data directory.
@@ -68,6 +70,8 @@ struct AuditInner {
     directory: PathBuf,
     file_bytes: u64,
     open: Mutex<Open>,
+    /// Locked only while `open` is held, because that keeps rotations out.
+    inventory: Mutex<Inventory>,
     /// Held during a sync, so that the callers who wait for it can share the next one.
     syncing: Mutex<()>,
 }
@@ -140,6 +144,7 @@ impl Audit {
             tracing::error!("an interrupted merge of audit files cannot be completed: {error}");
         }
         audit.note_lost();
+        audit.note_lost_files();
         audit.note_interrupted();
         Ok(audit)
     }
@@ -148,6 +153,7 @@ impl Audit {
         std::fs::create_dir_all(&directory)?;
         let open = open(&directory.join(FILE))?;
         Ok(Self(Arc::new(AuditInner {
+            inventory: Mutex::new(Inventory::load(&directory)),
             directory,
             file_bytes,
             open: Mutex::new(open),
@@ -166,6 +172,21 @@ impl Audit {
             );
             self.note_host("entries-lost", FILE);
         }
+    }
+
+    /// Reports the rotated files that have disappeared or changed.
+    fn note_lost_files(&self) {
+        let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let lost = self.inventory().take_lost();
+        drop(open);
+        for name in lost {
+            self.note_host("entries-lost", &name);
+        }
+    }
+
+    fn inventory(&self) -> MutexGuard<'_, Inventory> {
+        let inventory = &self.0.inventory;
+        inventory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records an action that the host took by itself.
@@ -212,9 +233,10 @@ impl Audit {
         open.has_unsynced_entries || open.fault.is_some()
     }
 
-    /// Records the number of missed entries and syncs the log. The host calls this periodically.
+    /// Records missed entries and lost files, and syncs the log. The host calls this periodically.
     /// Returns the text for an alarm if the log cannot be written, rotated or synced.
     pub fn maintain(&self) -> Option<String> {
+        self.note_lost_files();
         let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
         let what = match self.write_missed(&mut open) {
             0 => "rotated",
@@ -245,7 +267,9 @@ impl Audit {
             if let Err(error) = open.file.sync_data() {
                 tracing::error!("the audit file cannot be synced before its rotation: {error}");
             }
-            match rotate(&self.0.directory, self.0.file_bytes) {
+            let rotation = || rotate(&self.0.directory, self.0.file_bytes);
+            let outcome = self.inventory().during(rotation);
+            match outcome {
                 Ok(rotated) => *open = rotated,
                 // The file may grow to twice its size, which gives an operator time to act.
                 Err(error) if open.length + length <= 2 * self.0.file_bytes => {

@@ -65,6 +65,11 @@ pub(super) fn merge(oldest: &Path, newer: &Path, max_bytes: u64) -> io::Result<(
     })
 }
 
+/// Returns whether a merge with the audit file `newer` is waiting for [`finish`].
+pub(super) fn is_unfinished(newer: &Path) -> io::Result<bool> {
+    newer.with_extension(MERGED).try_exists()
+}
+
 /// Replaces `oldest` and `newer` with their merged file, if there is one. No entry is in two audit
 /// files at any step, and the call can be repeated after a crash.
 pub(super) fn finish(oldest: &Path, newer: &Path) -> io::Result<()> {

@@ -198,7 +198,8 @@ fn what_it_takes_is_bounded() {
         .expect("the directory")
         .map(|file| file.expect("a file").metadata().expect("known").len())
         .collect();
-    assert_eq!(files.len(), FILES);
+    // The additional file is the inventory.
+    assert_eq!(files.len(), FILES + 1);
     assert!(files.iter().all(|length| *length <= 200), "{files:?}");
     // A log that is opened again goes on.
     drop(audit);
@@ -449,7 +450,7 @@ fn a_file_that_was_cut_at_a_line_end_is_reported_at_the_next_start() {
     assert_eq!(restart(), ["q-1", "q-2"]);
     std::fs::write(path_of(audit.directory(), 1), first).expect("cut");
     for _ in 0..2 {
-        assert_eq!(restart(), ["q-1", FILE]);
+        assert_eq!(restart(), ["q-1", FILE, "audit.jsonl.1"]);
     }
 }
 
