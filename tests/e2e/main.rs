@@ -53,6 +53,7 @@ mod pressure;
 mod released_data;
 mod replay;
 mod restart;
+mod restored_tokens;
 mod samples;
 mod sandbox;
 mod shared;

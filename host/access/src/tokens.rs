@@ -203,6 +203,21 @@ pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
     Ok(left)
 }
 
+/// Creates a tokens file without tokens unless the file exists, so that a host requires tokens.
+/// Returns whether it created the file. The caller must hold the data directory's lock.
+///
+/// # Errors
+/// Fails if the file cannot be written.
+pub fn require(path: &Path) -> Result<bool, TokensError> {
+    match path.symlink_metadata() {
+        Ok(_) => Ok(false),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            replace(path, &text_of(Vec::new())).map(|()| true)
+        }
+        Err(error) => Err(TokensError::io(path, "read", error)),
+    }
+}
+
 /// Reads, edits and rewrites the tokens file under an exclusive lock.
 fn change<T>(
     path: &Path,

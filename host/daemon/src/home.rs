@@ -22,6 +22,10 @@ pub const STORE: &str = "store";
 /// The name of the data subdirectory that holds the host's replica of a shared store.
 pub const COPY: &str = "copy";
 
+/// The data subdirectory that keeps the replica from before an accepted loss. It is laid out as a
+/// data directory, so that `oncue backup --data-dir` can read it.
+pub const PREVIOUS: &str = "previous";
+
 /// The name of the data subdirectory in which a restore builds the new store.
 pub const RESTORING: &str = "restoring";
 

@@ -172,6 +172,26 @@ fn a_host_that_missed_changes_cannot_be_the_first_to_join_a_restored_store() {
     );
 }
 
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_new_host_of_a_restored_store_requires_tokens_if_the_original_host_did() {
+    let database = Database::start();
+    let (url, home, new) = (database.url(), Dirs::new(), Dirs::new());
+    let admin = token(&home, &["ops", "--role", "admin"]);
+    assert_eq!(home.start().stop(), 0);
+    expect(&home, "backup out --data-dir data", 0, "");
+    let restore = format!("restore out --data-dir data --quiet --store {url}");
+    expect(&home, &restore, 0, "was taken: ops");
+    let host = join(&new, &url, "a", &STEADY);
+    owner([&host]);
+    assert_eq!(host.get("/v1/queues").status, 401);
+    let file = "tokens.toml";
+    fs::copy(home.data().join(file), new.data().join(file)).expect("copied");
+    until("the original token to work", || {
+        status(&host, &admin) == 200
+    });
+}
+
 fn refuses_a_host_without_its_tokens(current: &Dirs, url: &str) {
     let (tokens, aside) = (
         current.data().join("tokens.toml"),

@@ -49,6 +49,11 @@ impl TokenSet {
         self.revoked.extend(revoked);
     }
 
+    /// Makes every host require tokens, even if no host has a tokens file.
+    pub fn require(&mut self) {
+        self.tokens.get_or_insert_default();
+    }
+
     /// Returns the tokens that this host should accept: the shared set, plus any changes made in
     /// the local tokens file at `path`. A local file that cannot be read is ignored.
     pub(crate) fn in_effect(&self, path: &Path) -> Option<Tokens> {

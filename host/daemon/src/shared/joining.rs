@@ -14,13 +14,9 @@ use oncue_store::cluster::{Database as _, Member, origin_of_copy};
 use oncue_terminal::exit::Failure;
 
 use super::files::versions::VERSIONS_FILE;
-use crate::home::COPY;
+use crate::home::{COPY, PREVIOUS};
 use crate::notify;
 use crate::store_settings::{self, invalid};
-
-/// The data subdirectory that keeps the replica from before an accepted loss. It is laid out as a
-/// data directory, so that `oncue backup --data-dir` can read it.
-const PREVIOUS: &str = "previous";
 
 pub(super) const RETRY: Duration = Duration::from_millis(500);
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::time::Millis;
-use oncue_store::backup::{Backup, Summary};
+use oncue_store::backup::{Backup, Summary, TokenSummary};
 
 use super::handle::Backups;
 use crate::contract::error::ApiError;
@@ -14,6 +14,14 @@ impl Backups<'_> {
     /// # Errors
     /// `too-many-backups`, `not-supported` on a volatile host, or a failed read.
     pub fn begin(self) -> Result<Summary, ApiError> {
+        self.begin_with(None)
+    }
+
+    /// Starts a backup that also records the host's `tokens`.
+    ///
+    /// # Errors
+    /// Fails like [`Self::begin`].
+    pub fn begin_with(self, tokens: Option<TokenSummary>) -> Result<Summary, ApiError> {
         let shared = self.shared;
         let snapshot = shared.store.snapshot()?.ok_or_else(|| {
             let message =
@@ -22,6 +30,7 @@ impl Backups<'_> {
         })?;
         let files = shared.member().and_then(|member| member.file_versions());
         let backup = Backup::new(snapshot, shared.wall(), &shared.random).with_shared_files(files);
+        let backup = backup.with_tokens(tokens);
         let summary = backup.summary().clone();
         shared.backups.hold(backup, shared.now())?;
         Ok(summary)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use oncue_core::time::Millis;
-use oncue_store::backup::Summary;
+use oncue_store::backup::{Summary, TokenSummary};
 
 use super::facet::facet;
 use crate::error::Result;
@@ -20,7 +20,12 @@ impl Backups<'_> {
 
     /// Begins a backup of all data that is durable now.
     pub async fn begin(self) -> Result<Summary> {
-        let work = self.blocking(|handle| handle.backups().begin());
+        let access = &self.config().access;
+        let tokens = TokenSummary {
+            required: access.is_enforced(),
+            names: access.names(),
+        };
+        let work = self.blocking(move |handle| handle.backups().begin_with(Some(tokens)));
         self.perform(BeginBackup, OnHost, work).await
     }
 

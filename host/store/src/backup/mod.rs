@@ -15,7 +15,7 @@ pub use frame::FileError;
 pub use load::RestoreError;
 pub(crate) use load::{Target, load};
 pub use reader::Reader;
-pub use record::{Contents, Key, MessageRecord, Record, Status, Summary};
+pub use record::{Contents, Key, MessageRecord, Record, Status, Summary, TokenSummary};
 pub use shared_files::{FileVersion, FileVersions};
 pub use writer::Backup;
 

@@ -49,8 +49,28 @@ pub struct Summary {
         skip_serializing_if = "Option::is_none"
     )]
     pub shared_files: Option<Box<FileVersions>>,
+    /// `None` if the version that wrote the backup did not record the tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<TokenSummary>,
     #[serde(flatten)]
     pub contents: Contents,
+}
+
+impl Summary {
+    /// Returns whether the host that was backed up is known to have required tokens.
+    #[must_use]
+    pub fn requires_tokens(&self) -> bool {
+        self.tokens.as_ref().is_some_and(|tokens| tokens.required)
+    }
+}
+
+/// The tokens of the host that was backed up, without their hashes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TokenSummary {
+    /// Whether requests needed a token.
+    pub required: bool,
+    /// The name and role of each token, such as `ops (admin)`.
+    pub names: Vec<String>,
 }
 
 /// The totals of the data in a backup.

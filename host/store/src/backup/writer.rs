@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use oncue_core::time::Timestamp;
 
-use super::{FileVersions, Position, Record, Snapshot, Summary, frame};
+use super::{FileVersions, Position, Record, Snapshot, Summary, TokenSummary, frame};
 use crate::StoreError;
 use crate::random::Random;
 
@@ -43,6 +43,7 @@ impl Backup {
             time: wall,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             shared_files: None,
+            tokens: None,
             contents: snapshot.contents(),
         };
         let pieces = BTreeMap::from([(0, Some(PieceStart::default()))]);
@@ -57,6 +58,13 @@ impl Backup {
     #[must_use]
     pub fn with_shared_files(mut self, versions: Option<FileVersions>) -> Self {
         self.summary.shared_files = versions.map(Box::new);
+        self
+    }
+
+    /// Records the host's tokens in the backup.
+    #[must_use]
+    pub fn with_tokens(mut self, tokens: Option<TokenSummary>) -> Self {
+        self.summary.tokens = tokens;
         self
     }
 

@@ -4,6 +4,7 @@ mod partial;
 mod restore;
 mod save;
 mod source;
+mod tokens;
 mod upload;
 
 use std::io::{self, BufRead};
@@ -56,9 +57,10 @@ impl BackupInfo {
     }
 
     fn report(&self, context: &Context, what: &str) -> Result<(), Failure> {
-        // The versions of the shared files are of use only to a restored store.
+        // The tokens and the versions of the shared files are of use only to a restore.
         let summary = Summary {
             shared_files: None,
+            tokens: None,
             ..self.summary.clone()
         };
         let mut answer = json!(summary);

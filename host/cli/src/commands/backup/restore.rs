@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use oncue_access::tokens::Tokens;
 use oncue_access::tokens::shared::{remove_revoked, was_shared};
+use oncue_access::tokens::{self, Tokens};
 use oncue_core::code::Code;
 use oncue_daemon::config::Config;
 use oncue_daemon::home::{
@@ -72,6 +72,10 @@ pub(in crate::commands) fn run(
         // it.
         let _ = fs::remove_dir_all(&staging);
     })?;
+    // This comes first, so that no crash can leave the store open to every caller.
+    let has_no_tokens = reader.summary().requires_tokens()
+        && tokens::require(&Tokens::path(data))
+            .map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
     rename_durably(&built, &data.join(STORE)).map_err(|error| unwritable(data, error))?;
     record_store(data);
     // A leftover staging directory is ignored once the store exists.
@@ -87,6 +91,14 @@ pub(in crate::commands) fn run(
          the host",
     );
     super::note_databases(screen, &reader);
+    if has_no_tokens {
+        screen.warn_incomplete(
+            "the host that was backed up required tokens, so the restore created an empty \
+             tokens.toml, with which a host rejects all requests; replace that file with the \
+             original, or run \"oncue token create\"",
+        );
+    }
+    super::tokens::warn_of_revocations(screen, reader.summary());
     Ok(())
 }
 

@@ -8,14 +8,14 @@ use oncue_core::code::Code;
 use oncue_daemon::home::{COPY, STORE, check_user, store_path};
 use oncue_daemon::{saved_file_versions, store_ids};
 use oncue_manager::{Clock as _, SystemClock};
-use oncue_store::backup::Backup;
+use oncue_store::backup::{Backup, TokenSummary};
 use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
 use oncue_store::random::Random;
 use oncue_store::{Store as _, StoreError};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::format_timestamp;
 
-use super::store_options;
+use super::{store_options, tokens};
 use crate::client::{Client, Request, decode};
 
 /// The delays, in seconds, between attempts to download a chunk of the backup.
@@ -95,6 +95,7 @@ impl<'a> Source<'a> {
         if data.join(COPY).exists() && !data.join(STORE).exists() {
             return Self::copy(data);
         }
+        let tokens = tokens::of_directory(data);
         let checked = store_ids::with_loss_checks(data, store_options());
         let (path, data) = (store_path(data)?, data.display());
         let why_not = match path.read_dir().map(|mut entries| entries.next()) {
@@ -134,7 +135,7 @@ impl<'a> Source<'a> {
             failure
         });
         let store = Box::new(Opened(opened?));
-        let backup = Box::new(begin_backup(&store.0)?);
+        let backup = Box::new(begin_backup(&store.0, tokens)?);
         Ok(Self::Directory {
             backup,
             _store: store,
@@ -172,7 +173,8 @@ impl<'a> Source<'a> {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.
             let _ = writeln!(io::stderr(), "warning: {warning}");
         }
-        let backup = begin_backup(copy.store())?.with_shared_files(saved_file_versions(data));
+        let backup = begin_backup(copy.store(), tokens::of_directory(data))?;
+        let backup = backup.with_shared_files(saved_file_versions(data));
         Ok(Self::Copy {
             backup: Box::new(backup),
             _copy: Box::new(copy),
@@ -199,10 +201,11 @@ impl<'a> Source<'a> {
     }
 }
 
-fn begin_backup(store: &EmbeddedStore) -> Result<Backup, Failure> {
+fn begin_backup(store: &EmbeddedStore, tokens: TokenSummary) -> Result<Backup, Failure> {
     let snapshot = store.snapshot().map_err(failed)?;
     let snapshot = snapshot.expect("a store on disk has snapshots");
-    Ok(Backup::new(snapshot, SystemClock.now(), &Random::default()))
+    let backup = Backup::new(snapshot, SystemClock.now(), &Random::default());
+    Ok(backup.with_tokens(Some(tokens)))
 }
 
 fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {

@@ -52,6 +52,7 @@ pub(super) fn run(
          current plugins and tokens to the store",
     );
     super::note_databases(&context.screen, reader);
+    super::tokens::warn_of_revocations(&context.screen, reader.summary());
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use oncue_access::tokens::Tokens;
-use oncue_access::tokens::shared::{is_lost, was_shared};
+use oncue_access::tokens::shared::{TokenSet, is_lost, was_shared};
 use oncue_postgres::{Files, Postgres};
 use oncue_store::backup::{FileVersions, Summary};
 use oncue_store::cluster::{Database as _, origin_of_copy};
@@ -25,14 +25,19 @@ use crate::store_settings::invalid;
 const FACT: &str = "restored-backup";
 
 /// Prepares an unused database for the restore of `backup`. The tokens that were revoked before the
-/// backup stay revoked, and hosts with older files than the backup's are refused.
+/// backup stay revoked, a store that required tokens still does, and hosts with older files than
+/// the backup's are refused.
 ///
 /// # Errors
 /// Fails if the database cannot be written.
 pub fn record_restore(database: &Postgres, backup: &Summary) -> io::Result<()> {
     let (mut files, mut backup) = (Files::new(database), backup.clone());
     if let Some(versions) = &mut backup.shared_files {
-        tokens::add_revoked(&mut files, std::mem::take(&mut versions.revoked))?;
+        let revoked = std::mem::take(&mut versions.revoked);
+        tokens::edit(&mut files, |set| set.add_revoked(revoked))?;
+    }
+    if backup.requires_tokens() {
+        tokens::edit(&mut files, TokenSet::require)?;
     }
     files.record_fact(FACT, &serde_json::to_string(&backup)?, true)
 }
@@ -123,7 +128,7 @@ fn is_up_to_date(
             if !is_lost(&Tokens::path(data)) {
                 return Ok(true);
             }
-            let why = "its tokens.toml is missing, so requests would need no token";
+            let why = "its tokens.toml is missing, so the store would have no tokens";
             (why, REPLACE_TOKENS)
         }
         _ if copy.or(saved_origin) == Some(origin) => return Ok(false),

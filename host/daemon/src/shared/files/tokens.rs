@@ -4,7 +4,6 @@
 //! The store's tokens take effect in memory even if the file cannot be written. Each host reports
 //! the revision that is in effect, and a revocation is complete once all running hosts have it.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{io, thread};
@@ -235,11 +234,11 @@ impl Exchange {
     }
 }
 
-/// Adds revocations to the tokens in the database.
-pub(super) fn add_revoked(files: &mut Files, revoked: BTreeSet<String>) -> io::Result<()> {
+/// Edits the tokens in a database that no host is using.
+pub(super) fn edit(files: &mut Files, change: impl FnOnce(&mut TokenSet)) -> io::Result<()> {
     let (revision, body) = files.read(NAME, "")?.unwrap_or_default();
     let mut set = parse(&body)?;
-    set.add_revoked(revoked);
+    change(&mut set);
     let written = files.write(&Document {
         name: NAME,
         body: &serde_json::to_vec(&set)?,

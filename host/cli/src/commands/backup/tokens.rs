@@ -1,0 +1,50 @@
+//! Records a stopped host's tokens in its backup, and warns about tokens after a restore.
+//!
+//! A backup cannot know of later revocations, so the operator must check the tokens. The warnings
+//! are printed even with --quiet.
+
+use std::path::Path;
+
+use oncue_access::tokens::Tokens;
+use oncue_access::tokens::shared::is_lost;
+use oncue_daemon::home::PREVIOUS;
+use oncue_store::backup::{Summary, TokenSummary};
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::time::format_timestamp;
+
+/// Describes the tokens of the stopped host whose data directory is `data`.
+pub(super) fn of_directory(data: &Path) -> TokenSummary {
+    let mut path = Tokens::path(data);
+    // A copy that was moved aside has no tokens file of its own.
+    if data.ends_with(PREVIOUS) && !path.exists() {
+        path = Tokens::path(&data.join(".."));
+    }
+    let file = Tokens::read(&path);
+    let all = file.iter().flatten().flat_map(Tokens::all);
+    let names = all.map(|token| format!("{} ({})", token.identity.name, token.identity.role));
+    TokenSummary {
+        required: !matches!(file, Ok(None)) || is_lost(&path),
+        names: names.collect(),
+    }
+}
+
+/// Names the tokens that work again if the restored store gets a tokens file from the time of the
+/// backup.
+pub(super) fn warn_of_revocations(screen: &Screen, backup: &Summary) {
+    let time = format_timestamp(backup.time.0);
+    let fact = match &backup.tokens {
+        Some(tokens) if tokens.names.is_empty() => return,
+        Some(tokens) => format!(
+            "these tokens existed when the backup was taken: {names}. A token that was revoked \
+             after {time} works again if the host's tokens.toml still has it",
+            names = tokens.names.join(", ")
+        ),
+        None => "this backup does not record its host's tokens. A host without tokens.toml serves \
+            the restored store without authentication, and a revoked token works again if the \
+            host's tokens.toml still has it"
+            .to_owned(),
+    };
+    screen.warn_incomplete(&format!(
+        "{fact}; check \"oncue token list\" before you start the host, and revoke such tokens again"
+    ));
+}

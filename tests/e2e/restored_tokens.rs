@@ -1,0 +1,39 @@
+//! A restored store keeps requiring tokens, and the restore names the tokens to check.
+
+use std::fs;
+
+use crate::auth::{ask, run, token};
+use crate::backup::expect;
+use crate::host::Dirs;
+use crate::wait::until;
+
+const NAMES: &str = "ops (admin), shop (admin)";
+
+#[test]
+fn a_restore_names_the_tokens_and_never_opens_a_store_that_required_them() {
+    let home = Dirs::new();
+    let [admin, _] = ["ops", "shop"].map(|name| token(&home, &[name, "--role", "admin"]));
+    let host = home.start();
+    let backup = ["backup", "running", "--url", host.url.as_str()];
+    let (code, _, error) = run(&home, &backup, &[("ONCUE_TOKEN", admin.as_str())]);
+    assert_eq!((code, host.stop()), (0, 0), "{error}");
+    expect(&home, "backup stopped --data-dir data", 0, "");
+
+    for file in ["running", "stopped"] {
+        let new = Dirs::new();
+        fs::copy(home.path().join(file), new.path().join("b")).unwrap();
+        expect(&new, "restore b --data-dir data --quiet", 0, NAMES);
+        let host = new.start();
+        assert_eq!(host.get("/v1/queues").status, 401);
+        let created = token(&new, &["new", "--role", "admin"]);
+        until("the new token to work", || {
+            ask(&host, &created, "GET", "/v1/queues").status == 200
+        });
+    }
+
+    let tokens = || fs::read(home.data().join("tokens.toml")).unwrap();
+    let before = tokens();
+    fs::remove_dir_all(home.data().join("store")).unwrap();
+    expect(&home, "restore stopped --data-dir data", 0, NAMES);
+    assert_eq!(tokens(), before);
+}
