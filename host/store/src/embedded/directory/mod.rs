@@ -13,23 +13,25 @@
 //! | `damaged-N/` | the original files and the report of a repair |
 
 pub(super) mod archive;
+mod checks;
+mod errors;
+mod lock;
+mod space;
 pub(super) mod witness;
 
-use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt;
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 
 use self::archive::Archive;
+use self::checks::{check_contents, check_format};
 use super::options::{EmbeddedOptions, OpenError};
-use crate::disk::{Directory, Disk, is_damage, is_displaced, sync_folder, unless_missing};
+use crate::disk::{Directory, Disk, is_displaced, sync_folder, unless_missing};
 use crate::log::{HIGH_WATER_FILE, is_segment};
-use crate::tables::files::Flaw;
-use crate::{StoreError, lock_file};
 
 /// The format version that this program writes, and the newest that it can read.
 pub(crate) const FORMAT: u32 = 3;
@@ -115,7 +117,7 @@ impl DataDir {
         check_contents(path)?;
         // Check first, so that not even the lock file of a newer format is touched.
         check_format(path)?;
-        let lock = lock(path)?;
+        let lock = lock::lock(path)?;
         // Check again, because another process may have created the store before we got the lock.
         let has_format = check_format(path)?;
         if !has_format {
@@ -240,296 +242,4 @@ impl DataDir {
             tracing::warn!(%error, "could not update the file \"{DIVERGED_FILE}\"");
         }
     }
-
-    /// Returns the free disk space available to an unprivileged user, in bytes.
-    pub(crate) fn free_bytes(&self) -> io::Result<u64> {
-        if let Some(free) = &self.free_bytes {
-            return Ok(free.load(Ordering::Relaxed));
-        }
-        if !self.is_real {
-            return Ok(u64::MAX);
-        }
-        let found = rustix::fs::statvfs(&self.path)?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
-    }
-
-    /// Returns whether `free` bytes are less than the reserve, so that puts must be refused.
-    pub(crate) fn is_full(&self, free: u64) -> bool {
-        free < self.reserve_bytes
-    }
-
-    /// Returns whether `free` bytes of disk space are enough to accept puts again and to recreate
-    /// the ballast file (the emergency reserve).
-    pub(crate) fn has_room(&self, free: u64) -> bool {
-        let ballast = if self.ballast().exists() {
-            0
-        } else {
-            self.ballast_bytes
-        };
-        free >= self.reserve_bytes.saturating_add(ballast)
-    }
-
-    fn ballast(&self) -> PathBuf {
-        self.path.join(BALLAST_FILE)
-    }
-
-    /// Creates the ballast file, which reserves disk space for draining a full store, if there is
-    /// room for it.
-    pub(crate) fn make_ballast(&self) {
-        if self.ballast_bytes == 0 || self.ballast().exists() {
-            return;
-        }
-        let make = || -> io::Result<()> {
-            if !self.has_room(self.free_bytes()?) {
-                self.is_ballast_postponed.store(true, Ordering::Relaxed);
-                return Ok(());
-            }
-            let file = File::create(self.ballast())?;
-            rustix::fs::fallocate(
-                &file,
-                rustix::fs::FallocateFlags::empty(),
-                0,
-                self.ballast_bytes,
-            )?;
-            Ok(())
-        };
-        if let Err(error) = make() {
-            tracing::warn!(%error, "could not create the ballast file, which reserves disk space; \
-                without that reserve, gets may fail too if the disk fills up");
-            self.drop_ballast();
-        }
-    }
-
-    /// Creates the ballast file (the emergency disk reserve) if an earlier attempt failed for lack
-    /// of space. Other failures are not retried, so an unsupported file system causes only one
-    /// warning.
-    pub(crate) fn make_postponed_ballast(&self) {
-        if self.is_ballast_postponed.swap(false, Ordering::Relaxed) {
-            self.make_ballast();
-        }
-    }
-
-    /// Deletes the ballast file to free the disk space that it reserves.
-    pub(crate) fn drop_ballast(&self) {
-        if !self.is_real {
-            return;
-        }
-        match std::fs::remove_file(self.ballast()) {
-            Ok(()) => tracing::warn!(
-                "the disk is full; released the reserved space (the ballast file) so that \
-                 consumers can still get messages; free some disk space"
-            ),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => {
-                tracing::error!(%error, "could not delete the ballast file to release its \
-                    reserved disk space, so gets may fail while the disk is full; free some disk \
-                    space")
-            }
-        }
-    }
-}
-
-/// Constructors for the errors of opening this directory.
-impl DataDir {
-    pub(crate) fn disk_error(&self, error: io::Error) -> OpenError {
-        OpenError::Disk {
-            path: self.path.clone(),
-            error,
-        }
-    }
-
-    pub(crate) fn beyond_repair(&self, what: String) -> OpenError {
-        OpenError::BeyondRepair {
-            path: self.path.clone(),
-            what,
-        }
-    }
-
-    pub(crate) fn read_error(&self, error: io::Error) -> OpenError {
-        match is_damage(&error) {
-            true => self.beyond_repair(error.to_string()),
-            false => self.disk_error(error),
-        }
-    }
-
-    pub(crate) fn store_error(&self, error: StoreError) -> OpenError {
-        match error {
-            StoreError::Corrupt(what) => self.beyond_repair(what),
-            StoreError::Unavailable(why) => self.disk_error(io::Error::other(why)),
-            other => self.beyond_repair(other.to_string()),
-        }
-    }
-
-    /// Creates the error for damage that `oncue repair --accept-loss` can repair.
-    pub(crate) fn damaged(&self, what: String) -> OpenError {
-        OpenError::Damaged {
-            path: self.path.clone(),
-            what,
-        }
-    }
-
-    /// Converts a problem with the store's files into a description for the repair report. A stray
-    /// file, which does not belong to the store, produces an error instead, because only an
-    /// operator can decide what to do with it.
-    pub(crate) fn describe(&self, flaw: Option<Flaw>) -> Result<Option<String>, OpenError> {
-        match flaw {
-            None => Ok(None),
-            Some(Flaw::Stray(path)) => Err(OpenError::Stray { path }),
-            Some(Flaw::Broken(file)) => {
-                let [file, store] =
-                    [&file, &self.path].map(|it| std::path::absolute(it).unwrap_or_default());
-                let file = file.strip_prefix(store).unwrap_or(&file).display();
-                Ok(Some(format!("\"{file}\" is missing or damaged")))
-            }
-        }
-    }
-
-    /// Fails if the directory holds a standalone store, which has its own log. A host may delete
-    /// its copy of a shared store at any time, so mistaking a standalone store for such a copy
-    /// would destroy data.
-    pub(crate) fn refuse_own_log(&self) -> Result<(), OpenError> {
-        let names = self.disk.list().map_err(|error| self.disk_error(error))?;
-        match names
-            .iter()
-            .any(|name| is_segment(name) || name == ENGINE_FOLDER)
-        {
-            true => Err(OpenError::Foreign {
-                path: self.path.clone(),
-                found: "the store of a single host".to_owned(),
-            }),
-            false => Ok(()),
-        }
-    }
-
-    pub(crate) fn refuse_losses(
-        &self,
-        losses: &[String],
-        are_accepted: bool,
-    ) -> Result<(), OpenError> {
-        if losses.is_empty() || are_accepted {
-            return Ok(());
-        }
-        Err(OpenError::Lost {
-            path: self.path.clone(),
-            what: losses.join("; "),
-        })
-    }
-}
-
-/// Fails if the directory is not a store and contains unrelated files.
-fn check_contents(path: &Path) -> Result<(), OpenError> {
-    let known = [
-        FORMAT_FILE,
-        "format.new",
-        LOCK_FILE,
-        RUNNING_FILE,
-        REBUILDING_FILE,
-        HIGH_WATER_FILE,
-        BALLAST_FILE,
-        DIVERGED_FILE,
-        ENGINE_FOLDER,
-        TABLES_FOLDER,
-        NEW_TABLES_FOLDER,
-        "lost+found",
-    ];
-    let disk = |error| OpenError::Disk {
-        path: path.to_owned(),
-        error,
-    };
-    if path.join(FORMAT_FILE).exists() {
-        return Ok(());
-    }
-    let mut strange = Vec::new();
-    for entry in std::fs::read_dir(path).map_err(disk)? {
-        let name = entry
-            .map_err(disk)?
-            .file_name()
-            .to_string_lossy()
-            .into_owned();
-        if !known.contains(&name.as_str())
-            && !name.starts_with(archive::PREFIX)
-            && !is_segment(&name)
-        {
-            strange.push(name);
-        }
-    }
-    strange.sort();
-    match strange.first() {
-        None => Ok(()),
-        Some(first) => Err(OpenError::Foreign {
-            path: path.to_owned(),
-            found: match strange.len() {
-                1 => format!("\"{first}\""),
-                count => format!("\"{first}\" and {} more", count - 1),
-            },
-        }),
-    }
-}
-
-/// Returns whether the directory has a `format` file. Fails if this version cannot read that
-/// format.
-fn check_format(path: &Path) -> Result<bool, OpenError> {
-    let has_rows = || path.join(TABLES_FOLDER).exists() || path.join(ENGINE_FOLDER).exists();
-    let text = match std::fs::read(path.join(FORMAT_FILE)) {
-        Ok(text) if text.is_empty() && has_rows() => return Ok(false),
-        Ok(text) => String::from_utf8_lossy(&text).into_owned(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        Err(error) => {
-            return Err(OpenError::Disk {
-                path: path.join(FORMAT_FILE),
-                error,
-            });
-        }
-    };
-    let found = text.strip_prefix(FORMAT_WORDS).unwrap_or(&text).trim();
-    match found.parse::<u32>() {
-        Ok(version) if (1..=FORMAT).contains(&version) => Ok(true),
-        Ok(0) | Err(_) if has_rows() => Err(OpenError::FormatFile {
-            path: path.join(FORMAT_FILE),
-        }),
-        _ => {
-            let found = found.chars().take(40).collect();
-            Err(OpenError::Version {
-                path: path.to_owned(),
-                found,
-                known: FORMAT,
-            })
-        }
-    }
-}
-
-fn lock(path: &Path) -> Result<File, OpenError> {
-    let name = path.join(LOCK_FILE);
-    let disk = |error| OpenError::Disk {
-        path: name.clone(),
-        error,
-    };
-    let mut file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&name)
-        .map_err(disk)?;
-    match lock_file::lock(&file) {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut process = String::new();
-            let known = file.read_to_string(&mut process).is_ok() && !process.trim().is_empty();
-            let process = if known {
-                process.trim().to_owned()
-            } else {
-                "of unknown id".to_owned()
-            };
-            return Err(OpenError::InUse {
-                path: path.to_owned(),
-                process,
-            });
-        }
-        Err(TryLockError::Error(error)) => return Err(disk(error)),
-    }
-    file.set_len(0)
-        .and_then(|()| file.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0))
-        .map_err(disk)?;
-    Ok(file)
 }

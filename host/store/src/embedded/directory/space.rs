@@ -1,0 +1,97 @@
+//! The free disk space of a store's directory, and the ballast file that reserves some of it.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+
+use super::{BALLAST_FILE, DataDir};
+
+impl DataDir {
+    /// Returns the free disk space available to an unprivileged user, in bytes.
+    pub(crate) fn free_bytes(&self) -> io::Result<u64> {
+        if let Some(free) = &self.free_bytes {
+            return Ok(free.load(Ordering::Relaxed));
+        }
+        if !self.is_real {
+            return Ok(u64::MAX);
+        }
+        let found = rustix::fs::statvfs(&self.path)?;
+        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+    }
+
+    /// Returns whether `free` bytes are less than the reserve, so that puts must be refused.
+    pub(crate) fn is_full(&self, free: u64) -> bool {
+        free < self.reserve_bytes
+    }
+
+    /// Returns whether `free` bytes of disk space are enough to accept puts again and to recreate
+    /// the ballast file (the emergency reserve).
+    pub(crate) fn has_room(&self, free: u64) -> bool {
+        let ballast = if self.ballast().exists() {
+            0
+        } else {
+            self.ballast_bytes
+        };
+        free >= self.reserve_bytes.saturating_add(ballast)
+    }
+
+    fn ballast(&self) -> PathBuf {
+        self.path.join(BALLAST_FILE)
+    }
+
+    /// Creates the ballast file, which reserves disk space for draining a full store, if there is
+    /// room for it.
+    pub(crate) fn make_ballast(&self) {
+        if self.ballast_bytes == 0 || self.ballast().exists() {
+            return;
+        }
+        let make = || -> io::Result<()> {
+            if !self.has_room(self.free_bytes()?) {
+                self.is_ballast_postponed.store(true, Ordering::Relaxed);
+                return Ok(());
+            }
+            let file = File::create(self.ballast())?;
+            rustix::fs::fallocate(
+                &file,
+                rustix::fs::FallocateFlags::empty(),
+                0,
+                self.ballast_bytes,
+            )?;
+            Ok(())
+        };
+        if let Err(error) = make() {
+            tracing::warn!(%error, "could not create the ballast file, which reserves disk space; \
+                without that reserve, gets may fail too if the disk fills up");
+            self.drop_ballast();
+        }
+    }
+
+    /// Creates the ballast file (the emergency disk reserve) if an earlier attempt failed for lack
+    /// of space. Other failures are not retried, so an unsupported file system causes only one
+    /// warning.
+    pub(crate) fn make_postponed_ballast(&self) {
+        if self.is_ballast_postponed.swap(false, Ordering::Relaxed) {
+            self.make_ballast();
+        }
+    }
+
+    /// Deletes the ballast file to free the disk space that it reserves.
+    pub(crate) fn drop_ballast(&self) {
+        if !self.is_real {
+            return;
+        }
+        match std::fs::remove_file(self.ballast()) {
+            Ok(()) => tracing::warn!(
+                "the disk is full; released the reserved space (the ballast file) so that \
+                 consumers can still get messages; free some disk space"
+            ),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => {
+                tracing::error!(%error, "could not delete the ballast file to release its \
+                    reserved disk space, so gets may fail while the disk is full; free some disk \
+                    space")
+            }
+        }
+    }
+}
