@@ -46,6 +46,7 @@ pub(super) fn store_options(config: &Config) -> EmbeddedOptions {
     let defaults = EmbeddedOptions::default();
     EmbeddedOptions {
         accept_loss: config.is_on("accept-loss"),
+        randomizes_counters: true,
         reserve_bytes: config
             .number("store-reserve")
             .unwrap_or(defaults.reserve_bytes),

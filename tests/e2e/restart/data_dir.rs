@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use crate::work::sample;
+
 use crate::backup::expect;
 use crate::host::{Dirs, Host};
 use crate::wait::until;
@@ -236,4 +238,41 @@ fn a_linked_witness_is_refused_to_a_copy_and_follows_a_moved_directory() {
     fs::remove_dir_all(home.data()).unwrap();
     assert_eq!(other.start().bodies("q"), ["first"]);
     assert_ne!(fs::read(&outside).unwrap(), record);
+}
+
+/// Starts a host that has the queue `q`, puts a message and sets a state key. Returns the message's
+/// id and the key's revision.
+fn put_and_set(home: &Dirs, flags: &[&str]) -> (String, u64) {
+    home.drop_sample(sample("running-total"));
+    let host = home.start_with(flags, &[]);
+    host.define_plain("q");
+    let id = host.put("q", b"next");
+    host.wait_for_plugin("running-total", "ready");
+    let path = "/v1/plugins/running-total/state/n";
+    let set = host.send_json("PUT", path, &serde_json::json!({ "value": "1" }));
+    let revision = set.expect(200).json()["revision"].as_u64().unwrap();
+    assert_eq!(host.stop(), 0);
+    (id, revision)
+}
+
+#[test]
+fn copies_of_a_directory_do_not_issue_the_same_ids_and_revisions() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    copy(&home.data().join("."), &other.data());
+    let [original, copied] = [&home, &other].map(|it| put_and_set(it, &[]));
+    assert_ne!(original.0, copied.0);
+    assert!(original.1.abs_diff(copied.1) > 20);
+}
+
+#[test]
+fn revisions_do_not_repeat_after_a_loss_was_accepted() {
+    let home = Dirs::new();
+    let [first, second] = [(); 2].map(|()| {
+        assert_eq!(home.start().stop(), 0);
+        fs::remove_dir_all(home.data().join("store")).unwrap();
+        put_and_set(&home, &["--accept-loss"]).1
+    });
+    // The number of commits that a start makes varies a little.
+    assert!(first.abs_diff(second) > 20);
 }

@@ -69,8 +69,8 @@ use self::index::Index;
 use self::index::lookup::read_message;
 use self::index::message::MessageInfo;
 use self::index::select::Chosen;
-use self::open::recovery;
 use self::open::trees::open_tables;
+use self::open::{copies, recovery};
 use self::replica::copy::BackgroundCompaction;
 use self::state::StoreState;
 use crate::cluster::SharedLog;
@@ -124,12 +124,13 @@ impl EmbeddedStore {
 
     fn run(
         dir: DataDir,
-        opened: recovery::Opened,
+        mut opened: recovery::Opened,
         options: EmbeddedOptions,
         shared_log: Option<Arc<SharedLog>>,
         compaction: BackgroundCompaction,
     ) -> Result<Self, OpenError> {
         dir.make_ballast();
+        copies::randomize_counters(&mut opened, &options);
         let mut shared = StoreState::new(
             options,
             dir,

@@ -21,6 +21,9 @@ pub struct EmbeddedOptions {
     /// The ids of the stores that a newer store has replaced in this location. Opening such a store
     /// counts as a loss, because it lacks the newer store's commits. Only a local store uses this.
     pub superseded: Vec<u32>,
+    /// Whether each start skips a random amount of commit numbers and sequence numbers, so that an
+    /// older copy of the store does not repeat the state revisions and message ids of the original.
+    pub randomizes_counters: bool,
     /// The free disk space below which puts are refused, in bytes.
     pub reserve_bytes: u64,
     /// The size of the ballast file, which is deleted when the disk is full so that gets can
@@ -67,6 +70,7 @@ impl Default for EmbeddedOptions {
             accept_loss: false,
             witness: None,
             superseded: Vec::new(),
+            randomizes_counters: false,
             reserve_bytes: 256 * 1024 * 1024,
             ballast_bytes: 64 * 1024 * 1024,
             volatile_bytes_max: 256 * 1024 * 1024,
