@@ -25,7 +25,7 @@ use tokio::runtime::Runtime;
 
 use super::capacity::{TaskRuntime, workers};
 use super::home::{self, Home, IN_FLIGHT_FILE};
-use super::{for_workers, machine, peers, store_ids};
+use super::{for_workers, machine, peers, put_back, store_ids};
 use crate::config::Config;
 use crate::doctor;
 
@@ -35,9 +35,19 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         let memory = machine::memory_capacity();
         return Ok(Arc::new(MemoryStore::new(fastrand::u32(..), memory)));
     }
-    let options = store_ids::with_loss_checks(&home.data, store_options(config));
+    let mut options = store_ids::with_loss_checks(&home.data, store_options(config));
+    let is_put_back = put_back::detect(&home.data);
+    options.is_put_back = is_put_back;
     let opened = EmbeddedStore::open(&home::store_path(&home.data)?, options);
     let store = opened.map_err(open_failure)?;
+    if is_put_back {
+        tracing::warn!(
+            "the data directory was replaced by a copy of itself, so it is treated as a restored \
+             backup: changes made since the copy are lost, and every channel waits for \"oncue \
+             channel reset\""
+        );
+    }
+    put_back::record(&home.data);
     store_ids::record(&home.data, store.next_id().origin);
     Ok(Arc::new(store))
 }

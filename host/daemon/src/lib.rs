@@ -35,6 +35,7 @@ mod notify;
 mod otlp;
 mod panic_hook;
 mod peers;
+mod put_back;
 pub mod ready_line;
 mod security;
 pub mod serve;

@@ -2,11 +2,10 @@
 
 use std::fs;
 
-use crate::work::sample;
-
 use crate::backup::expect;
 use crate::host::{Dirs, Host};
 use crate::wait::until;
+use crate::work::sample;
 
 fn start_with_a_message(home: &Dirs) -> Host {
     let host = home.start();
@@ -275,4 +274,43 @@ fn revisions_do_not_repeat_after_a_loss_was_accepted() {
     });
     // The number of commits that a start makes varies a little.
     assert!(first.abs_diff(second) > 20);
+}
+
+/// Starts a host and returns the id of its store, with which every new message id begins.
+fn store_id(home: &Dirs) -> String {
+    let host = home.start();
+    assert_eq!(host.bodies("q")[0], "first");
+    let id = host.put("q", b"next");
+    assert_eq!(host.stop(), 0);
+    id[..8].to_owned()
+}
+
+#[test]
+fn a_copy_that_is_put_back_becomes_a_restored_store_and_a_moved_directory_does_not() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    let created = fs::metadata(home.path()).unwrap().created();
+    if !created.is_ok_and(|time| time > std::time::UNIX_EPOCH) {
+        // Without creation times, a copy cannot be recognised.
+        return;
+    }
+    let older = home.path().join("older");
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    copy(&home.data(), &older);
+    let original = store_id(&home);
+    assert_eq!(store_id(&home), original);
+
+    fs::remove_dir_all(home.data()).unwrap();
+    fs::rename(&older, home.data()).unwrap();
+    let restored = store_id(&home);
+    assert_ne!(restored, original);
+    assert_eq!(store_id(&home), restored);
+    expect(&home, "verify --data-dir data", 0, "3 messages");
+
+    copy(&home.data().join("."), &other.data());
+    assert_eq!(store_id(&other), restored);
+    // Another disk, which is mounted at the same path.
+    let old_disk = home.path().join("old-disk");
+    fs::rename(other.path(), &old_disk).unwrap();
+    copy(&old_disk, other.path());
+    assert_eq!(store_id(&other), restored);
 }

@@ -21,6 +21,9 @@ pub struct EmbeddedOptions {
     /// The ids of the stores that a newer store has replaced in this location. Opening such a store
     /// counts as a loss, because it lacks the newer store's commits. Only a local store uses this.
     pub superseded: Vec<u32>,
+    /// Whether the store is known to be a copy that has replaced its original. It then becomes a
+    /// restored store, with a new id. Only a local store uses this.
+    pub is_put_back: bool,
     /// Whether each start skips a random amount of commit numbers and sequence numbers, so that an
     /// older copy of the store does not repeat the state revisions and message ids of the original.
     pub randomizes_counters: bool,
@@ -70,6 +73,7 @@ impl Default for EmbeddedOptions {
             accept_loss: false,
             witness: None,
             superseded: Vec::new(),
+            is_put_back: false,
             randomizes_counters: false,
             reserve_bytes: 256 * 1024 * 1024,
             ballast_bytes: 64 * 1024 * 1024,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use super::load;
+use super::{copies, load};
 use crate::embedded::batch::Progress;
 use crate::embedded::directory::archive::Harm;
 use crate::embedded::directory::witness::Witness;
@@ -59,7 +59,7 @@ pub(crate) fn open(
         tracing::warn!("{remark}");
     }
     let seen: u32 = engine.meta(OPENING_KEY).map_err(damaged)?;
-    let opening = match rebuilds {
+    let mut opening = match rebuilds {
         true => {
             let indexes = &suspects.outdated_indexes;
             dir.archive
@@ -70,6 +70,9 @@ pub(crate) fn open(
         }
         false => claim(dir, &engine, seen)?,
     };
+    if options.is_put_back {
+        opening = copies::mark_restored(dir, &engine, opening, random_u32(options))?;
+    }
     let origin = match stored(dir, engine.tables.as_ref(), FORMAT_KEY)? {
         Some(FormatRow { origin, .. }) => origin,
         // The origin was lost with a damaged table. Any value that no other store uses will do.
@@ -344,23 +347,21 @@ fn accept_loss(
              was not checked; omit --accept-loss at the next start"
         );
     }
+    renew_origin(engine, origin).map_err(disk)?;
+    dir.clear(Marker::Rebuilding).map_err(disk)?;
+    dir.archive.finish().map_err(disk)?;
+    Ok(opening)
+}
+
+/// Replaces the id of the store.
+pub(super) fn renew_origin(engine: &Engine, origin: u32) -> io::Result<()> {
     let format = FormatRow {
         version: FORMAT,
         origin,
     };
-    engine
-        .tables
-        .ingest(
-            Space::Meta,
-            &[(
-                FORMAT_KEY.into(),
-                Some(encode(Space::Meta, FORMAT_KEY, &format)),
-            )],
-        )
-        .map_err(disk)?;
-    dir.clear(Marker::Rebuilding).map_err(disk)?;
-    dir.archive.finish().map_err(disk)?;
-    Ok(opening)
+    let row = encode(Space::Meta, FORMAT_KEY, &format);
+    let rows = [(FORMAT_KEY.into(), Some(row))];
+    engine.tables.ingest(Space::Meta, &rows)
 }
 
 /// Returns how often the store had been started when its newest message was put. The number is read

@@ -11,14 +11,10 @@ use crate::backup::{Key, RESTORED_ROW, Reader, RestoreError, Target, load};
 use crate::embedded::engine::Change;
 use crate::embedded::format::codec::{DedupRow, encode, seal};
 use crate::embedded::format::layout::{self, SEQUENCE_BITS, Space};
+use crate::embedded::open::copies::LATER_OPENINGS_MAX;
 use crate::embedded::open::recovery::opening_row;
 use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, closed};
 use crate::{Store as _, StoreError};
-
-/// The amount added to the store's startup count by a restore. The original store may have been
-/// started again after the backup, and a handler's database can bring back the puts of those runs.
-/// They can keep their ids only if the restored store never issues the same sequence numbers.
-const LATER_OPENINGS_MAX: u32 = 1024;
 
 impl EmbeddedStore {
     /// Creates a store in an empty directory, fills it from a backup, and closes it. The store gets

@@ -1,0 +1,91 @@
+//! Detects that a copy of the data directory was put back in place of the original.
+//!
+//! Each start creates a file that contains its own creation time and a description of where the
+//! directory is. Copying tools cannot preserve a creation time, so a file that is younger than it
+//! says is a copy. A copy in another place is deliberately not reported, because it cannot be told
+//! from a directory that was moved to another disk.
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use crate::home::WITNESS;
+
+const FILE: &str = "store-place";
+
+/// Returns whether `data` is a copy that is in the same place as its original was.
+pub(crate) fn detect(data: &Path) -> bool {
+    // A high-water file on another volume shows exactly whether commits are missing.
+    !data.join(WITNESS).is_symlink() && is_copy_in_place(data).unwrap_or(false)
+}
+
+/// Records that the files now in `data` are the originals.
+pub(crate) fn record(data: &Path) {
+    match write(data) {
+        Ok(()) => {}
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => tracing::debug!(
+            "the file system has no creation times, so a copy of the data directory is not detected"
+        ),
+        // A host must be able to start on a full disk, and the next start tries again.
+        Err(error) => tracing::warn!(%error, "\"{}\" cannot be written", data.join(FILE).display()),
+    }
+}
+
+fn is_copy_in_place(data: &Path) -> io::Result<bool> {
+    let path = data.join(FILE);
+    let text = fs::read_to_string(&path)?;
+    let (time, recorded_place) = text.split_once('\n').unwrap_or_default();
+    let recorded: u128 = time.parse().map_err(io::Error::other)?;
+    Ok(creation_time(&fs::metadata(&path)?)? > recorded && recorded_place == place(data)?)
+}
+
+fn write(data: &Path) -> io::Result<()> {
+    let path = data.join(FILE);
+    // Only a new file has a new creation time, which reveals a copy that overwrites it in place.
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let place = place(data)?;
+    let mut file = File::create(&path)?;
+    let created = creation_time(&file.metadata()?)?;
+    file.write_all(format!("{created}\n{place}").as_bytes())?;
+    file.sync_all()?;
+    // On a file system that reports some other time, every start would look like a copy.
+    if creation_time(&fs::metadata(&path)?)? != created {
+        fs::remove_file(&path)?;
+    }
+    File::open(data)?.sync_all()
+}
+
+/// Describes the place of `data` by its path, the machine, and the directory that outlasts a
+/// replacement. That directory is the parent, or `data` itself if it is a mount point. Device
+/// numbers are left out, because they change with a reboot and are reused for another disk.
+fn place(data: &Path) -> io::Result<String> {
+    let path = fs::canonicalize(data)?;
+    let own = fs::metadata(&path)?;
+    let parent = fs::metadata(path.parent().unwrap_or(&path))?;
+    let is_mount_point = parent.dev() != own.dev();
+    let anchor = if is_mount_point { own } else { parent };
+    // Machines that were made from one image have the same directories.
+    let machine = fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    Ok(format!(
+        "{inode} {created} {machine} {path}\n",
+        inode = anchor.ino(),
+        created = creation_time(&anchor)?,
+        machine = machine.trim(),
+        path = path.display()
+    ))
+}
+
+/// Returns the creation time of a file, in nanoseconds.
+fn creation_time(file: &Metadata) -> io::Result<u128> {
+    let since_epoch = file.created()?.duration_since(UNIX_EPOCH);
+    match since_epoch.unwrap_or_default().as_nanos() {
+        // The root directories of two disks would look alike.
+        0 => Err(io::ErrorKind::Unsupported.into()),
+        nanos => Ok(nanos),
+    }
+}
