@@ -255,8 +255,15 @@ impl Index {
                 if chosen.len() >= take.max || filter.blocked {
                     return Ok(chosen);
                 }
-                let found = self.locate(engine, number, sequence)?;
-                let found = found
+                if self.damaged.is_skipped(sequence) {
+                    continue;
+                }
+                let found = self.locate_listed(engine, number, sequence);
+                if matches!(found, Err(StoreError::Corrupt(_))) {
+                    // Report the damage once, so that it does not block the other matches.
+                    self.damaged.skip(number, sequence);
+                }
+                let found = found?
                     .filter(|found| found.message.header.correlation_id.as_deref() == Some(wanted));
                 chosen.extend(self.choose_found(engine, take, own, filter, found)?);
             }

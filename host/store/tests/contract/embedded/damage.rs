@@ -5,7 +5,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{KeepTasks, OwnerId, TaskRow, Unit};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::tables::Space;
-use oncue_store::{Browse, Store, StoreError, Take};
+use oncue_store::{Browse, Select, Store, StoreError, Take};
 
 use super::files::tamper;
 use super::{Embedded, StoreDir, open, options};
@@ -218,4 +218,30 @@ fn a_delayed_message_without_its_body_is_reported_when_it_is_due() {
     assert!(matches!(claimed, Err(StoreError::Corrupt(_))));
     assert_eq!(store.damaged_messages(&home.q), 1);
     assert_eq!(store.next_due(), None);
+}
+
+#[test]
+fn a_get_by_correlation_id_records_a_damaged_message_and_then_skips_it() {
+    for is_missing in [false, true] {
+        let mut put = Vec::new();
+        let home = closed(options(), |rig, q| {
+            for body in ["body 0", "body 1"] {
+                put.push(rig.draft(q).body(body).correlation("order").send());
+            }
+        });
+        tamper(&home.path, Space::Body, |row| {
+            let at = row.windows(6).position(|bytes| bytes == b"body 0")?;
+            let mut row = row.to_vec();
+            row[at] ^= 0x20;
+            Some((!is_missing).then_some(row))
+        });
+        let store = open(&home.path);
+        let get = Take {
+            select: Select::Correlation("order".to_owned()),
+            ..next(&home.q, OwnerId(1))
+        };
+        assert!(matches!(store.take(&get), Err(StoreError::Corrupt(_))));
+        assert_eq!(store.damaged_messages(&home.q), 1);
+        assert_eq!(ids(&store.take(&get).unwrap()), [put[1]]);
+    }
 }
