@@ -106,7 +106,7 @@ pub struct Discarded {
 }
 
 /// Why a message was dropped.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Loss {
     /// The private queues of the queue's token are full.
     OverShare,

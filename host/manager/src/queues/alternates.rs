@@ -48,13 +48,25 @@ impl AlternateLosses {
 
 impl ManagerState {
     /// Records a loss if an accepted message reached no queue because of an unusable alternate.
+    #[cold]
+    pub(crate) fn report_dropped(&self, publish: &Publish) {
+        if let Some((exchange, alternate)) = self.unusable_alternate(publish) {
+            self.note_alternate_loss(&exchange, &alternate);
+        }
+    }
+
+    /// Returns an exchange and its alternate if a message reaches no queue because that alternate
+    /// is unusable.
     ///
     /// The message is routed a second time here, so that routed messages do not pay for the check.
     #[cold]
-    pub(crate) fn report_dropped(&self, publish: &Publish) {
+    pub(crate) fn unusable_alternate(
+        &self,
+        publish: &Publish,
+    ) -> Option<(ExchangeName, ExchangeName)> {
         let (exchange, options) = (&publish.exchange, &publish.options);
         if exchange.is_default() {
-            return;
+            return None;
         }
         let publication = options.amqp.as_ref().filter(|it| it.has_properties());
         let more_keys = publication.and_then(|it| copy_keys(it).ok());
@@ -71,10 +83,13 @@ impl ManagerState {
             }
         });
         drop(table);
-        if let Some((exchange, alternate)) = unusable
-            && !queues.iter().any(|queue| self.may_exist(queue))
-            && self.alternate_losses.note(&exchange, self.now())
-        {
+        unusable.filter(|_| !queues.iter().any(|queue| self.may_exist(queue)))
+    }
+
+    /// Records that an exchange has lost a message because of its alternate.
+    #[cold]
+    pub(crate) fn note_alternate_loss(&self, exchange: &ExchangeName, alternate: &ExchangeName) {
+        if self.alternate_losses.note(exchange, self.now()) {
             tracing::warn!(%exchange, %alternate,
                 "a message that matched no binding was dropped, because the alternate exchange \
                  does not exist or has no bindings");

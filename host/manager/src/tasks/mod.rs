@@ -25,6 +25,7 @@ mod open_unit;
 pub(crate) mod progress;
 pub(crate) mod proxy;
 mod publish;
+mod publish_counts;
 pub mod puts;
 mod reads;
 mod recorder;

@@ -16,6 +16,7 @@ use oncue_core::unit_of_work::{
     Disposition, OwnerId, Put, Revision, Settle, StateRead, StateWrite, Unit,
 };
 
+use super::publish_counts::PublishCounts;
 use super::reads::CallReads;
 use super::request_marks;
 use crate::contract::task::Delivered;
@@ -60,6 +61,8 @@ pub(crate) struct OpenUnit {
     pub(crate) owner: OwnerId,
     pub(crate) taken: Vec<TakenMessage>,
     pub(crate) puts: Vec<Put>,
+    /// The results of the handler's publishes, which are counted after the commit.
+    pub(super) publishes: Option<Box<PublishCounts>>,
     /// The id of each forwarded copy that inherits an expiry time, with that time.
     pub(crate) inherited_expiries: Vec<(MessageId, Timestamp)>,
     /// When the timers of the puts were last moved, so that no time is added to them twice.
@@ -96,6 +99,7 @@ pub(crate) struct OpenUnit {
 pub(crate) struct Savepoint {
     pub(crate) taken: usize,
     puts: usize,
+    publishes: Option<Box<PublishCounts>>,
     output_bytes: u64,
     input_bytes: u64,
     writes: BTreeMap<String, Option<Bytes>>,
@@ -107,6 +111,7 @@ impl OpenUnit {
             owner,
             taken: Vec::new(),
             puts: Vec::new(),
+            publishes: None,
             inherited_expiries: Vec::new(),
             timers_moved: Timestamp(0),
             has_delays: false,
@@ -137,6 +142,7 @@ impl OpenUnit {
         Savepoint {
             taken: self.taken.len(),
             puts: self.puts.len(),
+            publishes: self.publishes.clone(),
             output_bytes: self.output_bytes,
             input_bytes: self.input_bytes,
             writes: self.writes.clone(),
@@ -151,6 +157,7 @@ impl OpenUnit {
         if !canary("failed-call-keeps-puts") {
             self.puts.truncate(savepoint.puts);
         }
+        self.publishes.clone_from(&savepoint.publishes);
         self.output_bytes = savepoint.output_bytes;
         self.input_bytes = savepoint.input_bytes;
         if !canary("failed-call-keeps-state") {

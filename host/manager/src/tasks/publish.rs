@@ -8,11 +8,12 @@ use oncue_core::names::QueueName;
 use oncue_core::redact::HIDDEN;
 use oncue_store::StoreError;
 
+use super::publish_counts::PublishEvent;
 use super::puts::PutError;
 use super::task::Task;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PortError, PutRequest};
-use crate::contract::routing::{Publish, refusal_of_copy};
+use crate::contract::routing::{Publish, Routed, refusal_of_copy};
 use crate::queues::declared::Loss;
 use crate::queues::route::Route;
 use crate::queues::routing::prepare;
@@ -44,7 +45,7 @@ impl Task {
         next_id: &dyn Fn() -> MessageId,
     ) -> Result<u32, PortError> {
         let shared = &self.shared;
-        let routed = shared.route_publish(publish).map_err(port_error)?;
+        let mut routed = shared.route_publish(publish).map_err(port_error)?;
         shared.require_amqp().map_err(port_error)?;
         let (puts, bytes) = {
             let unit = self.unit.lock();
@@ -54,7 +55,9 @@ impl Task {
         for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
             let added = match shared.route(queue) {
                 Ok(route) if route.queue.is_over_share() => {
-                    shared.count_dropped_copy(&route.queue.name, Loss::OverShare);
+                    routed
+                        .dropped
+                        .push((route.queue.name.clone(), Loss::OverShare));
                     continue;
                 }
                 Ok(route) => {
@@ -73,14 +76,31 @@ impl Task {
             }
             copies += 1;
         }
-        for (queue, loss) in &routed.dropped {
-            shared.count_dropped_copy(queue, *loss);
-        }
-        shared.count_publish(&routed.publish.exchange, copies > 0);
-        if copies == 0 {
-            shared.report_dropped(&routed.publish);
-        }
+        self.note_publish(routed, copies > 0);
         Ok(copies)
+    }
+
+    /// Adds the statistics and losses of an accepted publish to the open unit of work.
+    fn note_publish(&self, routed: Routed, is_routed: bool) {
+        let unusable = match is_routed {
+            true => None,
+            false => self.shared.unusable_alternate(&routed.publish),
+        };
+        let mut unit = self.unit.lock();
+        let counts = unit.publishes.get_or_insert_default();
+        counts.note(PublishEvent::Accepted {
+            exchange: routed.publish.exchange,
+            is_routed,
+        });
+        for (queue, loss) in routed.dropped {
+            counts.note(PublishEvent::DroppedCopy(queue, loss));
+        }
+        if let Some((exchange, alternate)) = unusable {
+            counts.note(PublishEvent::UnusableAlternate {
+                exchange,
+                alternate,
+            });
+        }
     }
 
     /// Adds the put that stands for a publish in a handler test or a replay, where the host's

@@ -62,7 +62,7 @@ impl Reservations {
 }
 
 impl ManagerState {
-    /// Counts at once a copy that a handler's publish leaves out.
+    /// Counts a copy that a handler's committed publish has left out.
     #[cold]
     pub(crate) fn count_dropped_copy(&self, queue: &QueueName, loss: Loss) {
         let mut reservations = Reservations::default();

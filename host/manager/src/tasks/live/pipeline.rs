@@ -267,6 +267,7 @@ impl Pipeline {
             put,
             dead,
             bytes,
+            publishes: done.publishes.take(),
             trace: done.trace.take(),
             doubts,
             _namespace_guard: namespace_guard,
@@ -394,6 +395,7 @@ impl Pipeline {
         {
             task.stop_at_boundary();
             task.progress.lock().has_progressed = true;
+            submitted.count_publishes(task);
             return leave_in_doubt(task, submitted.owner, &submitted.taken, doubts.into());
         }
         for taken in &submitted.taken {
@@ -404,6 +406,7 @@ impl Pipeline {
             Ok(receipt) => {
                 submitted.remember(task, &receipt);
                 submitted.emit_traces(task);
+                submitted.count_publishes(task);
                 *self.exclusive.lock() = None;
                 submitted.settle(task);
             }
@@ -439,6 +442,7 @@ impl Pipeline {
         drop(state);
         let mut orphans = Vec::with_capacity(submitted.len());
         for unit in submitted {
+            unit.count_publishes(task);
             if let Some(doubts) = unit.doubts {
                 leave_in_doubt(task, unit.owner, &unit.taken, doubts.into());
                 continue;

@@ -209,6 +209,7 @@ impl LiveSession {
                 self.trace_failed(trace, report);
             }
             unit.puts.clear();
+            unit.publishes = None;
             unit.output_bytes = 0;
             if !canary("backout-keeps-state") {
                 unit.writes.clear();

@@ -14,6 +14,7 @@ use crate::observe::traces::call::CallTrace;
 use crate::queues::Settler;
 use crate::queues::databases::intent::Doubt;
 use crate::tasks::open_unit::TakenMessage;
+use crate::tasks::publish_counts::PublishCounts;
 use crate::tasks::task::Task;
 
 /// A unit of work that was submitted to the store and whose commit is pending.
@@ -31,6 +32,7 @@ pub(super) struct Submitted {
     /// The number of puts that became dead letters because of the hop limit.
     pub(super) dead: u64,
     pub(super) bytes: u64,
+    pub(super) publishes: Option<Box<PublishCounts>>,
     /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
     pub(super) trace: Option<Box<CallTrace>>,
     /// The messages to pass to the scheduler as in doubt if the store does not commit the unit. The
@@ -56,6 +58,14 @@ impl Submitted {
             let by = Settler::Task(task.spec.id, delivered.skew);
             task.shared
                 .remember(&delivered.queue, &delivered.message, disposition, by);
+        }
+    }
+
+    /// Counts the publishes of a unit of work that is durable, or may become so without its task.
+    #[inline]
+    pub(super) fn count_publishes(&self, task: &Task) {
+        if let Some(publishes) = &self.publishes {
+            publishes.apply(&task.shared);
         }
     }
 

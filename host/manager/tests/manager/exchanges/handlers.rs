@@ -6,7 +6,7 @@ use oncue_core::outcome::CallEnd;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::routing::RoutingChange;
 
-use super::{binding, change, exchange, keys, message, subscribe};
+use super::{binding, change, declare, exchange, keys, message, subscribe};
 use crate::rig::Rig;
 use crate::values::{ready, trapped, update};
 
@@ -105,4 +105,22 @@ fn a_manifest_subscribes_only_while_the_exchange_admits_its_plugin() {
     load(rig, "order.paid");
     admit(rig, "shipping");
     assert_eq!(state(rig), ("manual".to_owned(), true));
+}
+
+#[test]
+fn a_handlers_lost_publish_counts_only_if_it_commits() {
+    for (end, is_committed) in [(trapped(), false), (CallEnd::Ok, true)] {
+        let rig = &mut Rig::new();
+        rig.trigger_plugin("p", &[("grants.publish", "front")], &[("in", &[])]);
+        rig.define("a", &[("trigger", "none")]);
+        let front = ExchangeDefinition {
+            alternate: Some(exchange("missing")),
+            ..ExchangeDefinition::new(ExchangeKind::Direct)
+        };
+        declare(rig, "front", front);
+        assert_eq!(run_publisher(rig, "front", end), Ok(0));
+        rig.advance(2_000);
+        assert_eq!(rig.handle.exchanges().unroutable(), u64::from(is_committed));
+        assert_eq!(rig.alarm("messages-dropped").is_some(), is_committed);
+    }
 }

@@ -59,6 +59,9 @@ impl<'a> Committing<'a> {
 impl Drop for Committing<'_> {
     fn drop(&mut self) {
         if let Some((unit, doubts)) = self.held.take() {
+            if let Some(publishes) = &unit.publishes {
+                publishes.apply(&self.task.shared);
+            }
             leave_in_doubt(self.task, unit.owner, &unit.taken, doubts);
         }
     }
