@@ -22,6 +22,7 @@ mod history;
 pub(crate) mod homes;
 pub mod in_flight;
 pub(crate) mod lease_end;
+mod moved_puts;
 pub(crate) mod own_name;
 pub mod pending;
 mod plugin_pins;

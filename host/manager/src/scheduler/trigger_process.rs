@@ -12,7 +12,6 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::process::{Ask, Report};
 use oncue_core::trigger::{End, HoldReason, Step, TaskId, Trace, Verdict};
-use oncue_store::Store;
 
 use super::context::write_control_of;
 use super::databases::check_grants;
@@ -22,7 +21,7 @@ use super::main_loop::Manager;
 use super::task_table::{ActiveTask, Place};
 use crate::contract::status::HostEvent;
 use crate::contract::task::TaskSpec;
-use crate::queues::QueueState;
+use crate::queues::{ManagerState, QueueState};
 use crate::tasks::TaskSession;
 
 /// The maximum number of reasons for a delayed task start that are recorded in one trace span.
@@ -54,7 +53,7 @@ impl Manager {
         if self.machines.is_in_use
             && let Some(entry) = self.cx.catalog.queues.get_mut(queue)
         {
-            check_times(entry, self.shared.store.as_ref());
+            check_times(entry, &self.shared);
             choice = self.machines.choose(&self.cx.catalog, queue, now);
         }
         let mut begun = None;
@@ -97,7 +96,7 @@ impl Manager {
         self.stats.asked += 1;
         // Placement has already read the times, and the trigger must see the same values.
         if !self.machines.is_in_use {
-            check_times(entry, shared.store.as_ref());
+            check_times(entry, shared);
         }
         if entry.attributes.usage == Usage::Transmission {
             self.evaluate_channel(queue, now);
@@ -300,7 +299,7 @@ impl Manager {
     fn hold_for_database(&mut self, queue_state: &QueueState, now: Timestamp) -> bool {
         let queue = &queue_state.name;
         if let Some(entry) = self.cx.catalog.queues.get_mut(queue) {
-            check_times(entry, self.shared.store.as_ref());
+            check_times(entry, &self.shared);
         }
         let Some(reason) = self.databases.hold(&mut self.cx, queue, now) else {
             return false;
@@ -361,10 +360,14 @@ fn wakes_on_messages(end: &End, trigger: TriggerType) -> bool {
 
 /// Reads the oldest eligible message's time and the next due time from the store, if the trigger
 /// rule needs them.
-fn check_times(entry: &mut QueueEntry, store: &dyn Store) {
-    let attributes = &entry.attributes;
+fn check_times(entry: &mut QueueEntry, shared: &ManagerState) {
+    let (attributes, store) = (&entry.attributes, &shared.store);
     if attributes.trigger == TriggerType::Depth && attributes.trigger_max_wait.is_some() {
-        entry.oldest_counted = store.oldest(&entry.name, attributes.trigger_priority);
+        let oldest = store.oldest(&entry.name, attributes.trigger_priority);
+        entry.oldest_counted = oldest.map(|time| {
+            let since = shared.look_up(&entry.name, |it| it.moved_puts.waiting_since(time));
+            since.unwrap_or(time)
+        });
     }
     let counts = &entry.counts;
     let waits = counts.delayed + counts.retrying + counts.deferred + counts.leased > 0;

@@ -230,7 +230,7 @@ impl OpenUnit {
                 continue;
             }
             // The put time moves too, because a message's lifetime is measured from it.
-            if elapsed > 0 && !keeps_put_time(shared, put) {
+            if elapsed > 0 && !keeps_put_time(shared, put, now) {
                 put.header.put_time = put.header.put_time.after(elapsed);
             }
             put.header.expires = put.header.expires.map(|time| time.after(elapsed));
@@ -370,12 +370,19 @@ impl OpenUnit {
 /// Returns whether a put keeps its put time for the sake of `trigger-max-wait`. The trigger reads
 /// the time of the queue's first message, which must not be later than those of the messages behind
 /// it. An expiry that may be the queue's own is the exception, because only the exact lifetime
-/// distinguishes it from the message's expiry.
-fn keeps_put_time(shared: &ManagerState, put: &Put) -> bool {
+/// distinguishes it from the message's expiry. The queue then remembers the time of the put call.
+fn keeps_put_time(shared: &ManagerState, put: &Put, now: Timestamp) -> bool {
     let keeps = shared.look_up(&put.queue, |queue| {
         let attributes = queue.attributes.load();
         let limit = queue.declaration().and_then(|it| it.arguments.message_ttl);
-        attributes.trigger_max_wait.is_some() && attributes.default_expiry.or(limit).is_none()
+        if attributes.trigger_max_wait.is_none() {
+            return false;
+        }
+        let has_expiry = attributes.default_expiry.or(limit).is_some();
+        if has_expiry {
+            queue.moved_puts.note(put.header.put_time, now);
+        }
+        !has_expiry
     });
     keeps == Some(true)
 }

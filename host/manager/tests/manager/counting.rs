@@ -178,7 +178,25 @@ fn a_deferred_message_waits_uncharged_and_its_queue_goes_on() {
 
 #[test]
 fn a_slow_handlers_timed_put_does_not_postpone_max_wait() {
+    check_max_wait_behind_slow_put("never");
+}
+
+#[test]
+fn a_slow_handlers_put_does_not_postpone_max_wait_on_a_queue_with_expiry() {
+    let mut rig = check_max_wait_behind_slow_put("1h");
+    // The next message waits for the full time again.
+    rig.advance(60_000);
+    rig.trigger("echo", true);
+    rig.put("echo", "next");
+    rig.advance(5_000);
+    assert_eq!(rig.waiting(), 0);
+    rig.advance(1);
+    assert_eq!(rig.run_all(), ["next"]);
+}
+
+fn check_max_wait_behind_slow_put(default_expiry: &str) -> Rig {
     let mut rig = echo(&[
+        ("default-expiry", default_expiry),
         ("trigger", "depth"),
         ("trigger-depth", "100"),
         ("trigger-max-wait", "5s"),
@@ -199,4 +217,5 @@ fn a_slow_handlers_timed_put_does_not_postpone_max_wait() {
     assert_eq!(rig.waiting(), 0);
     rig.advance(1);
     assert_eq!(rig.run_all(), ["timed", "behind"]);
+    rig
 }
