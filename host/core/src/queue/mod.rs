@@ -37,7 +37,7 @@ pub struct Counts {
     pub delayed: i64,
     /// Failed messages that are waiting for a retry.
     pub retrying: i64,
-    /// Messages that a handler has deferred to a later time.
+    /// Messages that a handler or the host has deferred to a later time.
     pub deferred: i64,
     /// The number of messages that must wait because another message of their group is being
     /// processed, is delayed or is parked.

@@ -46,7 +46,7 @@ pub enum HoldReason {
     Delayed {
         /// The number of messages that were put with a delay.
         delayed: u64,
-        /// The number of messages that a handler deferred.
+        /// The number of messages that a handler or the host deferred.
         deferred: u64,
     },
     /// This many messages are leased to external consumers.

@@ -94,11 +94,7 @@ impl HoldReason {
                 delayed: 0,
                 deferred,
             } => {
-                write!(
-                    f,
-                    "{} deferred by the handler and not due yet",
-                    messages(*deferred)
-                )
+                write!(f, "{} deferred and not due yet", messages(*deferred))
             }
             Self::Delayed { delayed, deferred } => {
                 write!(

@@ -151,6 +151,6 @@ fn counts_agree_with_their_verbs() {
             delayed: 0,
             deferred: 2,
         },
-        "2 messages are deferred by the handler and not due yet",
+        "2 messages are deferred and not due yet",
     );
 }
