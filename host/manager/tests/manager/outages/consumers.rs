@@ -1,0 +1,88 @@
+//! Outages in which external consumers fail, hang or are gone.
+
+use oncue_manager::ManagerConfig;
+use oncue_manager::api::GetRequest;
+use oncue_manager::contract::status::Leased;
+
+use super::{STEP, STEPS, check_outage, pass};
+use crate::rig::Rig;
+use crate::trigger_types::outside_get;
+use crate::values::plain;
+
+fn get(rig: &mut Rig) -> Vec<Leased> {
+    let request = GetRequest {
+        wait: 0,
+        ..outside_get("q")
+    };
+    let handle = rig.handle.clone();
+    rig.ask(handle.leases().get(request)).unwrap()
+}
+
+fn consume(rig: &mut Rig) {
+    let handle = rig.handle.clone();
+    while let Some(leased) = get(rig).pop() {
+        rig.ask(handle.leases().ack(leased.token)).unwrap();
+    }
+}
+
+#[test]
+fn a_consumer_that_fails_on_every_message_raises_an_alarm() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("trigger", "none")]);
+    let handle = rig.handle.clone();
+    let step = |rig: &mut Rig| {
+        rig.put("q", "m");
+        while let Some(leased) = get(rig).pop() {
+            rig.ask(handle.leases().nack(leased.token, None, None))
+                .unwrap();
+        }
+    };
+    check_outage(&mut rig, ("queue-failing", "q"), step, |rig| {
+        rig.advance(60_000);
+        consume(rig);
+    });
+}
+
+#[test]
+fn a_consumer_that_holds_a_message_for_ever_raises_an_alarm() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("trigger", "none")]);
+    rig.put("q", "m");
+    let (handle, token) = (rig.handle.clone(), get(&mut rig)[0].token);
+    let step = |rig: &mut Rig| {
+        rig.ask(handle.leases().extend(token, 2 * STEP)).unwrap();
+    };
+    check_outage(&mut rig, ("no-progress", "q"), step, |rig| {
+        rig.ask(handle.leases().ack(token)).unwrap();
+    });
+}
+
+/// Returns a manager whose queue "q" has had a consumer, and holds a message.
+fn abandoned() -> Rig {
+    let mut rig = Rig::new();
+    rig.define("q", &[("trigger", "none")]);
+    rig.put("q", "first");
+    consume(&mut rig);
+    rig.put("q", "second");
+    rig
+}
+
+#[test]
+fn a_consumer_that_is_gone_raises_an_alarm_that_survives_a_restart() {
+    check_outage(&mut abandoned(), ("no-progress", "q"), |_| {}, consume);
+
+    let mut rig = abandoned();
+    pass(&mut rig, 2 * STEPS, &mut |_| {});
+    let since = rig.alarm("no-progress").unwrap().since;
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    pass(&mut rig, STEPS, &mut |_| {});
+    assert_eq!(rig.alarm("no-progress").unwrap().since, since);
+}
+
+#[test]
+fn a_full_queue_raises_an_alarm() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("trigger", "none"), ("max-depth", "1")]);
+    let step = |rig: &mut Rig| drop(rig.put_all(vec![plain("q", "m")]));
+    check_outage(&mut rig, ("queue-full", "q"), step, consume);
+}

@@ -1,0 +1,96 @@
+//! Alarms for dead letters and parked messages.
+
+use oncue_manager::ManagerConfig;
+use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::status::QueueFilter;
+
+use super::{active, check_outage, fail_all, pass, reject, served};
+use crate::rig::Rig;
+use crate::values::{name, plain};
+
+const DEAD: &str = "oncue.dead-letter";
+
+fn redrive(rig: &mut Rig, holder: &str, from: &str) {
+    let filter = DeadLetterFilter {
+        from: Some(name(from)),
+        ..DeadLetterFilter::default()
+    };
+    let handle = rig.handle.clone();
+    rig.ask(handle.dead_letters().redrive(&name(holder), &filter))
+        .unwrap();
+}
+
+#[test]
+fn dead_letters_raise_an_alarm_for_their_own_queue_wherever_they_are() {
+    for holder in [DEAD, "failed"] {
+        let mut rig = Rig::new();
+        rig.define("failed", &[("trigger", "none")]);
+        rig.plugin("q", &[], &[("q", &[("backout-queue", holder)])]);
+        rig.put("q", "m");
+        fail_all(&mut rig, reject);
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        rig.plugin("q", &[], &[("q", &[("backout-queue", holder)])]);
+        let fix = |rig: &mut Rig| redrive(rig, holder, "q");
+        check_outage(&mut rig, ("queue-dead-letters", "q"), |_| {}, fix);
+    }
+}
+
+#[test]
+fn old_dead_letters_of_another_queue_hide_no_new_ones() {
+    let mut rig = served(&[]);
+    rig.plugin("old", &[], &[("old", &[])]);
+    rig.put_all(vec![plain("old", "m"); 3_000]).unwrap();
+    fail_all(&mut rig, reject);
+    rig.advance(1_000);
+    rig.put("q", "m");
+    fail_all(&mut rig, reject);
+    rig.advance(1_000);
+    assert_eq!(rig.queue("q").alarms, ["queue-dead-letters"]);
+    for _ in 0..10 {
+        rig.advance(1_000);
+        assert_eq!(active(&rig, "queue-dead-letters"), 2);
+    }
+    redrive(&mut rig, DEAD, "q");
+    pass(&mut rig, 5, &mut |rig| drop(rig.run_all()));
+    assert_eq!(rig.queue("q").alarms, [""; 0]);
+    assert_eq!(rig.queue("old").alarms, ["queue-dead-letters"]);
+}
+
+#[test]
+fn a_parked_message_raises_an_alarm() {
+    // Only the dead-letter queue has nowhere to send a failed message.
+    let mut rig = Rig::new();
+    rig.plugin("q", &[], &[]);
+    rig.define(DEAD, &[("trigger", "first"), ("process", "q")]);
+    rig.put(DEAD, "m");
+    fail_all(&mut rig, reject);
+    check_outage(
+        &mut rig,
+        ("parked-message", DEAD),
+        |_| {},
+        |rig| {
+            rig.define("failed", &[("trigger", "none")]);
+            rig.define(DEAD, &[("backout-queue", "failed")]);
+        },
+    );
+    assert_eq!(rig.bodies("failed"), ["m"]);
+}
+
+#[test]
+fn hiding_empty_queues_keeps_one_whose_messages_are_all_dead_letters() {
+    let mut rig = served(&[]);
+    rig.define("idle", &[]);
+    rig.put("q", "m");
+    fail_all(&mut rig, reject);
+    rig.advance(1_000);
+    let filter = QueueFilter {
+        non_empty: true,
+        keeps_troubled: true,
+        no_reserved: true,
+        ..QueueFilter::default()
+    };
+    let handle = rig.handle.clone();
+    let page = rig.ask(handle.queues().list(filter)).unwrap();
+    let names: Vec<_> = page.queues.iter().map(|it| it.name.as_str()).collect();
+    assert_eq!(names, ["q"]);
+}
