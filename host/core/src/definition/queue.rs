@@ -316,7 +316,8 @@ attributes! {
          to puts to another queue manager. The value 255 removes the limit for handlers.";
     idempotency_window = idempotency_window: u64, "idempotency-window",
         Millis { min: 0, max: MAX_WINDOW }, "10m",
-        "How long an idempotency key is remembered. 0s turns it off.";
+        "How long an idempotency key is remembered. 0s turns it off. A change affects only later \
+         puts.";
     defer_max_age = defer_max_age: u64, "defer-max-age", Millis { min: 1, max: MAX_AGE }, "1d",
         "How long a handler may keep deferring a message, from its first deferral. If it defers \
          the message after that, the message moves to the backout queue.";

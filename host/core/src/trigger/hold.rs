@@ -41,8 +41,7 @@ pub enum HoldReason {
         /// The trigger priority.
         priority: u8,
     },
-    /// The queue's messages are not due yet, because they were put with a delay or a handler
-    /// postponed them.
+    /// The queue's messages are not due yet, because they were put with a delay or were deferred.
     Delayed {
         /// The number of messages that were put with a delay.
         delayed: u64,

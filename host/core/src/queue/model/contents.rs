@@ -322,7 +322,7 @@ impl Contents {
     /// Iterates over the messages after a position, in browse order.
     pub(super) fn behind(&self, place: Bound<Key>) -> impl Iterator<Item = &Key> {
         let everything = self.everything.as_ref();
-        let everything = everything.expect("who browses has had it made");
+        let everything = everything.expect("the caller has built the index with line_up");
         everything.range((place, Bound::Unbounded))
     }
 
