@@ -1,9 +1,9 @@
 //! Refuses a server session whose settings `DISCARD ALL` would change.
 //!
 //! A pooler's `connect_query` creates such sessions. Only the first unit of work would have the
-//! settings, and the pooler's other clients would lose them too. PostgreSQL does not list custom
-//! settings such as `app.tenant`, so those are not found. If the role may not read `pg_settings`,
-//! only the most important settings are checked.
+//! settings, and the pooler's other clients would lose them too. If the role may not read
+//! `pg_settings`, only the most important settings are checked. PostgreSQL does not list custom
+//! settings such as `app.tenant`, so each transaction also begins with `RESET ALL`.
 
 use std::collections::HashSet;
 
@@ -11,7 +11,6 @@ use oncue_core::sql::{Rows, Scalar};
 use parking_lot::Mutex;
 
 use crate::connection::{Connection, HOST_TIMEOUT, field, text};
-use crate::connector::Backend;
 use crate::fault::Fault;
 
 /// The maximum number of server sessions that are remembered as checked.
@@ -36,10 +35,10 @@ const ESSENTIAL: &str = "SELECT current_user::text AS role,
     pg_catalog.current_setting('synchronous_commit') AS synchronous_commit,
     pg_catalog.current_setting('default_transaction_isolation') AS default_transaction_isolation";
 
-/// The query for the first setting that differs from its default, among those that each transaction
-/// hashes. `set_config` with NULL restores the default and returns it. Only a superuser may do that
-/// with `session_replication_role`.
-const CHANGED_HASHED: &str = "SELECT CASE WHEN current_user IS DISTINCT FROM
+/// The query for the first of the most important settings that differs from its default.
+/// `set_config` with NULL restores the default and returns it. Only a superuser may do that with
+/// `session_replication_role`.
+const CHANGED_FIRST: &str = "SELECT CASE WHEN current_user IS DISTINCT FROM
         CASE WHEN set_config('session_authorization', NULL, true)
             || set_config('role', NULL, true) <> '' THEN current_user END
         THEN 'role'
@@ -55,37 +54,45 @@ const CHANGED_HASHED: &str = "SELECT CASE WHEN current_user IS DISTINCT FROM
         <> set_config('session_replication_role', NULL, true)
         THEN 'session_replication_role' END";
 
-/// The server sessions of one database that have passed the check, each with the hash of its most
-/// important settings at that time. A pooler can put a new or changed session behind an open
-/// connection at any time, but the check is too slow for every transaction.
+/// A server session, with the properties of its transaction that `RESET ALL` does not restore.
+#[derive(PartialEq, Eq, Hash)]
+pub(crate) struct Session {
+    pub(crate) server: usize,
+    pub(crate) process: i64,
+    pub(crate) role: Option<String>,
+    pub(crate) isolation: Option<String>,
+    pub(crate) is_read_only: bool,
+}
+
+/// The server sessions of one database that have passed the check. A pooler can put a new or
+/// changed session behind an open connection at any time, but the check is too slow for every
+/// transaction.
 #[derive(Default)]
-pub(crate) struct CheckedSessions(Mutex<HashSet<(usize, i64, i64)>>);
+pub(crate) struct CheckedSessions(Mutex<HashSet<Session>>);
 
 impl CheckedSessions {
-    /// Checks the session of an open transaction, unless it has passed the check before with the
-    /// same hash of its `settings`.
-    pub(crate) async fn check(
-        &self,
-        connection: &mut Connection,
-        backend: &Backend,
-        settings: i64,
-    ) -> Result<(), Fault> {
-        let session = (backend.server, backend.process, settings);
-        if self.0.lock().contains(&session) {
-            return Ok(());
-        }
-        connection.query(CHANGED_HASHED, &[], 0)?;
-        if let Some(name) = text(connection.run(HOST_TIMEOUT).await?.last(), 0)? {
-            return Err(Fault::SessionSetting(name));
-        }
-        examine(connection).await?;
+    pub(crate) fn contains(&self, session: &Session) -> bool {
+        self.0.lock().contains(session)
+    }
+
+    pub(crate) fn insert(&self, session: Session) {
         let mut checked = self.0.lock();
         if checked.len() >= REMEMBERED {
             checked.clear();
         }
         checked.insert(session);
-        Ok(())
     }
+}
+
+/// Undoes the open transaction, whose `RESET ALL` hides changes, and checks its session. The
+/// connection stays in a transaction, so that a pooler does not switch to another session.
+pub(crate) async fn check_open(connection: &mut Connection) -> Result<(), Fault> {
+    connection.command("ROLLBACK AND CHAIN")?;
+    connection.query(CHANGED_FIRST, &[], 0)?;
+    if let Some(name) = text(connection.run(HOST_TIMEOUT).await?.last(), 0)? {
+        return Err(Fault::SessionSetting(name));
+    }
+    examine(connection).await
 }
 
 /// Checks the session of a new connection. The caller must close the connection if this fails.

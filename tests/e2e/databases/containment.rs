@@ -123,30 +123,23 @@ fn it_leaves_nothing_on_the_connection(scene: &Scene) {
     assert_ne!(draw_then_seed()[0], draw_then_seed()[0]);
 }
 
-/// A trigger on the inbox table changes a checked session once, as a pooler's other client can.
+/// A trigger on the inbox table changes the role of a checked session once. The module `pooler`
+/// tests changes by a pooler's other client.
 fn it_never_runs_in_a_changed_session(scene: &Scene) {
-    let state = "SELECT current_user::text, current_setting('search_path'),
-        current_setting('default_transaction_isolation'), current_setting('synchronous_commit')";
+    let state = "SELECT current_user::text";
     let clean = scene.run(json!([state]));
-    for change in [
-        "search_path = pg_temp",
-        "ROLE guest",
-        "default_transaction_isolation = 'serializable'",
-        "synchronous_commit = local",
-    ] {
-        scene.server.psql(&format!(
-            "CREATE SEQUENCE claims; GRANT ALL ON claims TO PUBLIC;
-             CREATE FUNCTION change() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
-                 IF nextval('public.claims') = 1 THEN SET {change}; END IF; RETURN NULL; END$$;
-             CREATE TRIGGER change AFTER INSERT ON oncue_inbox
-                 FOR EACH ROW EXECUTE FUNCTION change()"
-        ));
-        assert_eq!(scene.run(json!([state])), clean, "{change}");
-        // The message was claimed in the changed session, and again in its replacement.
-        assert_eq!(scene.server.psql("SELECT last_value FROM claims"), "2");
-        let remove = "DROP FUNCTION change CASCADE; DROP SEQUENCE claims";
-        scene.server.psql(remove);
-    }
+    scene.server.psql(
+        "CREATE SEQUENCE claims; GRANT ALL ON claims TO PUBLIC;
+         CREATE FUNCTION change() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+             IF nextval('public.claims') = 1 THEN SET ROLE guest; END IF; RETURN NULL; END$$;
+         CREATE TRIGGER change AFTER INSERT ON oncue_inbox
+             FOR EACH ROW EXECUTE FUNCTION change()",
+    );
+    assert_eq!(scene.run(json!([state])), clean);
+    // The message was claimed with the changed role, and again after the check.
+    assert_eq!(scene.server.psql("SELECT last_value FROM claims"), "2");
+    let remove = "DROP FUNCTION change CASCADE; DROP SEQUENCE claims";
+    scene.server.psql(remove);
 }
 
 fn it_commits_as_durably_as_the_server_now_requires(scene: &Scene) {

@@ -4,5 +4,6 @@ mod containment;
 mod failures;
 mod ledger;
 mod operating;
+mod pooler;
 mod scene;
 mod values;

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use oncue_core::sql::Scalar;
+use oncue_core::sql::{Rows, Scalar};
 use oncue_manager::contract::database::{Begin, Begun, InboxKey};
 
 use super::{OpenTransaction, host_timeout};
 use crate::connection::{Connection, field, text};
 use crate::connector::Backend;
 use crate::fault::Fault;
-use crate::inbox;
+use crate::inbox::{self, Inbox};
 use crate::pool::{Pool, Purpose};
+use crate::session_settings::{self, Session};
 use crate::values::parameter;
 use crate::wire::Parameter;
 
@@ -28,16 +29,12 @@ const FORMATS: [&str; 4] = [
 /// path. It runs after the claim, whose lock keeps the table from being replaced. It also
 /// reseeds `random()`, because `DISCARD ALL` does not undo an earlier handler's `setseed`, and
 /// turns `array_nulls` on, because a NULL in an array would otherwise become the text "NULL".
-/// The last column is a hash of the settings that silently change where, as whom or how safely data
-/// is written, because a pooler's other clients can change them after the session was checked.
 const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filepath($1),
     current_setting('transaction_read_only'), current_setting('transaction_isolation'),
     current_setting('synchronous_commit'), extract(epoch FROM pg_postmaster_start_time())::text,
     setseed(uuid_hash_extended(gen_random_uuid(), 0) / 2 ^ 63::float8),
     CASE current_setting('array_nulls') WHEN 'off' THEN set_config('array_nulls', 'on', true) END,
-    hashtextextended(concat_ws(' ', current_user, current_setting('search_path'),
-        current_setting('default_transaction_isolation'), current_setting('synchronous_commit'),
-        current_setting('session_replication_role')), 0)";
+    current_user::text";
 
 /// The SQLSTATE for a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -95,45 +92,20 @@ impl OpenTransaction {
             (Some(_), Some(inbox)) => Some(inbox),
             (Some(_), None) => Some(self.lease.prepare_inbox().await?),
         };
-        let connection = self.lease.connection()?;
-        connection.command("BEGIN")?;
-        queue_settings(connection, attributes.statement_timeout, begin.idle_limit)?;
-        // A temporary table of a pooler's other client would hide the real table of that name.
-        connection.command("DISCARD TEMP")?;
-        let keys = begin.claims.as_deref().unwrap_or_default();
-        let (claim_step, retention) = (connection.queued(), attributes.inbox_retention);
-        match (&inbox, keys) {
-            (None, _) | (_, []) => {}
-            (Some(inbox), [key]) => inbox::claim_new(connection, &inbox.table, key, retention)?,
-            (Some(inbox), keys) => inbox::claim(connection, &inbox.table, keys, retention)?,
+        let (mut session, mut results) = self.open("BEGIN", begin, inbox.as_ref()).await?;
+        if !pool.sessions.contains(&session) {
+            self.check_session().await?;
+            (session, results) = (self.open("ROLLBACK AND CHAIN", begin, inbox.as_ref())).await?;
+            pool.sessions.insert(session);
         }
-        let table = (inbox.as_ref()).map_or(Parameter::Null, |it| parameter(&it.table));
-        connection.query(SESSION, &[table], 0)?;
-        let results = connection.run(host_timeout(attributes)).await?;
-        let session = results.last();
-        let (Scalar::Integer(process), Scalar::Timestamptz(started), Scalar::Integer(settings)) =
-            (field(session, 0)?, field(session, 1)?, field(session, 9)?)
-        else {
-            return Err(Fault::Unexpected);
-        };
-        let backend = Backend {
-            server: connection.server,
-            process: *process,
-            started: started.clone(),
-        };
-        self.lease.backend = Some(backend.clone());
-        self.is_read_only = text(session, 3)?.as_deref() == Some("on");
-        self.is_serializable = text(session, 4)?.as_deref() == Some("serializable");
-        self.synchronous_commit = text(session, 5)?;
-        let server_started = text(session, 6)?;
-        (self.check_session(&backend, server_started, *settings)).await?;
         let Some(inbox) = inbox else {
             return Ok((String::new(), Vec::new()));
         };
-        if *field(session, 2)? != inbox.file {
+        if *field(results.last(), 2)? != inbox.file {
             return Err(Fault::InboxReplaced);
         }
-        let claimed = results.get(claim_step);
+        let keys = begin.claims.as_deref().unwrap_or_default();
+        let (claimed, retention) = (results.iter().nth_back(1), attributes.inbox_retention);
         let completed = match keys {
             [] => Vec::new(),
             [_] if claimed.is_some_and(|it| it.affected == 1) => Vec::new(),
@@ -149,23 +121,65 @@ impl OpenTransaction {
         Ok((inbox.identity, completed))
     }
 
-    /// Fails if a pooler has put an unsuitable session behind the connection. `started` is the
-    /// start time of the session's server, and `settings` is the hash that [`SESSION`] returns.
-    async fn check_session(
+    /// Starts a transaction with `command`, applies its settings and claims its inbox rows. The
+    /// last two results are those of the claim, if there is one, and of [`SESSION`].
+    async fn open(
         &mut self,
-        backend: &Backend,
-        started: Option<String>,
-        settings: i64,
-    ) -> Result<(), Fault> {
-        let (pool, is_reused) = (Arc::clone(&self.lease.pool), self.lease.is_reused);
+        command: &str,
+        begin: &Begin,
+        inbox: Option<&Inbox>,
+    ) -> Result<(Session, Vec<Rows>), Fault> {
+        let attributes = Arc::clone(&self.lease.pool.attributes);
         let connection = self.lease.connection()?;
+        connection.command(command)?;
+        // A pooler's other client may have left settings, or a temporary table that would hide the
+        // real table of that name.
+        connection.command("RESET ALL")?;
+        queue_settings(connection, attributes.statement_timeout, begin.idle_limit)?;
+        connection.command("DISCARD TEMP")?;
+        let retention = attributes.inbox_retention;
+        match (inbox, begin.claims.as_deref().unwrap_or_default()) {
+            (None, _) | (_, []) => {}
+            (Some(inbox), [key]) => inbox::claim_new(connection, &inbox.table, key, retention)?,
+            (Some(inbox), keys) => inbox::claim(connection, &inbox.table, keys, retention)?,
+        }
+        let table = inbox.map_or(Parameter::Null, |it| parameter(&it.table));
+        connection.query(SESSION, &[table], 0)?;
+        let results = connection.run(host_timeout(&attributes)).await?;
+        let row = results.last();
+        let (Scalar::Integer(process), Scalar::Timestamptz(started)) =
+            (field(row, 0)?, field(row, 1)?)
+        else {
+            return Err(Fault::Unexpected);
+        };
+        let session = Session {
+            server: connection.server,
+            process: *process,
+            role: text(row, 9)?,
+            isolation: text(row, 4)?,
+            is_read_only: text(row, 3)?.as_deref() == Some("on"),
+        };
+        let is_still_standby = session.is_read_only && connection.facts.started.is_none();
+        let is_same_server = is_still_standby || text(row, 6)? == connection.facts.started;
+        self.lease.backend = Some(Backend {
+            server: session.server,
+            process: session.process,
+            started: started.clone(),
+        });
+        self.is_read_only = session.is_read_only;
+        self.is_serializable = session.isolation.as_deref() == Some("serializable");
+        self.synchronous_commit = text(row, 5)?;
         // A pooler keeps connections open through a failover, but only a new connection checks for
         // lost commits.
-        let is_still_standby = self.is_read_only && connection.facts.started.is_none();
-        if is_reused && !is_still_standby && started != connection.facts.started {
+        if self.lease.is_reused && !is_same_server {
             return Err(Fault::ServerReplaced);
         }
-        let checked = pool.sessions.check(connection, backend, settings).await;
+        Ok((session, results))
+    }
+
+    /// Fails if a pooler has put a changed session behind the connection.
+    async fn check_session(&mut self) -> Result<(), Fault> {
+        let checked = session_settings::check_open(self.lease.connection()?).await;
         if matches!(checked, Err(Fault::SessionSetting(_))) {
             // Resetting the session would hide the problem.
             self.lease.close();
