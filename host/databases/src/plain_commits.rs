@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use oncue_core::names::DatabaseName;
-use oncue_core::sql::{Scalar, ServerError, Value};
+use oncue_core::sql::{Rows, Scalar, ServerError, Value};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -35,6 +35,9 @@ const MARK: &str = "SELECT pg_catalog.concat_ws(' ', $1::pg_catalog.text, id,
     extract(epoch FROM pg_catalog.pg_postmaster_start_time()),
     pg_catalog.to_json(pg_catalog.clock_timestamp()))
     FROM pg_catalog.pg_current_xact_id_if_assigned() id WHERE id IS NOT NULL";
+
+/// The query for the position up to which the WAL is on disk.
+pub(crate) const FLUSHED: &str = "SELECT pg_catalog.pg_current_wal_flush_lsn()::text";
 
 /// The query for those marks whose commits the server lacks. `pg_xact_status` fails for an id that
 /// is not yet assigned, and returns NULL for a very old one.
@@ -89,6 +92,20 @@ impl State {
 
 fn time_of(mark: &str) -> &str {
     mark.rsplit(' ').next().unwrap_or_default()
+}
+
+/// Returns whether the last of `results`, from [`FLUSHED`], shows that the commit of `mark` was not
+/// flushed. Such a transaction took an id but wrote nothing, as with `txid_current()`, so a crash
+/// can undo its commit without losing data.
+pub(crate) fn is_unflushed(mark: &Rows, results: &[Rows]) -> bool {
+    let position = |rows: Option<&Rows>, index: usize| {
+        let fields = text(rows, 0).ok()??;
+        let (high, low) = fields.split(' ').nth(index)?.split_once('/')?;
+        let number = |digits| u32::from_str_radix(digits, 16).ok();
+        number(high).zip(number(low))
+    };
+    let positions = position(results.last(), 0).zip(position(Some(mark), 2));
+    positions.is_some_and(|(flushed, before_commit)| flushed <= before_commit)
 }
 
 /// The latest at-least-once commits of handlers to one database.

@@ -29,6 +29,8 @@ pub(crate) struct Reply {
     /// Whether a commit's wait for the synchronous standby was cancelled. PostgreSQL then reports
     /// success with a warning, although a failover may undo the commit.
     pub(crate) is_unreplicated: bool,
+    /// Whether a statement reported that it inserted, updated or deleted rows.
+    pub(crate) has_changed_rows: bool,
     /// The error of the statement that failed.
     pub(crate) error: Option<ServerError>,
     pub(crate) violation: Option<Violation>,
@@ -47,6 +49,7 @@ impl Reply {
             parameter_types: Vec::new(),
             has_committed: false,
             is_unreplicated: false,
+            has_changed_rows: false,
             error: None,
             violation: None,
             is_handlers: true,
@@ -102,6 +105,9 @@ impl Reply {
         let mut result = std::mem::take(&mut self.current);
         let count = tag.rsplit(' ').next().and_then(|it| it.parse().ok());
         result.affected = count.unwrap_or(result.rows.len() as u64);
+        let command = tag.split(' ').next();
+        self.has_changed_rows |= result.affected > 0
+            && matches!(command, Some("INSERT" | "UPDATE" | "DELETE" | "MERGE"));
         self.results.push(result);
     }
 }

@@ -3,6 +3,7 @@
 mod containment;
 mod failures;
 mod ledger;
+mod losses;
 mod operating;
 mod pooler;
 mod scene;

@@ -12,6 +12,7 @@ use super::{Failure, OpenTransaction, host_timeout};
 use crate::connection::{Connection, Facts, text};
 use crate::fault::{self, Fault};
 use crate::inbox;
+use crate::plain_commits::{FLUSHED, is_unflushed};
 use crate::pool::Pool;
 use crate::replication::WRITE_WAL;
 
@@ -24,12 +25,7 @@ impl OpenTransaction {
         let timeout = host_timeout(&self.lease.pool.attributes);
         let pool = Arc::clone(&self.lease.pool);
         let connection = self.lease.connection()?;
-        // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
-        connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
-        // `COMMIT` would run the query of a `WITH HOLD` cursor, without a time limit and after the
-        // host's settings, so that query could turn `synchronous_commit` off.
-        connection.command("CLOSE ALL")?;
-        connection.command("RESET ROLE")?;
+        end_handlers_work(connection)?;
         let inbox_step = connection.queued();
         if !completion.rows.is_empty() {
             let table = self.inbox.as_deref().ok_or(Fault::Unexpected)?;
@@ -52,12 +48,17 @@ impl OpenTransaction {
             connection.end_group();
         }
         connection.command("DISCARD ALL")?;
+        let checks_flush = mark_step.is_some() && !self.has_changed_rows;
+        if checks_flush {
+            connection.query(FLUSHED, &[], 0)?;
+        }
         let mut reply = Connection::host_reply();
         let sent = connection.send(&mut reply, timeout).await;
         if reply.has_committed {
             // An unreplicated commit leaves its messages in doubt, so losing it does no harm.
             if !reply.is_unreplicated {
                 let mark = mark_step.and_then(|step| reply.results.get(step));
+                let mark = mark.filter(|it| !(checks_flush && is_unflushed(it, &reply.results)));
                 remember(&pool, &connection.facts, &completion, mark);
             }
             if sent.is_ok() && reply.error.is_none() {
@@ -88,6 +89,16 @@ impl OpenTransaction {
         }
         Err(self.abort(error))
     }
+}
+
+/// Queues the statements after which no code of the handler runs.
+fn end_handlers_work(connection: &mut Connection) -> Result<(), Fault> {
+    // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
+    connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
+    // `COMMIT` would run the query of a `WITH HOLD` cursor, without a time limit and after the
+    // host's settings, so that query could turn `synchronous_commit` off.
+    connection.command("CLOSE ALL")?;
+    connection.command("RESET ROLE")
 }
 
 /// Remembers a commit by its inbox row or by its `mark`, so that its loss can be detected.

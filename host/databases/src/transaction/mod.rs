@@ -62,6 +62,8 @@ struct OpenTransaction {
     /// Whether the server made the transaction read-only, as a standby does.
     is_read_only: bool,
     is_serializable: bool,
+    /// Whether a handler's statement reported changed rows. A function can also write without that.
+    has_changed_rows: bool,
     /// The server's value of `synchronous_commit`, read before the handler could change it.
     synchronous_commit: Option<String>,
     savepoints: Savepoints,
@@ -79,6 +81,7 @@ impl OpenTransaction {
             inbox: None,
             is_read_only: false,
             is_serializable: false,
+            has_changed_rows: false,
             synchronous_commit: None,
             savepoints: Savepoints::default(),
             owes_savepoint: false,

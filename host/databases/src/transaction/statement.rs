@@ -161,6 +161,7 @@ impl OpenTransaction {
             self.lease.close();
             return Err(Fault::Unexpected.into());
         }
+        self.has_changed_rows |= reply.has_changed_rows;
         if let Some(violation) = reply.violation {
             if reply.error.is_none() {
                 self.abort_on_server().await?;
