@@ -3,7 +3,7 @@
 //! The host remembers each commit's transaction id and position in the write-ahead log (WAL). A
 //! server that lost the commit does not know the id as committed, or, if it has reused the id,
 //! ended its recovery before that position. A logical restore into the same database changes
-//! neither, and is therefore not detected.
+//! neither, but recreates the tables. The host therefore also remembers the oldest table's id.
 
 use std::collections::VecDeque;
 
@@ -28,8 +28,9 @@ const IDENTITY: &str = "SELECT system_identifier || '/' || oid || '@'
 
 /// The query for the open transaction's *mark*, which has no row if the transaction wrote nothing.
 /// The fields of a mark are the database's identity, the transaction id, the WAL position before
-/// the commit, the server's start time and the current time. Marks are stored, so the fields must
-/// not change. Names are qualified, because the handler may have changed the search path.
+/// the commit, the server's start time and the current time. The host inserts the oldest table
+/// before the last field. Marks are stored, so the fields must not change. Names are qualified,
+/// because the handler may have changed the search path.
 const MARK: &str = "SELECT pg_catalog.concat_ws(' ', $1::pg_catalog.text, id,
     pg_catalog.pg_current_wal_insert_lsn(),
     extract(epoch FROM pg_catalog.pg_postmaster_start_time()),
@@ -51,8 +52,23 @@ const MISSING: &str = "SELECT mark FROM unnest($1::text[]) mark,
             AND lsn >= pg_last_wal_replay_lsn() THEN true
         ELSE pg_xact_status(id) = 'aborted' END";
 
+/// The query for the oldest table that the user can write to, as a hash of its name and its id, and
+/// for the tables of the given marks whose names now have another id. A table that is missing does
+/// not count until it is created again, because migrations drop tables too.
+const TABLES: &str = "WITH tables AS (
+        SELECT oid, hashtextextended(relnamespace::regnamespace || '.' || relname, 0)::text AS name
+        FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p') AND relpersistence = 'p'
+            AND NOT relispartition AND relname <> 'oncue_inbox')
+    SELECT (SELECT name || ':' || oid FROM tables
+        WHERE has_table_privilege(oid, 'INSERT, UPDATE, DELETE') ORDER BY oid LIMIT 1),
+    (SELECT string_agg(DISTINCT known, ' ')
+        FROM unnest($1::text[]) mark, split_part(mark, ' ', 5) known, tables
+        WHERE name = split_part(known, ':', 1) AND oid::text <> split_part(known, ':', 2))";
+
 #[derive(Default)]
 struct State {
+    /// The oldest table at the last check, as [`TABLES`] returns it.
+    oldest_table: Option<String>,
     /// The marks of the latest commits, oldest first.
     marks: VecDeque<String>,
     /// The newest mark, until the manager takes it to store it.
@@ -135,6 +151,14 @@ impl PlainCommits {
         Ok(Some(step))
     }
 
+    /// Remembers a new commit by the result of [`MARK`].
+    pub(crate) fn record_new(&self, mut mark: String) {
+        if let (Some(table), Some(at)) = (&self.0.lock().oldest_table, mark.rfind(' ')) {
+            mark.insert_str(at, &format!(" {table}"));
+        }
+        self.record(mark);
+    }
+
     /// Remembers a commit by its mark. An empty mark is ignored.
     pub(crate) fn record(&self, mark: String) {
         if mark.is_empty() {
@@ -191,17 +215,20 @@ impl PlainCommits {
         let was_standby = text(results.last(), 1)?.is_some();
         let marks = self.expected(database, &identity);
         connection.facts.identity = Some(identity.clone());
-        if marks.is_empty() {
-            return Ok(());
-        }
         let marks = Value::Array(marks);
         connection.query(MISSING, &[encode(&marks)], 0)?;
-        match connection.run(HOST_TIMEOUT).await {
+        connection.query(TABLES, &[encode(&marks)], 0)?;
+        let results = match connection.run(HOST_TIMEOUT).await {
             Err(Fault::Server(error)) => {
                 self.refused(database, &error);
                 return Ok(());
             }
-            results => self.report(database, &results?.last().ok_or(Fault::Unexpected)?.rows),
+            results => results?,
+        };
+        self.report(database, &results.first().ok_or(Fault::Unexpected)?.rows);
+        self.0.lock().oldest_table = text(results.last(), 0)?;
+        if let Some(tables) = text(results.last(), 1)? {
+            self.report_recreated(database, &tables);
         }
         self.0.lock().is_check_refused = false;
         if let Some(time) = self.move_to_timeline(&identity, was_standby) {
@@ -209,6 +236,22 @@ impl PlainCommits {
             self.0.lock().report_possible_loss(database, &time, cause);
         }
         Ok(())
+    }
+
+    /// Reports and forgets the marks whose oldest table is among the recreated `tables`.
+    fn report_recreated(&self, database: &DatabaseName, tables: &str) {
+        let is_older = |mark: &str| {
+            tables
+                .split(' ')
+                .any(|it| mark.split(' ').nth(4) == Some(it))
+        };
+        let mut state = self.0.lock();
+        if let Some(newest) = state.marks.iter().rfind(|mark| is_older(mark)).cloned() {
+            let cause = "its oldest table was dropped and created again, as pg_restore does";
+            state.report_possible_loss(database, time_of(&newest), cause);
+            state.marks.retain(|mark| !is_older(mark));
+            state.is_stored_mark_stale = true;
+        }
     }
 
     /// Reports the first of a series of checks that the server refuses, if there are marks.

@@ -1,8 +1,12 @@
 //! Which events raise the alarm for lost at-least-once commits.
 
+use std::process::Command;
+
 use serde_json::json;
 
 use super::scene::{QUEUE, Scene, define, succeed};
+use crate::shared::database::programs;
+use crate::wait::until;
 
 /// Grants the database `other`, and runs `sql` in it.
 fn scene_after(sql: &str) -> Scene {
@@ -30,7 +34,7 @@ fn a_crash_after_a_transaction_that_only_took_an_id_is_no_loss() {
     let scene = scene_after("CREATE TABLE copies (id integer)");
     // Nothing else may flush the commit.
     let writer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'";
-    let mut stop = std::process::Command::new("kill");
+    let mut stop = Command::new("kill");
     stop.args(["-STOP", &scene.server.psql(writer)]);
     assert!(stop.status().unwrap().success());
     // Only `other` may be used, because an exactly-once commit would flush the WAL.
@@ -41,4 +45,25 @@ fn a_crash_after_a_transaction_that_only_took_an_id_is_no_loss() {
     run(&scene, "SELECT txid_current()");
     scene.server.restart();
     assert!(!reports_loss(&scene), "{}", scene.host.log());
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_logical_restore_into_the_same_database_is_a_possible_loss() {
+    let scene = scene_after("CREATE TABLE copies (id integer)");
+    let url = format!("postgres://postgres@127.0.0.1:{}/other", scene.server.port);
+    let dump = tempfile::NamedTempFile::new().unwrap();
+    let tool = |name: &str, options: [&str; 2]| {
+        let mut command = Command::new(programs().join(name));
+        command.env_clear().args(["-d", &url]).args(options);
+        assert!(command.arg(dump.path()).status().unwrap().success());
+    };
+    tool("pg_dump", ["-Fc", "-f"]);
+    assert!(!reports_loss(&scene));
+    run(&scene, "INSERT INTO copies VALUES (1)");
+    // A migration that rewrites the table loses nothing.
+    run(&scene, "ALTER TABLE copies ALTER id TYPE bigint");
+    assert!(!reports_loss(&scene));
+    tool("pg_restore", ["--clean", "--exit-on-error"]);
+    until("the restore to be reported", || reports_loss(&scene));
 }

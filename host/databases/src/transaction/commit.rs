@@ -106,7 +106,7 @@ fn remember(pool: &Pool, facts: &Facts, completion: &Completion, mark: Option<&R
     if let (Some(inbox), Some((key, _))) = (&facts.inbox, completion.rows.first()) {
         (pool.commits).record(&pool.name, &inbox.identity, key, completion.keep_for, 0);
     } else if let Ok(Some(mark)) = text(mark, 0) {
-        pool.plain_commits.record(mark);
+        pool.plain_commits.record_new(mark);
     } else {
         return;
     }
