@@ -42,6 +42,8 @@ fn a_crash_after_a_transaction_that_only_took_an_id_is_no_loss() {
         &scene.host,
         &["process", "alter", QUEUE, "grants.database="],
     );
+    // The first transaction may write WAL while it prunes the catalogs.
+    run(&scene, "SELECT txid_current()");
     run(&scene, "SELECT txid_current()");
     scene.server.restart();
     assert!(!reports_loss(&scene), "{}", scene.host.log());
