@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Write as _};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use oncue_amqp::codec::methods::BasicPublish;
+use oncue_amqp::codec::methods::{BasicPublish, ConnectionClose};
 use oncue_amqp::codec::{self, Method};
 
 use super::raw::{Hello, PERSISTENT, Raw, content_frames, frame, publish_frame};
@@ -40,6 +40,19 @@ fn a_connection_over_the_limit_is_refused_with_the_reason() {
     until("a free connection", || {
         Hello::guest().send_to(&address).is_ok()
     });
+}
+
+#[test]
+fn an_oversized_message_is_reported_to_a_client_that_closes_at_once() {
+    let home = Dirs::new();
+    let (_host, address) = start(&home, &["--volatile", "--body-limit", "256 KiB"]);
+    let mut client = Hello::guest().send_to(&address).unwrap();
+    // The body is left out, so that the host reads the close before the channel has ended.
+    let mut header = BytesMut::new();
+    codec::write_header(&mut header, 1, 1 << 20, PERSISTENT);
+    let close = frame(0, ConnectionClose::default());
+    client.write(&[publish_frame(1, "q"), header.to_vec(), close].concat());
+    assert_eq!(client.close_code(), 406);
 }
 
 /// Starts a message of 256 KiB on a new channel, and never sends its body.

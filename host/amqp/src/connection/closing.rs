@@ -81,8 +81,10 @@ impl Connection<'_> {
         let (server, address, output) = (self.server, self.address, self.output);
         let (channels, client, mut socket) = (self.channels, self.client, self.socket);
         let (registration, memory) = (self.registration, self.memory);
+        // A channel's task does not know of a message that the machine refused for its size.
+        let unreported = self.machine.unreported_error();
         let mut released = tokio::spawn(async move {
-            let error = channels.release(end).await;
+            let error = channels.release(end).await.or(unreported);
             drop((registration, memory));
             error
         });

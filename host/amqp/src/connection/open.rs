@@ -55,7 +55,7 @@ pub(super) struct Connection<'a> {
     pub(super) memory: Memory,
     /// Resolves when the host must close the connection.
     pub(super) disconnected: Pin<Box<dyn Future<Output = Disconnect> + Send>>,
-    machine: Machine,
+    pub(super) machine: Machine,
     /// The frames that the machine has produced and that are not in `output` yet.
     replies: BytesMut,
     frame_max: u32,

@@ -79,6 +79,15 @@ impl Machine {
         self.assembling
     }
 
+    /// Returns an error that this machine found on a channel whose task has not ended yet. The
+    /// client has not been notified of it.
+    pub fn unreported_error(&self) -> Option<Exception> {
+        self.channels.values().find_map(|channel| match channel {
+            Channel::Ending { error, .. } => error.clone(),
+            _ => None,
+        })
+    }
+
     /// Returns the most memory that receiving a frame can allocate. A header reserves the memory
     /// for its whole body, so that a message which has begun can always be finished.
     pub fn cost(&self, frame: &Frame<'_>) -> usize {
