@@ -105,6 +105,7 @@ pub struct ManagerState {
     pub(crate) failing: failing::FailingQueues,
     pub(crate) share_refusals: share_refusals::ShareRefusals,
     pub(crate) alternate_losses: alternates::AlternateLosses,
+    pub(crate) moved_puts: moved_puts::MovedPuts,
     /// The messages that handlers are working on, recorded for crash recovery.
     pub in_flight: InFlight,
     /// The parent and outcome of each recent message.
@@ -214,6 +215,7 @@ impl ManagerState {
             failing: failing::FailingQueues::default(),
             share_refusals: share_refusals::ShareRefusals::default(),
             alternate_losses: alternates::AlternateLosses::default(),
+            moved_puts: moved_puts::MovedPuts::default(),
             history: History::default(),
             metrics: Metrics::default(),
             alarm_counts: AlarmCounts::default(),
@@ -301,6 +303,7 @@ impl ManagerState {
         self.failing.forget(queue);
         if let Some(queue_state) = removed {
             queue_state.gone.store(true, Ordering::SeqCst);
+            self.moved_puts.forget(queue);
             self.forget_consumers(queue);
             queue_state.arrivals.notify_waiters();
         }

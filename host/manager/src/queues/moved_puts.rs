@@ -4,11 +4,17 @@
 //! it got at the put call. The store reports only the time of a queue's first message, so this
 //! module remembers the times of the put calls. It stores nothing, and a restart forgets them.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 
-/// The maximum number of remembered puts. Further puts are merged into the last entry, which can
-/// only make the trigger fire earlier.
+use super::QueueState;
+
+/// The maximum number of remembered puts per queue. Further puts are merged into the last entry,
+/// which can only make the trigger fire earlier.
 const MAX_PUTS: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
@@ -17,15 +23,21 @@ struct MovedPut {
     committed: Timestamp,
 }
 
-/// The puts whose put time was moved, and which may still be on the queue. Both times increase
-/// along the list.
+/// The puts whose put time was moved, and which may still be on their queues. Both times
+/// increase along a queue's list. The lists are not in [`QueueState`], so that they add nothing to
+/// the size of an idle queue.
 #[derive(Debug, Default)]
-pub(crate) struct MovedPuts(Mutex<Vec<MovedPut>>);
+pub(crate) struct MovedPuts(Mutex<BTreeMap<QueueName, Vec<MovedPut>>>);
 
 impl MovedPuts {
     /// Records a put. Call this before its commit, which makes the scheduler check the trigger.
-    pub(crate) fn note(&self, called: Timestamp, mut committed: Timestamp) {
-        let mut puts = self.0.lock();
+    pub(crate) fn note(&self, queue: &QueueState, called: Timestamp, mut committed: Timestamp) {
+        let mut queues = self.0.lock();
+        // Nothing would remove the list of a queue that is already deleted.
+        if queue.gone.load(Ordering::SeqCst) {
+            return;
+        }
+        let puts = queues.entry(queue.name.clone()).or_default();
         while let Some(covered) = puts.pop_if(|last| last.called >= called) {
             committed = committed.max(covered.committed);
         }
@@ -39,10 +51,18 @@ impl MovedPuts {
 
     /// Returns the time from which `trigger-max-wait` counts, given the put time that the store
     /// reports as the oldest. Forgets the puts from before that time, because they hide nothing.
-    pub(crate) fn waiting_since(&self, oldest: Timestamp) -> Timestamp {
-        let mut puts = self.0.lock();
+    pub(crate) fn waiting_since(&self, queue: &QueueName, oldest: Timestamp) -> Timestamp {
+        let mut queues = self.0.lock();
+        let Some(puts) = queues.get_mut(queue) else {
+            return oldest;
+        };
         let gone = puts.partition_point(|put| put.committed < oldest);
         puts.drain(..gone);
         puts.first().map_or(oldest, |put| put.called.min(oldest))
+    }
+
+    /// Removes the list of a deleted queue.
+    pub(super) fn forget(&self, queue: &QueueName) {
+        self.0.lock().remove(queue);
     }
 }

@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::declared::DeclaredQueue;
-use super::moved_puts::MovedPuts;
 use super::wake::Wakeups;
 
 /// The state of one queue that all threads share.
@@ -34,8 +33,6 @@ pub struct QueueState {
     /// The time at which the last get request of an external consumer ended, in milliseconds since
     /// the epoch, or 0 if there was none.
     pub last_input_closed: AtomicU64,
-    /// The handlers' puts whose put time was moved. Only `trigger-max-wait` uses them.
-    pub(crate) moved_puts: MovedPuts,
     /// Notified when messages become ready.
     pub arrivals: Notify,
     /// Isolates a poison message after a batch fails. Each unit of work is limited to one message
@@ -110,7 +107,6 @@ impl QueueState {
             attributes: ArcSwap::new(attributes),
             waiting_inputs: AtomicU32::new(0),
             last_input_closed: AtomicU64::new(0),
-            moved_puts: MovedPuts::default(),
             arrivals: Notify::new(),
             unit_limit: Mutex::new(UnitLimit::default()),
             limited: AtomicBool::new(false),

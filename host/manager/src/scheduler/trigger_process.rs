@@ -364,10 +364,8 @@ fn check_times(entry: &mut QueueEntry, shared: &ManagerState) {
     let (attributes, store) = (&entry.attributes, &shared.store);
     if attributes.trigger == TriggerType::Depth && attributes.trigger_max_wait.is_some() {
         let oldest = store.oldest(&entry.name, attributes.trigger_priority);
-        entry.oldest_counted = oldest.map(|time| {
-            let since = shared.look_up(&entry.name, |it| it.moved_puts.waiting_since(time));
-            since.unwrap_or(time)
-        });
+        entry.oldest_counted =
+            oldest.map(|time| shared.moved_puts.waiting_since(&entry.name, time));
     }
     let counts = &entry.counts;
     let waits = counts.delayed + counts.retrying + counts.deferred + counts.leased > 0;

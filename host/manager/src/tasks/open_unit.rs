@@ -380,7 +380,7 @@ fn keeps_put_time(shared: &ManagerState, put: &Put, now: Timestamp) -> bool {
         }
         let has_expiry = attributes.default_expiry.or(limit).is_some();
         if has_expiry {
-            queue.moved_puts.note(put.header.put_time, now);
+            shared.moved_puts.note(queue, put.header.put_time, now);
         }
         !has_expiry
     });
