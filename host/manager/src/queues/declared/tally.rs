@@ -55,6 +55,11 @@ impl Reservations {
         self.tallies.len() >= MAX_TALLIES
     }
 
+    /// Takes over the waiting counts of `other`, but not the room that it has reserved.
+    pub(crate) fn take_counts_of(&mut self, other: &mut Self) {
+        self.tallies.append(&mut other.tallies);
+    }
+
     /// Discards the counts that wait for the commit.
     pub(crate) fn forget_counts(&mut self) {
         self.tallies.clear();

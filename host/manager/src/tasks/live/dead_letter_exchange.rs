@@ -17,8 +17,14 @@ use crate::tasks::open_unit::TakenMessage;
 const MAX_BYTES: u64 = 32 << 20;
 
 /// Replaces the unit's moves to the manager's dead-letter queue with puts to dead-letter exchanges.
+/// Returns the counts to pass to [`ManagerState::count_committed`] after the commit.
 #[cold]
-pub(super) fn redirect(shared: &ManagerState, taken: &mut [TakenMessage], unit: &mut Unit) {
+pub(super) fn redirect(
+    shared: &ManagerState,
+    taken: &mut [TakenMessage],
+    unit: &mut Unit,
+) -> Option<Box<Reservations>> {
+    let mut counts: Option<Box<Reservations>> = None;
     // No room stays reserved until the commit, as for a handler's own puts.
     let (mut reservations, mut room) = (Reservations::default(), MAX_BYTES);
     // The unit has one settlement for each message with a disposition, in the same order.
@@ -37,11 +43,15 @@ pub(super) fn redirect(shared: &ManagerState, taken: &mut [TakenMessage], unit: 
             taken.disposition = Some(Disposition::Requeue(*attempts));
             settle.disposition = Disposition::Remove;
             unit.puts.extend(puts);
+            counts
+                .get_or_insert_default()
+                .take_counts_of(&mut reservations);
         }
     }
+    counts
 }
 
-/// Counts and returns the puts that replace a failed message, and deducts their size from `room`.
+/// Returns the puts that replace a failed message, and deducts their size from `room`.
 /// Returns `None` if the message must go to the manager's dead-letter queue.
 fn letters(
     shared: &ManagerState,
@@ -71,6 +81,5 @@ fn letters(
         return None;
     }
     *room = room.checked_sub(unit.puts.iter().map(|put| put.header.size).sum())?;
-    shared.count_committed(reservations);
     Some(unit.puts)
 }

@@ -231,8 +231,9 @@ impl Pipeline {
         let dead = dead.count() as u64;
         let bytes = done.output_bytes;
         let mut unit = done.take_commit(task.namespace());
+        let mut discards = None;
         if (unit.settles.iter()).any(|it| matches!(it.disposition, Disposition::Move { .. })) {
-            dead_letter_exchange::redirect(&task.shared, &mut done.taken, &mut unit);
+            discards = dead_letter_exchange::redirect(&task.shared, &mut done.taken, &mut unit);
         }
         if canary("puts-apart-from-gets") {
             let puts = std::mem::take(&mut unit.puts);
@@ -268,6 +269,7 @@ impl Pipeline {
             dead,
             bytes,
             publishes: done.publishes.take(),
+            discards,
             trace: done.trace.take(),
             doubts,
             _namespace_guard: namespace_guard,
@@ -407,6 +409,7 @@ impl Pipeline {
                 submitted.remember(task, &receipt);
                 submitted.emit_traces(task);
                 submitted.count_publishes(task);
+                submitted.count_discards(task);
                 *self.exclusive.lock() = None;
                 submitted.settle(task);
             }
@@ -441,8 +444,9 @@ impl Pipeline {
         state.bytes = 0;
         drop(state);
         let mut orphans = Vec::with_capacity(submitted.len());
-        for unit in submitted {
+        for mut unit in submitted {
             unit.count_publishes(task);
+            unit.count_discards(task);
             if let Some(doubts) = unit.doubts {
                 leave_in_doubt(task, unit.owner, &unit.taken, doubts.into());
                 continue;

@@ -13,6 +13,7 @@ use crate::observe::metrics::By;
 use crate::observe::traces::call::CallTrace;
 use crate::queues::Settler;
 use crate::queues::databases::intent::Doubt;
+use crate::queues::declared::Reservations;
 use crate::tasks::open_unit::TakenMessage;
 use crate::tasks::publish_counts::PublishCounts;
 use crate::tasks::task::Task;
@@ -33,6 +34,8 @@ pub(super) struct Submitted {
     pub(super) dead: u64,
     pub(super) bytes: u64,
     pub(super) publishes: Option<Box<PublishCounts>>,
+    /// The counts of the failed messages that go to dead-letter exchanges.
+    pub(super) discards: Option<Box<Reservations>>,
     /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
     pub(super) trace: Option<Box<CallTrace>>,
     /// The messages to pass to the scheduler as in doubt if the store does not commit the unit. The
@@ -66,6 +69,14 @@ impl Submitted {
     pub(super) fn count_publishes(&self, task: &Task) {
         if let Some(publishes) = &self.publishes {
             publishes.apply(&task.shared);
+        }
+    }
+
+    /// Counts the messages that a durable or orphaned unit of work sends to dead-letter exchanges.
+    #[inline]
+    pub(super) fn count_discards(&mut self, task: &Task) {
+        if let Some(discards) = &mut self.discards {
+            task.shared.count_committed(discards);
         }
     }
 

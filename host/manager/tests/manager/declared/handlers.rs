@@ -4,12 +4,13 @@ use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_manager::contract::declared::Connection;
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
+use oncue_store::CommitError;
 
 use super::{
     TO_DEFAULT, create, dead_letters_to, declare, discarded, exclusive, get_from, new_queue,
 };
 use crate::rig::Rig;
-use crate::values::{name, request};
+use crate::values::{name, request, retry};
 
 #[test]
 fn a_handler_cannot_get_from_an_exclusive_queue() {
@@ -128,4 +129,19 @@ fn the_destinations_time_to_live_of_a_forwarded_copy_counts_from_the_commit() {
         let committed = input.message.header.put_time.after(2_000);
         assert_eq!(copy.expires, Some(committed.after(left)));
     }
+}
+
+#[test]
+fn a_failed_message_does_not_count_as_dead_lettered_if_its_commit_is_refused() {
+    let (mut rig, store) = Rig::faulty();
+    rig.define("dead", &[]);
+    declare(&mut rig, "q", &[TO_DEFAULT, dead_letters_to("dead")]);
+    rig.trigger_plugin("p", &[], &[("q", &[("backout-threshold", "1")])]);
+    rig.put("q", "a");
+    let task = rig.task_of("q");
+    rig.got(&task);
+    store.refuse_commit(CommitError::Full);
+    rig.end(&task, retry());
+    let arrived = rig.bodies("dead").len() as u64;
+    assert_eq!(discarded(&mut rig, "q"), (arrived, 0));
 }
