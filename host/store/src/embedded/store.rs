@@ -191,7 +191,7 @@ impl Store for EmbeddedStore {
             let Some(number) = index.number(queue) else {
                 return Ok(None);
             };
-            let found = index.locate(engine, number, id.sequence.0)?;
+            let found = index.locate_requested(engine, number, id.sequence.0)?;
             let found =
                 found.filter(|found| found.holder.is_none() && found.message.header.id == id);
             let Some(found) = found else { return Ok(None) };
@@ -209,7 +209,7 @@ impl Store for EmbeddedStore {
             let Some(number) = index.number(queue) else {
                 return Ok(None);
             };
-            let found = index.locate(engine, number, id.sequence.0)?;
+            let found = index.locate_requested(engine, number, id.sequence.0)?;
             let Some(found) = found.filter(|found| found.message.header.id == id) else {
                 return Ok(None);
             };

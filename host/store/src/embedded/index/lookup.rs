@@ -1,7 +1,7 @@
 //! Looks up a single message and reads its state, header and body.
 
 use bytes::{Bytes, BytesMut};
-use oncue_core::message::{Body, Message, Sequence};
+use oncue_core::message::{Body, MAX_PRIORITY, Message, Sequence};
 use oncue_core::unit_of_work::OwnerId;
 
 use super::message::{HeldMessage, MessageInfo, Placement};
@@ -98,6 +98,36 @@ impl Index {
             self.damaged.note(queue, sequence);
         }
         found
+    }
+
+    /// Finds a message by an id that a caller has supplied. Damage is recorded against the queue
+    /// only if the queue lists the message, because the id may belong to another queue.
+    pub(crate) fn locate_requested(
+        &mut self,
+        engine: &Engine,
+        queue: QueueNo,
+        sequence: u64,
+    ) -> Result<Option<FoundMessage>, StoreError> {
+        let found = self.locate(engine, queue, sequence);
+        let is_corrupt = matches!(found, Err(StoreError::Corrupt(_)));
+        if !is_corrupt && !matches!(found, Ok(None)) {
+            return found;
+        }
+        let held = self.held.get(&sequence);
+        let mut is_listed = held.is_some_and(|held| held.info.queue == queue);
+        // The priority is in the unreadable header. A plain miss tries only those in use.
+        for priority in 0..=MAX_PRIORITY {
+            if !is_listed && (is_corrupt || self.queue(queue).has_lane(priority)) {
+                let ready = layout::ordered(queue, priority, sequence);
+                let place = layout::place(queue, priority, sequence);
+                is_listed = engine.get(&self.view, Space::Ready, &ready)?.is_some()
+                    || engine.get(&self.view, Space::Place, &place)?.is_some();
+            }
+        }
+        match is_listed {
+            true => self.locate_listed(engine, queue, sequence),
+            false => found,
+        }
     }
 
     /// Returns the state that a browse shows for a message.

@@ -110,7 +110,7 @@ impl Index {
                 self.choose_next(engine, take, number, &own, &mut filter)?
             }
             Select::Id(id) => {
-                let found = self.locate(engine, number, id.sequence.0)?;
+                let found = self.locate_requested(engine, number, id.sequence.0)?;
                 let found = found.filter(|found| found.message.header.id == *id);
                 self.choose_found(engine, take, &own, &mut filter, found)?
             }

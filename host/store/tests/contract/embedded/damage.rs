@@ -17,10 +17,10 @@ struct Closed {
     q: QueueName,
 }
 
-fn closed(options: EmbeddedOptions, fill: impl FnOnce(&Rig, &QueueName)) -> Closed {
+fn closed(options: EmbeddedOptions, fill: impl FnOnce(&mut Rig, &QueueName)) -> Closed {
     let (mut rig, path) = Embedded::rig(options);
     let q = rig.define("q");
-    fill(&rig, &q);
+    fill(&mut rig, &q);
     rig.store().close();
     Closed { path, q }
 }
@@ -243,5 +243,33 @@ fn a_get_by_correlation_id_records_a_damaged_message_and_then_skips_it() {
         assert!(matches!(store.take(&get), Err(StoreError::Corrupt(_))));
         assert_eq!(store.damaged_messages(&home.q), 1);
         assert_eq!(ids(&store.take(&get).unwrap()), [put[1]]);
+    }
+}
+
+#[test]
+fn a_get_by_id_records_a_damaged_message_against_its_own_queue_only() {
+    for is_missing in [false, true] {
+        let (mut put, other) = (Vec::new(), queue("other"));
+        let home = closed(options(), |rig, q| {
+            rig.define("other");
+            put.push(rig.draft(q).body("body 0").send());
+        });
+        tamper(&home.path, Space::Body, |row| {
+            let at = row.windows(6).position(|bytes| bytes == b"body 0")?;
+            let mut row = row.to_vec();
+            row[at] ^= 0x20;
+            Some((!is_missing).then_some(row))
+        });
+        let store = open(&home.path);
+        let get = |from: &QueueName| {
+            store.take(&Take {
+                select: Select::Id(put[0]),
+                ..next(from, OwnerId(1))
+            })
+        };
+        assert_eq!(get(&other).is_ok(), is_missing);
+        assert_eq!(store.damaged_messages(&other), 0);
+        assert!(matches!(get(&home.q), Err(StoreError::Corrupt(_))));
+        assert_eq!(store.damaged_messages(&home.q), 1);
     }
 }
