@@ -186,7 +186,7 @@ impl HostPage {
             ),
             (
                 "oncue_messages_deferred",
-                "Messages deferred by their handler",
+                "Messages deferred by a handler or the host",
                 |m| m.deferred,
             ),
         ];

@@ -130,9 +130,11 @@ impl QueuesPage {
             ("retrying", "Failed messages waiting for a retry", |q| {
                 unsigned(q.counts.retrying)
             }),
-            ("deferred", "Messages deferred by their handler", |q| {
-                unsigned(q.counts.deferred)
-            }),
+            (
+                "deferred",
+                "Messages deferred by a handler or the host",
+                |q| unsigned(q.counts.deferred),
+            ),
             (
                 "group_held",
                 "Messages waiting for an earlier message of the same group",
