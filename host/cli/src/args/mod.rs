@@ -21,6 +21,7 @@ pub(crate) mod files;
 mod groups;
 pub(crate) mod home;
 pub(crate) mod messages;
+mod mistyped_option;
 pub(crate) mod mqsc;
 mod network;
 pub(crate) mod operations;
@@ -94,8 +95,9 @@ impl Cli {
     /// # Errors
     /// Returns a usage error, or the help or version text if the user asked for it.
     pub(crate) fn read(line: Vec<OsString>) -> Result<Self, clap::Error> {
-        let matches = groups::grouped(Self::command()).try_get_matches_from(line)?;
+        let matches = groups::grouped(Self::command()).try_get_matches_from(&line)?;
         let mut cli = Self::from_arg_matches(&matches)?;
+        mistyped_option::check(&cli.command, &line)?;
         if cli.globals.json {
             cli.globals.format = Format::Json;
         }

@@ -1,0 +1,68 @@
+//! Refuses a mistyped option that would otherwise become the body of a message.
+//!
+//! A body may start with a hyphen, as a negative number does, so clap accepts any unknown option in
+//! its place.
+
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
+
+use super::Command;
+
+/// Fails if the body of `command` looks like an option and does not follow `--` in `line`.
+pub(super) fn check(command: &Command, line: &[OsString]) -> Result<(), clap::Error> {
+    let body = match command {
+        Command::Put(args) => args.source.body.as_deref(),
+        Command::Publish(args) => args.source.body.as_deref(),
+        _ => None,
+    };
+    let Some(body) = body.filter(|body| looks_like_option(body)) else {
+        return Ok(());
+    };
+    let mut escaped = line.iter().skip_while(|word| *word != "--");
+    if escaped.any(|word| word == body) {
+        return Ok(());
+    }
+    let name = body.split_once('=').map_or(body, |(name, _)| name);
+    let message = format!(
+        "{name:?} is not an option of this command, so nothing was sent; see --help, or write \
+         \"--\" before a body that starts with a hyphen\n"
+    );
+    Err(clap::Error::raw(ErrorKind::UnknownArgument, message))
+}
+
+/// Returns whether `text` is one or two hyphens and a word, optionally followed by `=VALUE`.
+fn looks_like_option(text: &str) -> bool {
+    let name = text.split_once('=').map_or(text, |(name, _)| name);
+    let word = name.strip_prefix("--").or_else(|| name.strip_prefix('-'));
+    word.is_some_and(|word| {
+        word.starts_with(|first: char| first.is_ascii_alphabetic())
+            && !word.contains(char::is_whitespace)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Cli;
+    use super::*;
+
+    fn refusal(command: &str, rest: &[&str]) -> Option<ErrorKind> {
+        let words = command.split(' ').chain(rest.iter().copied());
+        let line = words.map(OsString::from);
+        Cli::read(line.collect()).err().map(|error| error.kind())
+    }
+
+    #[test]
+    fn a_mistyped_option_does_not_become_the_body() {
+        for command in ["oncue put orders", "oncue publish events key"] {
+            for option in ["--stdin", "--line", "--body=a b", "-forder.json"] {
+                let refused = refusal(command, &[option]);
+                assert_eq!(refused, Some(ErrorKind::UnknownArgument), "{option}");
+                assert_eq!(refusal(command, &["--", option]), None);
+            }
+            for body in ["-", "-12.5", "- item", "--part\r\na=b", "-----BEGIN"] {
+                assert_eq!(refusal(command, &[body]), None, "{body}");
+            }
+        }
+    }
+}
