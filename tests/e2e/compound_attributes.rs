@@ -44,6 +44,25 @@ fn a_schedule_keeps_its_other_parts_or_names_those_that_are_dropped() {
 }
 
 #[test]
+fn a_part_cannot_be_both_set_and_reset() {
+    let home = Dirs::new();
+    let host = home.start();
+    let schedule = json!({"cron": "@daily", "body": "old", "properties": {"a": "old"}});
+    host.define("q", json!({"trigger": "none", "schedule": schedule}));
+    for (reset, set) in [
+        ("schedule.body", "schedule.body=new"),
+        ("schedule.properties", "schedule.properties.b=new"),
+    ] {
+        let (code, _, said) = oncue(&host, &["queue", "alter", "q", "--reset", reset, set]);
+        assert_ne!(code, 0, "{said}");
+        assert!(said.contains("invalid-definition"), "{said}");
+    }
+    let kept = host.queue("q")["attributes"]["schedule"].clone();
+    assert_eq!(kept["body"], "old");
+    assert_eq!(kept["properties"], json!({"a": "old"}));
+}
+
+#[test]
 fn the_tables_and_lists_of_a_process_lose_no_entry_silently() {
     let home = Dirs::new();
     let host = home.start();

@@ -52,6 +52,13 @@ impl DefinitionPatch {
             let message = format!("the definition of {whom} is invalid");
             Failure::coded(Code::InvalidDefinition, message).with_faults(vec![fault.to_string()])
         };
+        let mut set_names = attributes.pairs.iter().map(|(name, _)| name);
+        if let Some(name) = set_names.find(|name| resets.iter().any(|it| removes(it, name))) {
+            return Err(refuse(Fault::new(
+                name,
+                "is both set and reset; choose one",
+            )));
+        }
         for ((attribute, part), text) in parts {
             if changes.clone().any(|(name, _)| name == attribute) {
                 let fact = "is set both as a whole (NAME=VALUE) and field by field \
@@ -96,6 +103,12 @@ impl DefinitionPatch {
 /// only as finished sentences.
 fn host_text_reports_dropped_parts(warning: &str, attribute: &str) -> bool {
     warning.starts_with(&dropped_parts_prefix(attribute))
+}
+
+/// Returns whether `--reset RESET` removes the value that `NAME=VALUE` sets.
+fn removes(reset: &str, name: &str) -> bool {
+    // Only a schedule has a nested table. Elsewhere, a dot is an ordinary character of a key.
+    reset == name || (reset == "schedule.properties" && name.starts_with("schedule.properties."))
 }
 
 fn part_of<O: AttributeOwner>(name: &str) -> Option<(&'static str, &str)> {

@@ -10,13 +10,14 @@ use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
 use oncue_terminal::render::text::to_base64;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::{Context, put};
 use crate::args::messages::ResendArgs;
 use crate::client::{Request, decode};
 
 pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
+    check_unset(&put::fields_json(&args.fields)?, &args.unset)?;
     if !args.edit {
         let body = match &args.file {
             Some(path) => Some(read_body(path, args.max_size)?),
@@ -46,6 +47,19 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
         }
         failure
     })
+}
+
+/// Fails if `unset` names a property that `fields` sets, because the new value would be dropped.
+fn check_unset(fields: &Map<String, Value>, unset: &[String]) -> Result<(), Failure> {
+    let properties = fields.get("properties").unwrap_or(&Value::Null);
+    let is_set = |name: &&String| properties.get(name.as_str()).is_some();
+    let Some(name) = unset.iter().find(is_set) else {
+        return Ok(());
+    };
+    let message = format!(
+        "property \"{name}\" is both set and unset; to replace its value, use only --property"
+    );
+    Err(Failure::new(Exit::Usage, message))
 }
 
 fn read_body(path: &Path, max_size: u64) -> Result<Vec<u8>, Failure> {
@@ -127,4 +141,23 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
         "the copy was put to \"{to}\"{when}; the original {original}"
     ));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_terminal::fields::FieldArgs;
+
+    use super::*;
+
+    #[test]
+    fn a_property_cannot_be_both_set_and_unset() {
+        let args = FieldArgs {
+            property: vec![("Region".to_owned(), "us".to_owned())],
+            ..FieldArgs::default()
+        };
+        let fields = put::fields_json(&args).expect("fields");
+        check_unset(&fields, &["tier".to_owned()]).expect("another property");
+        let failure = check_unset(&fields, &["Region".to_owned()]).expect_err("a conflict");
+        assert_eq!(failure.exit, Exit::Usage);
+    }
 }
