@@ -76,25 +76,36 @@ impl Fields {
         let mut json = Map::new();
         let mut properties: Map<String, Value> = Map::new();
         for (name, text) in &self.0 {
-            if let Some(property) = name.strip_prefix(PROPERTY_PREFIX) {
+            let earlier = if let Some(property) = name.strip_prefix(PROPERTY_PREFIX) {
                 let name = decode_header(property.as_bytes());
                 add_property(&mut properties, &name, text.clone());
-            } else if name == IDEMPOTENCY_KEY {
-                json.insert(name.clone(), format!("{text}-{number}").into());
-            } else if name == "content-type" {
-                json.insert(name.clone(), text.as_str().into());
+                None
+            } else if name == IDEMPOTENCY_KEY && !text.is_empty() {
+                json.insert(name.clone(), format!("{text}-{number}").into())
+            } else if name == IDEMPOTENCY_KEY || name == "content-type" {
+                // An empty key gets no suffix, so that the host refuses it.
+                json.insert(name.clone(), text.as_str().into())
             } else if let Some(field) = name.strip_prefix("oncue-") {
-                json.insert(field.to_owned(), text.as_str().into());
+                json.insert(field.to_owned(), text.as_str().into())
             } else {
                 let message = format!(
                     "header \"{name}\" cannot be used when several messages \
                      are put at once; omit the header, or put one message at a time"
                 );
                 return Err(Failure::new(Exit::Usage, message));
+            };
+            if earlier.is_some() {
+                let message = format!("header \"{name}\" is given twice; remove one");
+                return Err(Failure::new(Exit::Usage, message));
             }
         }
         if !properties.is_empty() {
-            json.insert("properties".to_owned(), Value::Object(properties));
+            let earlier = json.insert("properties".to_owned(), Value::Object(properties));
+            if earlier.is_some() {
+                let message = "header \"oncue-properties\" cannot be used with this command; \
+                    give each property with --property";
+                return Err(Failure::new(Exit::Usage, message));
+            }
         }
         Ok(json)
     }
@@ -214,6 +225,26 @@ mod tests {
             500,
             &["these 500 messages were put", "keeps them"],
         );
+    }
+
+    #[test]
+    fn a_batch_neither_overwrites_a_field_nor_completes_an_empty_key() {
+        for name in ["oncue-group", "oncue-properties"] {
+            let args = FieldArgs {
+                header: vec![(name.to_owned(), "a=b".to_owned())],
+                group: Some("g".to_owned()),
+                property: vec![("c".to_owned(), "d".to_owned())],
+                ..FieldArgs::default()
+            };
+            let failure = Fields::new(&args).json(1).expect_err(name);
+            assert_eq!(failure.exit, Exit::Usage);
+        }
+        let args = FieldArgs {
+            idempotency_key: Some(String::new()),
+            ..FieldArgs::default()
+        };
+        let json = Fields::new(&args).json(1).expect("fields");
+        assert_eq!(json[IDEMPOTENCY_KEY], "");
     }
 
     #[test]
