@@ -88,3 +88,15 @@ fn definitions_go_out_and_come_in_the_same() {
     let all = done(&other, &["export", "--all"]);
     assert!(all.contains("max-depth = 1000000  # default"), "{all}");
 }
+
+#[test]
+fn apply_warns_about_a_queue_in_every_output_format() {
+    let home = Dirs::new();
+    let host = home.start();
+    for format in ["table", "json"] {
+        let file = format!("[queue.{format}]\nschedule = \"*/90 * * * *\"\n");
+        let (code, _, talk) = with_input(&host, &["apply", "-f", "-", "-o", format], &file);
+        assert_eq!(code, 0, "{talk}");
+        assert!(talk.contains("warning: "), "{format}: {talk}");
+    }
+}

@@ -48,7 +48,16 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     let answer = context.client.ask(request.json(&body));
     let answer = answer.map_err(|failure| with_outcome(failure, args.dry_run))?;
     let screen = &context.screen;
+    let Changes { changes } = decode(&answer)?;
+    let changed = changes.iter().map(|it| (it.what.clone(), it.name.clone()));
+    let changed: BTreeSet<(String, String)> = changed.collect();
+    let warn = || {
+        if !args.dry_run && !changed.is_empty() {
+            warn_of_queues(context, &changed);
+        }
+    };
     if screen.is_json() {
+        warn();
         let changes = items(&answer["changes"]);
         let mut report = json!({ "changes": changes, "dry-run": args.dry_run });
         if let Some(skipped) = &file.skipped {
@@ -56,12 +65,9 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         }
         return screen.json(&report);
     }
-    let Changes { changes } = decode(&answer)?;
     for change in &changes {
         screen.line(&escape_line(&line(change)))?;
     }
-    let changed: BTreeSet<(String, String)> =
-        changes.into_iter().map(|it| (it.what, it.name)).collect();
     let skipped = file.skipped.unwrap_or_default();
     for it in &skipped {
         let line = format!(
@@ -79,9 +85,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         summary.push_str(&format!("; {} not imported (marked !)", skipped.len()));
     }
     screen.say(&summary);
-    if !args.dry_run && !changed.is_empty() {
-        warn_of_queues(context, &changed);
-    }
+    warn();
     Ok(())
 }
 
