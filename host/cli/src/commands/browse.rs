@@ -30,7 +30,8 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
     })?;
     let none = match (&args.cursor, args.ready) {
         _ if args.search.is_some() => {
-            format!("queue \"{name}\" has no message that contains the search text")
+            let which = searched(args.cursor.is_some(), args.ready);
+            format!("queue \"{name}\" has no {which} that contains the search text")
         }
         (Some(_), _) => format!("queue \"{name}\" has no more messages"),
         (None, true) => format!("queue \"{name}\" has no message that is ready"),
@@ -59,8 +60,19 @@ fn describe_unlisted(context: &Context, name: &str) -> String {
 pub(super) fn search(context: &Context, args: &SearchArgs) -> Result<(), Failure> {
     let request = || Request::get(&["messages"]).query("search", Some(&args.text));
     let page = read(context, args.cursor.clone(), args.max, request)?;
-    let none = "no message on a queue that you may browse contains that text";
-    show(context, &page, true, none)
+    let which = searched(args.cursor.is_some(), false);
+    let none = format!("no {which} on a queue that you may browse contains that text");
+    show(context, &page, true, &none)
+}
+
+/// Names the messages that a search covered, so that an empty result does not deny the others.
+fn searched(has_cursor: bool, is_ready_only: bool) -> &'static str {
+    match (has_cursor, is_ready_only) {
+        (false, false) => "message",
+        (false, true) => "ready message",
+        (true, false) => "further message",
+        (true, true) => "further ready message",
+    }
 }
 
 fn show(context: &Context, page: &Value, has_queues: bool, none: &str) -> Result<(), Failure> {
@@ -211,6 +223,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_empty_search_result_names_what_was_searched() {
+        assert_eq!(searched(false, false), "message");
+        assert_eq!(searched(false, true), "ready message");
+        assert_eq!(searched(true, false), "further message");
+    }
 
     #[test]
     fn columns_that_nobody_fills_are_left_out() {
