@@ -29,17 +29,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
                     produced it";
         context.screen.warn_incomplete(text);
     }
-    let tables = ObjectKind::ALL.map(|what| {
-        let of_kind = wanted.iter().filter(|one| one.what == what);
-        let named = of_kind.map(|one| (one.name.clone(), nested(one.entries.iter())));
-        (what.word().to_owned(), Value::Object(named.collect()))
-    });
-    let body = document(
-        tables
-            .into_iter()
-            .chain(topology::tables(&file.topology))
-            .collect(),
-    );
+    let body = request_body(&file);
     let request = if args.dry_run {
         Request::post(&["definitions", "changes"]).read_only()
     } else {
@@ -87,6 +77,16 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     screen.say(&summary);
     warn();
     Ok(())
+}
+
+fn request_body(file: &reading::DefinitionsFile) -> Value {
+    let tables = ObjectKind::ALL.map(|what| {
+        let of_kind = file.objects.iter().filter(|one| one.what == what);
+        let named = of_kind.map(|one| (one.name.clone(), nested(one.entries.iter())));
+        (what.word().to_owned(), Value::Object(named.collect()))
+    });
+    let tables = tables.into_iter().chain(topology::tables(&file.topology));
+    document(tables.collect())
 }
 
 /// Fetches and prints the configuration warnings for each changed queue. Request errors are
