@@ -289,10 +289,10 @@ fn store_id(home: &Dirs) -> String {
 fn a_copy_that_is_put_back_becomes_a_restored_store_and_a_moved_directory_does_not() {
     let (home, other) = (Dirs::new(), Dirs::new());
     let created = fs::metadata(home.path()).unwrap().created();
-    if !created.is_ok_and(|time| time > std::time::UNIX_EPOCH) {
-        // Without creation times, a copy cannot be recognised.
-        return;
-    }
+    assert!(
+        created.is_ok_and(|time| time > std::time::UNIX_EPOCH),
+        "this test needs creation times; set TMPDIR to a file system that has them, such as ext4"
+    );
     let older = home.path().join("older");
     assert_eq!(start_with_a_message(&home).stop(), 0);
     copy(&home.data(), &older);
