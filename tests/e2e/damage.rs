@@ -83,6 +83,8 @@ impl Original {
                 !home.data().join("store/0000000000000001.wal").exists()
             });
             host.kill();
+            // With this file, each layout would start as a copy that was put back.
+            fs::remove_file(home.data().join("store-place")).unwrap();
             contents(&home.data()).into_iter().collect()
         });
         Self {
