@@ -2,8 +2,9 @@
 //!
 //! A revision in the store is a commit number, and a restored store counts its commits from the
 //! beginning. Clients therefore see the commit number plus a base, which is the time of the first
-//! start after the restore, in microseconds. A store makes less than one commit per microsecond, so
-//! the base is above every revision of the original store and of earlier restores.
+//! start after the restore, in microseconds. Every start also skips a random amount of commit
+//! numbers, so a new revision can be lower than one from before the restore, but it equals that
+//! revision only by a chance of about one in a billion.
 
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::StateWrite;
