@@ -225,6 +225,19 @@ fn the_golden_cases_run_after_each_build() {
 }
 
 #[test]
+fn a_project_file_that_changes_during_a_build_is_read_again() {
+    let folder = Folder::new("until [ -e .go ]; do sleep 0.05; done");
+    let host = folder.dev(&[]);
+    says(&host, "building: until");
+    let project = "[project]\nname = 'work'\nbuild = 'echo second'\ncomponent = 'handler.wasm'\n";
+    folder.write("oncue-project.toml", project.as_bytes());
+    says(&host, "changed during the build");
+    folder.write(".go", b"");
+    says(&host, "building: echo second");
+    interrupt(host);
+}
+
+#[test]
 fn the_end_takes_a_build_with_it_that_still_runs() {
     let folder = Folder::new("sleep 1000 & echo $! > .part && mv .part .pid; wait");
     let host = folder.dev(&[]);

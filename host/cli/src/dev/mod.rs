@@ -18,7 +18,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use oncue_authors::project::Project;
+use oncue_authors::project::{PROJECT_FILE, Project};
 use oncue_daemon::config::Config;
 use oncue_daemon::home::Home;
 use oncue_daemon::host::{Host, end_host, start_host};
@@ -104,6 +104,7 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
         build: None,
         test: None,
         dirty: false,
+        project_is_stale: false,
         chain: 0,
     };
     let done = runtime.block_on(serve_project(
@@ -181,6 +182,8 @@ struct DevLoop<'a> {
     test: Option<RunningCommand>,
     /// Whether files changed during the current build.
     dirty: bool,
+    /// Whether the project file has changed since it was last read.
+    project_is_stale: bool,
     /// The number of consecutive builds during which files changed.
     chain: u32,
 }
@@ -240,6 +243,7 @@ impl DevLoop<'_> {
     async fn changed(&mut self, files: &[PathBuf]) -> Result<(), Failure> {
         let names = names(&self.project.folder, files);
         let fields = json!({ "files": files.len() });
+        self.project_is_stale |= files.contains(&self.project.folder.join(PROJECT_FILE));
         if self.build.is_some() {
             self.dirty = true;
             let line = format!("changed during the build: {names}");
@@ -248,11 +252,12 @@ impl DevLoop<'_> {
         self.chain = 0;
         self.reporter
             .say("changed", &format!("changed: {names}"), fields)?;
-        let file = self
-            .project
-            .folder
-            .join(oncue_authors::project::PROJECT_FILE);
-        if files.contains(&file) && !self.reread()? {
+        self.rebuild().await
+    }
+
+    /// Starts a build after a change, with the current contents of the project file.
+    async fn rebuild(&mut self) -> Result<(), Failure> {
+        if std::mem::take(&mut self.project_is_stale) && !self.reread()? {
             return Ok(());
         }
         self.build().await
@@ -317,7 +322,7 @@ impl DevLoop<'_> {
                 project's ignore list";
             return self.reporter.say("waiting", line, json!({}));
         }
-        self.build().await
+        self.rebuild().await
     }
 
     fn deploy(&mut self, took: Option<Duration>) -> Result<(), Failure> {
