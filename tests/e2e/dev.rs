@@ -238,6 +238,28 @@ fn a_project_file_that_changes_during_a_build_is_read_again() {
 }
 
 #[test]
+fn a_missing_folder_of_cases_is_reported() {
+    let folder = Folder::new(BUILD);
+    folder.prebuilt("echo");
+    let host = folder.dev(&["--test"]);
+    says(&host, "no test was run");
+    interrupt(host);
+}
+
+#[test]
+fn the_golden_cases_use_the_named_settings_file() {
+    let folder = Folder::new(BUILD);
+    folder.prebuilt("batch-settle");
+    folder.case("hello", "hello");
+    folder.write("oncue.toml", b"this file is not to be read");
+    folder.write("named.toml", b"");
+    let named = folder.path().join("named.toml").display().to_string();
+    let host = folder.dev(&["--test", "--config", &named]);
+    says(&host, "the golden cases pass");
+    interrupt(host);
+}
+
+#[test]
 fn the_end_takes_a_build_with_it_that_still_runs() {
     let folder = Folder::new("sleep 1000 & echo $! > .part && mv .part .pid; wait");
     let host = folder.dev(&[]);

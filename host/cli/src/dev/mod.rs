@@ -100,6 +100,7 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
         project,
         place: &place,
         with_cases: args.test,
+        settings_file: globals.config.as_deref(),
         watcher: None,
         build: None,
         test: None,
@@ -177,6 +178,8 @@ struct DevLoop<'a> {
     events: mpsc::Sender<Event>,
     /// Whether `oncue test` runs the project's test cases after each build.
     with_cases: bool,
+    /// The settings file that `--config` names.
+    settings_file: Option<&'a Path>,
     watcher: Option<Watcher>,
     build: Option<RunningCommand>,
     test: Option<RunningCommand>,
@@ -350,17 +353,31 @@ impl DevLoop<'_> {
     /// build.
     fn run_cases(&mut self) -> Result<(), Failure> {
         self.test = None;
-        let cases = self.project.cases.as_ref();
-        if !self.with_cases || !cases.is_some_and(|cases| cases.is_dir()) {
+        if !self.with_cases {
             return Ok(());
+        }
+        let cases = self.project.cases.as_ref();
+        if !cases.is_some_and(|cases| cases.is_dir()) {
+            let line = format!(
+                "no test was run, because \"cases\" in {PROJECT_FILE} is missing or does not name \
+                 an existing folder"
+            );
+            return self.reporter.say("untested", &line, json!({}));
         }
         let program = std::env::current_exe()
             .context("cannot locate the oncue executable to run the tests")?;
         let mut command = Command::new(program);
         // Fault injection is meant for before a commit, not for every save.
-        command.args(["test", ".", "--faults", "none"]);
+        command.args(["test", "--faults", "none"]);
+        let (mut directory, mut project) = (self.project.folder.as_path(), Path::new("."));
+        if let Some(file) = self.settings_file {
+            command.arg("--config").arg(file);
+            // The file's name and the paths in it are relative to this process's directory.
+            std::mem::swap(&mut directory, &mut project);
+        }
+        command.arg("--").arg(project);
         let events = self.events.clone();
-        let running = RunningCommand::start(command, &self.project.folder, move |ended, _| {
+        let running = RunningCommand::start(command, directory, move |ended, _| {
             let _ = events.blocking_send(Event::Tested(ended));
         });
         self.test = Some(running.context("cannot run the golden cases")?);
