@@ -241,11 +241,13 @@ fn load_failed_version(
     on_host: &[PathBuf],
 ) -> Option<Bench> {
     let here = PathBuf::from(format!("{}.wasm", recorded.component.plugin));
-    let file = on_host.iter().chain([&here]).find(|file| {
-        std::fs::read(file)
-            .is_ok_and(|bytes| Digest::of(&bytes).as_str() == recorded.component.digest)
-    })?;
+    let mut files = on_host.iter().chain([&here]);
+    let file = files.find(|file| has_digest(file, &recorded.component.digest))?;
     load_component(screen, recorded, file, None).ok()
+}
+
+fn has_digest(file: &Path, digest: &str) -> bool {
+    std::fs::read(file).is_ok_and(|bytes| Digest::of(&bytes).as_str() == digest)
 }
 
 /// Adds the key-value pairs from `--state` to a recording. A changed handler can then read keys
@@ -295,10 +297,11 @@ fn load(
     recorded: &Recording,
     on_host: &[PathBuf],
 ) -> Result<(Bench, bool), Failure> {
-    let named = args
-        .plugin
-        .clone()
-        .map_or_else(|| find(recorded, on_host), Ok)?;
+    let version = &recorded.component;
+    let named = args.plugin.clone().map_or_else(
+        || find(version.plugin.as_str(), &version.digest, on_host),
+        Ok,
+    )?;
     let (component, manifest) = if named.is_dir() {
         let project = Project::read(&named)?;
         project.warn_if_stale(screen);
@@ -349,15 +352,17 @@ fn load_component(
     )
 }
 
-/// Finds the component or project to replay with when `--plugin` is not given.
-fn find(recorded: &Recording, on_host: &[PathBuf]) -> Result<PathBuf, Failure> {
-    let (name, digest) = (&recorded.component.plugin, &recorded.component.digest);
+/// Finds the component or project to replay with when `--plugin` is not given. Prefers the
+/// version that failed, which has `digest`.
+fn find(name: &str, digest: &str, on_host: &[PathBuf]) -> Result<PathBuf, Failure> {
     let here = PathBuf::from(format!("{name}.wasm"));
-    let file = on_host.iter().chain([&here]).find(|file| file.is_file());
+    let files = || on_host.iter().chain([&here]).filter(|file| file.is_file());
+    let failed = files().find(|file| has_digest(file, digest));
+    let file = failed.or_else(|| files().next());
     let project = || {
         Project::read(Path::new("."))
             .ok()
-            .filter(|project| project.plugin == *name)
+            .filter(|project| project.plugin.as_str() == name)
     };
     file.cloned().or_else(|| Some(project()?.folder)).ok_or_else(|| {
         let text = format!(
@@ -366,4 +371,22 @@ fn find(recorded: &Recording, on_host: &[PathBuf]) -> Result<PathBuf, Failure> {
         );
         Failure::new(Exit::NotFound, text)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_that_failed_is_preferred_to_a_newer_one() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let files = ["newer", "failed"].map(|name| {
+            let file = folder.path().join(name);
+            std::fs::write(&file, name).expect("written");
+            file
+        });
+        let found = |bytes: &[u8]| find("p", Digest::of(bytes).as_str(), &files).expect("a file");
+        assert_eq!(found(b"failed"), files[1]);
+        assert_eq!(found(b"absent"), files[0]);
+    }
 }
