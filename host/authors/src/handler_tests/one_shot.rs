@@ -204,6 +204,12 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
 fn input(args: &RunArgs) -> Result<Input, Failure> {
     let mut fields = fields(&args.fields)?;
     let never_expires = fields.expiry.take_if(|millis| *millis == NEVER).is_some();
+    let from_stdin = args.message.iter().filter(|path| path.as_os_str() == STDIN);
+    if from_stdin.count() > 1 {
+        let message = "--message - was given more than once, but standard input holds only one \
+            message body; put the other bodies in files";
+        return Err(Failure::new(Exit::Usage, message));
+    }
     let mut bodies = Vec::new();
     for path in &args.message {
         bodies.push(InputBody::of(&read(path)?));
@@ -409,6 +415,14 @@ mod tests {
         let never = ("default-expiry".to_owned(), Raw::text("never"));
         assert_eq!(input.trigger, Raw::Table(vec![never]));
         assert_eq!(input.messages[0].fields.expiry, None);
+    }
+
+    #[test]
+    fn standard_input_cannot_be_named_twice() {
+        let command = RunArgs::augment_args(Command::new("run"));
+        let matches = command.get_matches_from(["run", "a.wasm", "-m", "-", "-m", "-"]);
+        let args = RunArgs::from_arg_matches(&matches).expect("valid arguments");
+        assert_eq!(input(&args).expect_err("a failure").exit, Exit::Usage);
     }
 
     #[test]
