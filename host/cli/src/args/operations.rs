@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use oncue_authors::args::components::{ComponentizeArgs, PackArgs};
 use oncue_core::message::MessageId;
@@ -91,7 +92,7 @@ pub(crate) struct PromoteArgs {
     #[arg(value_name = "PLUGIN")]
     pub(crate) plugin: String,
     /// Promote only if the new version's digest starts with this prefix
-    #[arg(long, value_name = "DIGEST")]
+    #[arg(long, value_name = "DIGEST", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) digest: Option<String>,
 }
 

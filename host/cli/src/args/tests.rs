@@ -14,6 +14,12 @@ fn the_command_line_is_consistent() {
 }
 
 #[test]
+fn an_empty_digest_does_not_promote_any_version() {
+    assert!(parse("plugin promote p --digest=0f").is_ok());
+    assert!(parse("plugin promote p --digest=").is_err());
+}
+
+#[test]
 fn every_argument_is_documented() {
     fn walk(command: &clap::Command, path: &str) {
         for argument in command.get_arguments() {
