@@ -31,14 +31,12 @@ pub(super) fn check(command: &Command, line: &[OsString]) -> Result<(), clap::Er
     Err(clap::Error::raw(ErrorKind::UnknownArgument, message))
 }
 
-/// Returns whether `text` is one or two hyphens and a word, optionally followed by `=VALUE`.
+/// Returns whether `text` has the form of a long option, optionally followed by `=VALUE`. The form
+/// is narrow, because a generated body, such as base64url, can start with hyphens.
 fn looks_like_option(text: &str) -> bool {
     let name = text.split_once('=').map_or(text, |(name, _)| name);
-    let word = name.strip_prefix("--").or_else(|| name.strip_prefix('-'));
-    word.is_some_and(|word| {
-        word.starts_with(|first: char| first.is_ascii_alphabetic())
-            && !word.contains(char::is_whitespace)
-    })
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|it| it.is_ascii_lowercase());
+    (name.strip_prefix("--")).is_some_and(|name| name.split('-').all(is_word))
 }
 
 #[cfg(test)]
@@ -55,12 +53,12 @@ mod tests {
     #[test]
     fn a_mistyped_option_does_not_become_the_body() {
         for command in ["oncue put orders", "oncue publish events key"] {
-            for option in ["--stdin", "--line", "--body=a b", "-forder.json"] {
+            for option in ["--stdin", "--line", "--body=a b"] {
                 let refused = refusal(command, &[option]);
                 assert_eq!(refused, Some(ErrorKind::UnknownArgument), "{option}");
                 assert_eq!(refusal(command, &["--", option]), None);
             }
-            for body in ["-", "-12.5", "- item", "--part\r\na=b", "-----BEGIN"] {
+            for body in ["-", "-12.5", "-aZ9", "--aZ9", "--part\r\na=b", "-----BEGIN"] {
                 assert_eq!(refusal(command, &[body]), None, "{body}");
             }
         }
