@@ -13,7 +13,8 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
          ALTER ROLE app SET bytea_output = 'escape'; ALTER ROLE app SET extra_float_digits = -5;
          ALTER ROLE app SET IntervalStyle = 'iso_8601'; ALTER ROLE app SET array_nulls = off;
          CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN blob AS bytea;
-         CREATE DOMAIN label AS text;
+         CREATE DOMAIN label AS text; CREATE DOMAIN document AS jsonb;
+         CREATE DOMAIN report AS document; CREATE DOMAIN documents AS jsonb[];
          SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
     );
     for setting in ["extra_float_digits", "DateStyle", "IntervalStyle", "ALL"] {
@@ -100,6 +101,9 @@ fn bytes_take_the_expected_type(scene: &Scene) {
         ("label", bytes("hi"), json!("text:hi")),
         ("jsonb", bytes("[1]"), json!("json:[1]")),
         ("jsonb", json!([]), json!("json:[]")),
+        ("document", json!([]), json!("json:[]")),
+        ("report", json!([]), json!("json:[]")),
+        ("documents", json!([]), json!([])),
         ("integer", bytes("1234"), json!("integer:1234")),
         ("uuid", bytes("0000000000000000"), json!(uuid)),
         ("blob", bytes("\\x41"), bytes("\\x41")),

@@ -30,6 +30,11 @@ const IS_BINARY: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid
     FROM pg_catalog.pg_type JOIN chain ON oid = id)
     SELECT EXISTS (SELECT FROM chain WHERE id = 17)";
 
+/// The query that returns whether a type is built from `json` or `jsonb` through domains only.
+const IS_JSON: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid UNION
+    SELECT typbasetype FROM pg_catalog.pg_type JOIN chain ON oid = id)
+    SELECT EXISTS (SELECT FROM chain WHERE id IN (114, 3802))";
+
 impl OpenTransaction {
     /// Encodes a statement's parameters. Bytes are sent as text unless it expects `bytea`.
     pub(super) async fn encode_parameters<'a>(
@@ -46,19 +51,12 @@ impl OpenTransaction {
         connection.describe(statement)?;
         let types = self.exchange(earlier).await?.parameter_types;
         let mut binary = BTreeMap::from([(BYTEA, true), (BYTEA_ARRAY, true)]);
+        let mut json = BTreeMap::from(JSON_TYPES.map(|id| (id, true)));
         for (at, &expected) in types.iter().enumerate().take(values.len()) {
-            if is_empty_array(&values[at]) && JSON_TYPES.contains(&expected) {
+            if is_empty_array(&values[at]) && self.test_type(IS_JSON, expected, &mut json).await? {
                 encoded[at] = parameter("[]");
             }
-            if !has_bytes(&values[at]) {
-                continue;
-            }
-            let is_binary = match binary.get(&expected) {
-                Some(known) => *known,
-                None => expected >= FIRST_DOMAIN && self.is_binary_domain(expected).await?,
-            };
-            binary.insert(expected, is_binary);
-            if !is_binary {
+            if has_bytes(&values[at]) && !self.test_type(IS_BINARY, expected, &mut binary).await? {
                 let text = encode_as_text(&values[at], expected == UUID);
                 encoded[at] = text.ok_or_else(|| not_text(at + 1))?;
             }
@@ -66,11 +64,23 @@ impl OpenTransaction {
         Ok(encoded)
     }
 
-    async fn is_binary_domain(&mut self, type_oid: u32) -> Result<bool, Failure> {
+    /// Returns the result of `query` for a type, and remembers it in `known`. A built-in type that
+    /// is not in `known` fails the test without a query.
+    async fn test_type(
+        &mut self,
+        query: &str,
+        type_oid: u32,
+        known: &mut BTreeMap<u32, bool>,
+    ) -> Result<bool, Failure> {
+        if type_oid < FIRST_DOMAIN || known.contains_key(&type_oid) {
+            return Ok(known.get(&type_oid) == Some(&true));
+        }
         let connection = self.for_call()?;
-        connection.query(IS_BINARY, &[parameter(type_oid)], 0)?;
+        connection.query(query, &[parameter(type_oid)], 0)?;
         let reply = self.exchange(0).await?;
-        Ok(*field(reply.results.last(), 0)? == Scalar::Boolean(true))
+        let passes = *field(reply.results.last(), 0)? == Scalar::Boolean(true);
+        known.insert(type_oid, passes);
+        Ok(passes)
     }
 }
 
