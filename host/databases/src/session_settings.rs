@@ -47,6 +47,9 @@ const CHANGED_FIRST: &str = "SELECT CASE WHEN current_user IS DISTINCT FROM
     WHEN current_setting('default_transaction_isolation')
         <> set_config('default_transaction_isolation', NULL, true)
         THEN 'default_transaction_isolation'
+    WHEN current_setting('default_transaction_read_only')
+        <> set_config('default_transaction_read_only', NULL, true)
+        THEN 'default_transaction_read_only'
     WHEN current_setting('synchronous_commit') <> set_config('synchronous_commit', NULL, true)
         THEN 'synchronous_commit'
     WHEN current_setting('is_superuser') = 'off' THEN NULL
@@ -84,10 +87,8 @@ impl CheckedSessions {
     }
 }
 
-/// Undoes the open transaction, whose `RESET ALL` hides changes, and checks its session. The
-/// connection stays in a transaction, so that a pooler does not switch to another session.
+/// Checks the session of a transaction, whose statements may still be queued.
 pub(crate) async fn check_open(connection: &mut Connection) -> Result<(), Fault> {
-    connection.command("ROLLBACK AND CHAIN")?;
     connection.query(CHANGED_FIRST, &[], 0)?;
     if let Some(name) = text(connection.run(HOST_TIMEOUT).await?.last(), 0)? {
         return Err(Fault::SessionSetting(name));

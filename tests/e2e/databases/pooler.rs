@@ -1,22 +1,27 @@
 //! Handlers that share one server session with another client of a real PgBouncer.
 
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::scene::{PASSWORD, Scene, succeed};
+use super::scene::{PASSWORD, QUEUE, Scene, define, succeed};
 use crate::host::oncue;
 use crate::shared::database::programs;
 use crate::wait::until;
 
-const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
+const PGBOUNCER: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/target/pgbouncer/usr/sbin/pgbouncer"
+);
 
 /// Runs its arguments until standard input closes, which it also does when the test is killed.
 const UNTIL_INPUT_CLOSES: &str = r#"exec 3<&0; (read -r _ <&3; kill -KILL $$) & exec "$@""#;
 
-/// A PgBouncer in transaction mode, with a single server session of the user `app`.
+/// A PgBouncer in transaction mode, with one server session of the user `app` per database.
 struct Pooler {
+    port: u16,
     url: String,
     process: Child,
     _directory: tempfile::TempDir,
@@ -24,6 +29,7 @@ struct Pooler {
 
 impl Pooler {
     fn start(server_port: u16) -> Self {
+        assert!(Path::new(PGBOUNCER).exists(), "no PgBouncer; run .ci/tools");
         // An open connection keeps other tests from getting the port.
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -36,7 +42,7 @@ impl Pooler {
         let file = directory.path().join("pgbouncer.ini");
         let settings = format!(
             "[databases]\n\
-             postgres = host=127.0.0.1 port={server_port} user=app password={PASSWORD}\n\
+             * = host=127.0.0.1 port={server_port} user=app password={PASSWORD}\n\
              [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
              auth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n"
         );
@@ -47,13 +53,14 @@ impl Pooler {
             command.arg("--user=nobody");
         }
         let mut pooler = Self {
+            port,
             url: format!("postgres://app@{address}/postgres?sslmode=disable"),
             process: command.arg(file).stdin(Stdio::piped()).spawn().unwrap(),
             _directory: directory,
         };
         until("PgBouncer to listen", || {
             let ended = pooler.process.try_wait().unwrap();
-            assert_eq!(ended, None, "{PGBOUNCER} has ended; .ci/tools installs it");
+            assert_eq!(ended, None, "{PGBOUNCER} has ended");
             TcpStream::connect(address).is_ok()
         });
         pooler
@@ -107,4 +114,48 @@ fn another_client_of_pgbouncer_cannot_change_a_handlers_session() {
     assert!(talk.contains("lock_timeout was changed"), "{talk}");
     // PgBouncer has closed the refused session.
     succeed(&scene.host, &ping);
+}
+
+/// Grants `database` behind a new pooler, under the name `other`.
+fn grant_behind_pooler(scene: &Scene, database: &str) -> Pooler {
+    let pooler = Pooler::start(scene.server.port);
+    define(&scene.host, "other", pooler.port, database, &[]);
+    let grant = "grants.databases-at-least-once=other";
+    succeed(&scene.host, &["process", "alter", QUEUE, grant]);
+    pooler
+}
+
+/// Runs a statement in the database `other`, and returns its rows.
+fn run(scene: &Scene, sql: &str) -> Value {
+    scene.run(json!([{"sql": sql, "database": "other"}]))[0]["rows"].take()
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_read_only_session_is_replaced_even_if_settings_cannot_be_listed() {
+    let scene = Scene::start("", &[]);
+    let server = &scene.server;
+    server.psql("REVOKE SELECT ON pg_settings FROM PUBLIC");
+    let pooler = grant_behind_pooler(&scene, "postgres");
+    let mode = "SELECT current_setting('transaction_read_only')";
+    assert_eq!(run(&scene, mode), json!([["text:off"]]));
+    pooler.psql("SET default_transaction_read_only = on");
+    assert_eq!(run(&scene, mode), json!([["text:off"]]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_new_session_of_a_latin1_database_is_checked_in_utf8() {
+    let scene = Scene::start("", &[]);
+    let server = &scene.server;
+    server.psql("CREATE DATABASE latin OWNER app ENCODING 'LATIN1' TEMPLATE template0");
+    server.psql("ALTER ROLE app CREATEROLE");
+    let _pooler = grant_behind_pooler(&scene, "latin");
+    run(&scene, "CREATE ROLE café ROLE app");
+    run(&scene, "ALTER ROLE app IN DATABASE latin SET role = café");
+    server.psql(
+        "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = 'latin'",
+    );
+    let role = run(&scene, "SELECT current_user::text");
+    assert_eq!(role, json!([["text:café"]]));
 }

@@ -94,7 +94,7 @@ impl OpenTransaction {
         };
         let (mut session, mut results) = self.open("BEGIN", begin, inbox.as_ref()).await?;
         if !pool.sessions.contains(&session) {
-            self.check_session().await?;
+            self.check_session(begin).await?;
             (session, results) = (self.open("ROLLBACK AND CHAIN", begin, inbox.as_ref())).await?;
             pool.sessions.insert(session);
         }
@@ -177,9 +177,16 @@ impl OpenTransaction {
         Ok((session, results))
     }
 
-    /// Fails if a pooler has put a changed session behind the connection.
-    async fn check_session(&mut self) -> Result<(), Fault> {
-        let checked = session_settings::check_open(self.lease.connection()?).await;
+    /// Fails if a pooler has put a changed session behind the connection. This undoes the open
+    /// transaction, whose `RESET ALL` hides changes. The connection stays in a transaction, so that
+    /// the pooler does not switch to another session.
+    async fn check_session(&mut self, begin: &Begin) -> Result<(), Fault> {
+        let timeout = self.lease.pool.attributes.statement_timeout;
+        let connection = self.lease.connection()?;
+        connection.command("ROLLBACK AND CHAIN")?;
+        // The rollback also undoes the encoding, in which the check reads the name of the role.
+        queue_settings(connection, timeout, begin.idle_limit)?;
+        let checked = session_settings::check_open(connection).await;
         if matches!(checked, Err(Fault::SessionSetting(_))) {
             // Resetting the session would hide the problem.
             self.lease.close();
