@@ -126,6 +126,25 @@ fn an_empty_pipe_sends_no_copy() {
 }
 
 #[test]
+fn a_resend_warns_about_an_unset_property_that_the_original_lacks() {
+    let (_home, host) = with_queues();
+    for (name, is_warned) in [("regoin", true), ("region", false)] {
+        let id = done(&host, &["put", "q", "x", "--property", "region=eu"]);
+        let resend = [
+            "message",
+            "resend",
+            "q",
+            id.trim(),
+            "--remove",
+            "--unset",
+            name,
+        ];
+        let (code, _, talk) = oncue(&host, &resend);
+        assert_eq!((code, talk.contains("--unset")), (0, is_warned), "{talk}");
+    }
+}
+
+#[test]
 fn the_refusal_of_a_long_body_is_read() {
     let (_home, host) = with_queues();
     let (_, _, talk) = with_input(&host, &["put", "q", "-"], &"x".repeat(17 << 20));

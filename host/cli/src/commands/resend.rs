@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context as _;
-use oncue_api_types::client::Resent;
+use oncue_api_types::client::{MessageJson, Resent};
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
@@ -60,6 +60,22 @@ fn check_unset(fields: &Map<String, Value>, unset: &[String]) -> Result<(), Fail
         "property \"{name}\" is both set and unset; to replace its value, use only --property"
     );
     Err(Failure::new(Exit::Usage, message))
+}
+
+/// Returns the names in `--unset` that the original does not list as properties. Returns no names
+/// if the original cannot be read, because the resend reports its own errors.
+fn unknown_properties<'a>(context: &Context, args: &'a ResendArgs) -> Vec<&'a String> {
+    if args.unset.is_empty() {
+        return Vec::new();
+    }
+    let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
+    let request = Request::get(&["queues", queue, "messages", &id]);
+    let request = request.header("accept", "application/json");
+    let Ok(original) = context.client.read::<MessageJson>(request) else {
+        return Vec::new();
+    };
+    let is_unknown = |name: &&String| !original.properties.contains_key(name.as_str());
+    args.unset.iter().filter(is_unknown).collect()
 }
 
 fn read_body(path: &Path, max_size: u64) -> Result<Vec<u8>, Failure> {
@@ -120,9 +136,17 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
                    retry, unless you gave an --idempotency-key";
     let request = Request::post(&["queues", queue, "messages", &id, "resend"]);
     let request = request.query("remove", args.remove.then_some(true));
+    // Read the original first, because --remove deletes it.
+    let unmatched = unknown_properties(context, args);
     let answer = context
         .client
         .ask(request.json(&edit).when_unknown(unknown))?;
+    for name in unmatched {
+        context.screen.say(&format!(
+            "warning: --unset \"{name}\" matches no text property of the original; check the name \
+             and its case against the copy's properties"
+        ));
+    }
     if context.screen.is_json() {
         return context.screen.json(&answer);
     }
