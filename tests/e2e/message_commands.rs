@@ -145,6 +145,19 @@ fn a_resend_warns_about_an_unset_property_that_the_original_lacks() {
 }
 
 #[test]
+fn raw_with_json_output_warns_about_the_ignored_option() {
+    let (_home, host) = with_queues();
+    let id = host.put("q", b"x");
+    let (code, out, talk) = oncue(&host, &["message", "show", "q", &id, "--raw", "--json"]);
+    assert_eq!((code, out.as_str()), (0, "x"));
+    assert!(talk.contains("-o json is ignored"), "{talk}");
+    let (code, out, talk) = oncue(&host, &["get", "q", "--raw", "--json"]);
+    assert!(code == 0 && talk.contains("--raw is ignored"), "{talk}");
+    let message: serde_json::Value = serde_json::from_str(&out).expect("JSON");
+    assert_eq!(message["body"], "x");
+}
+
+#[test]
 fn the_refusal_of_a_long_body_is_read() {
     let (_home, host) = with_queues();
     let (_, _, talk) = with_input(&host, &["put", "q", "-"], &"x".repeat(17 << 20));

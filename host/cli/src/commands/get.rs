@@ -47,6 +47,11 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
         false => vec![decode(&json)?],
     };
     if context.screen.is_json() {
+        if args.raw {
+            context.screen.say(
+                "warning: --raw is ignored with -o json; omit -o json to print only the bodies",
+            );
+        }
         context.screen.json(&json)?;
         durable_output::sync(context)?;
     }

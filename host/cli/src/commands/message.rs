@@ -56,7 +56,11 @@ fn find(context: &Context, args: &IdArg) -> Result<(), Failure> {
 pub(super) fn show_one(context: &Context, queue: &str, id: &str, raw: bool) -> Result<(), Failure> {
     let (client, screen) = (&context.client, &context.screen);
     if raw {
-        return screen.raw(&client.message_body(queue, id)?);
+        let body = client.message_body(queue, id)?;
+        if screen.is_json() {
+            screen.say("warning: -o json is ignored with --raw; omit --raw to print JSON");
+        }
+        return screen.raw(&body);
     }
     let request = Request::get(&["queues", queue, "messages", id]);
     let json = client.ask(request.header("accept", "application/json"))?;
