@@ -55,6 +55,9 @@ expiry or delay. The queue's default-expiry applies unless you pass --expiry. Th
 is printed. The original is kept unless --remove is given. A dead letter that is kept is marked \
 as resent, so that a redrive skips it. This needs the right operate.";
 
+const RELEASE_NOTE: &str =
+    "A message is parked if it failed and no backout or dead-letter queue could take it.";
+
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
   oncue redrive --all  # redrive all dead letters
@@ -171,7 +174,8 @@ pub(crate) enum MessageCommand {
     Resend(Box<ResendArgs>),
     /// Remove a message from its queue
     Remove(RemoveMessageArgs),
-    /// Retry a parked message: one that failed and that no backout or dead-letter queue could take
+    /// Make a parked, delayed or retrying message available immediately
+    #[command(after_long_help = RELEASE_NOTE)]
     Release(MessageArgs),
 }
 
