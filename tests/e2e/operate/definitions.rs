@@ -100,3 +100,15 @@ fn apply_warns_about_a_queue_in_every_output_format() {
         assert!(talk.contains("warning: "), "{format}: {talk}");
     }
 }
+
+#[test]
+fn apply_warns_once_about_a_missing_backout_queue() {
+    let home = Dirs::new();
+    let host = home.start();
+    let file = "[queue.a]\nbackout-queue = \"typo\"\n[queue.b]\nbackout-queue = \"typo\"\n\
+                [queue.c]\nbackout-queue = \"d\"\n[queue.d]\nmax-tasks = 2\n";
+    let (code, _, talk) = with_input(&host, &["apply", "-f", "-"], file);
+    assert_eq!(code, 0, "{talk}");
+    assert_eq!(talk.matches("warning: backout queue").count(), 1, "{talk}");
+    assert!(talk.contains("\"typo\" does not exist"), "{talk}");
+}

@@ -15,6 +15,7 @@ use super::writing::toml_of;
 use super::{Context, ObjectKind, document, nested, reading, topology};
 use crate::args::files::ApplyArgs;
 use crate::client::{Request, decode};
+use crate::commands::dangling;
 
 /// Applies a definitions file to the host and prints the changes.
 pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<(), Failure> {
@@ -94,9 +95,15 @@ fn request_body(file: &reading::DefinitionsFile) -> Value {
 pub(in crate::commands) fn warn_of_queues(context: &Context, changed: &BTreeSet<(String, String)>) {
     let page = context.client.list("queues", &[], None);
     let page: QueuesPage = page.and_then(|json| decode(&json)).unwrap_or_default();
-    for queue in page.queues {
-        if changed.contains(&(ObjectKind::Queue.word().to_owned(), queue.name)) {
+    // A backout queue needs no lookup if it is listed or has already been checked.
+    let mut known: BTreeSet<&str> = page.queues.iter().map(|it| it.name.as_str()).collect();
+    for queue in &page.queues {
+        if changed.contains(&(ObjectKind::Queue.word().to_owned(), queue.name.clone())) {
             crate::commands::process::warn(context, &queue.warnings);
+            let backout = queue.attributes["backout-queue"].as_str();
+            if backout.is_some_and(|name| known.insert(name)) {
+                dangling::warn_of_missing_backout_queue(context, &queue.attributes);
+            }
         }
     }
 }
