@@ -156,3 +156,20 @@ async fn an_export_lists_dead_letters_in_arrival_order() {
     let bodies = Vec::from_iter(file.text.lines().map(|line| parse(line)["body"].clone()));
     assert_eq!(bodies, ["1", "2", "3"]);
 }
+
+#[tokio::test]
+async fn dead_letters_beyond_the_summary_can_be_listed_and_redriven() {
+    let server = Server::start().await;
+    put_many(&server, "oncue.dead-letter", "", 10_000).await;
+    dead_letters(&server, "a", 2).await;
+    let page = get(&server, "/dead-letters?from=a").await.is(200);
+    page.has_not("There are no dead letters")
+        .has("more are left to search")
+        .has("Redrive all matching");
+    let next = format!(
+        "/dead-letters?from=a&cursor={}",
+        page.between("cursor=", '"')
+    );
+    let page = get(&server, &next).await.is(200);
+    assert_eq!(page.text.matches("data-pick ").count(), 2, "{}", page.text);
+}

@@ -220,3 +220,17 @@ async fn the_page_of_a_queue_that_applications_read_reports_no_blocked_trigger()
         .has_not("id=\"conditions\"")
         .has_not("id=\"flowchart\"");
 }
+
+#[tokio::test]
+async fn an_empty_later_page_does_not_call_the_queue_empty() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    crate::search::put_many(&server, "q", "x", 50).await;
+    let last = server.put("q", &[], "x").await;
+    let page = get(&server, "/queues/q/messages").await.is(200);
+    let next = format!("/queues/q/messages?cursor={}", page.between("cursor=", '"'));
+    let remove = format!("/queues/q/messages/{last}/remove");
+    super::act(&server, &remove, "confirm=remove").await;
+    let page = get(&server, &next).await.is(200);
+    page.has("There are no further messages.");
+}
