@@ -162,21 +162,34 @@ async fn send_form(it: &OnQueue, id: MessageId) -> Result<(QueueName, PutAnswer)
     }
 }
 
+/// Returns the new body from the text area or the uploaded file, or `None` if it is unchanged.
+fn edited_body(form: &Form, original: &str) -> Result<Option<Bytes>, Problem> {
+    let typed = form.all("body").next();
+    let typed = typed.map(|typed| restore_field(typed, original));
+    let edited = typed.filter(|typed| typed.as_str() != original);
+    match (&form.file, edited) {
+        (Some(_), Some(edited)) if !edited.is_empty() => {
+            let detail = "the body is both edited and given as a file; empty the text to send the \
+                          file, or open the form again to send text";
+            Err(Problem::new(Code::InvalidMessage, detail))
+        }
+        (Some(file), _) => Ok(Some(file.bytes.clone())),
+        (None, edited) => Ok(edited.map(Bytes::from)),
+    }
+}
+
 fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Problem> {
+    if form.all("content-type").next() == Some("") && !content_type.is_empty() {
+        let detail = "the content type cannot be removed from a copy; enter one, such as \
+                      application/octet-stream";
+        return Err(Problem::new(Code::InvalidMessage, detail));
+    }
     let mut edit = Edit {
         to: form
             .get("to")
             .map(|to| QueueName::new(to.trim()))
             .transpose()?,
-        body: match &form.file {
-            Some(file) => Some(file.bytes.clone()),
-            None => form
-                .all("body")
-                .next()
-                .map(|typed| restore_field(typed, original))
-                .filter(|typed| typed.as_str() != original)
-                .map(Bytes::from),
-        },
+        body: edited_body(form, original)?,
         remove: form.get("remove").is_some(),
         ..Edit::default()
     };
@@ -201,4 +214,30 @@ fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Prob
         }
     }
     Ok(edit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::form::File;
+
+    #[test]
+    fn an_edit_that_the_copy_would_not_have_is_refused() {
+        let body = |text: &str| {
+            let mut form = Form::of(text);
+            form.file = Some(File {
+                content_type: None,
+                bytes: Bytes::from_static(b"file"),
+            });
+            let edit = edit_of(&form, "old", "text/plain");
+            edit.map(|edit| edit.body).map_err(|problem| problem.code)
+        };
+        for text in ["body=old", "body=", "content-type=text%2Fplain"] {
+            assert_eq!(body(text), Ok(Some(Bytes::from_static(b"file"))), "{text}");
+        }
+        for text in ["body=new", "body=old&content-type="] {
+            assert_eq!(body(text), Err(Code::InvalidMessage), "{text}");
+        }
+        assert!(edit_of(&Form::of("content-type="), "old", "").is_ok());
+    }
 }

@@ -76,3 +76,10 @@ async fn the_form_promises_a_mark_only_to_a_caller_who_may_set_it() {
         .has(warning)
         .has_not(promise);
 }
+
+#[tokio::test]
+async fn the_form_warns_that_the_copy_is_not_delayed() {
+    let (host, admin, _, path) = with_published_message().await;
+    let page = host.page(&admin, &path).await;
+    page.has("does not inherit the original's delay or expiry");
+}
