@@ -234,7 +234,7 @@ pub(super) fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
         }
     }
     for line in form.text("properties").lines() {
-        match line.split_once(['=', ':']) {
+        match split_property(line) {
             _ if faults.len() >= MAX_FAULTS => break,
             _ if line.trim().is_empty() => {}
             Some((name, text)) if !name.trim().is_empty() => {
@@ -251,6 +251,14 @@ pub(super) fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
     match body.map_err(|fault| faults.insert(0, fault)) {
         Ok(body) if faults.is_empty() => Ok((options, body)),
         _ => Err(faults),
+    }
+}
+
+/// Splits a line of the form `name=value` or `name: value`. A name may contain a colon.
+fn split_property(line: &str) -> Option<(&str, &str)> {
+    match line.split_once('=') {
+        Some((name, value)) if !name.contains(": ") => Some((name, value)),
+        _ => line.split_once(':'),
     }
 }
 
@@ -322,6 +330,19 @@ mod tests {
         );
         let pair = |name: &str, text: &str| (name.to_owned(), text.to_owned());
         assert_eq!(options.properties, [pair("x", "1"), pair("y", "2")]);
+    }
+
+    #[test]
+    fn a_property_name_may_contain_a_colon() {
+        for (line, name, value) in [
+            ("app:tenant=7", "app:tenant", "7"),
+            ("at=12:30", "at", "12:30"),
+            ("link: /a?b=c", "link", "/a?b=c"),
+        ] {
+            let form = Form::of(&format!("properties={line}"));
+            let (options, _) = read(&form).expect("a put");
+            assert_eq!(options.properties, [(name.to_owned(), value.to_owned())]);
+        }
     }
 
     #[test]
