@@ -230,7 +230,7 @@ mod tests {
                 bytes: Bytes::from_static(b"file"),
             });
             let edit = edit_of(&form, "old", "text/plain");
-            edit.map(|edit| edit.body).map_err(|problem| problem.code)
+            edit.map(|edit| edit.body).map_err(|problem| problem.code())
         };
         for text in ["body=old", "body=", "content-type=text%2Fplain"] {
             assert_eq!(body(text), Ok(Some(Bytes::from_static(b"file"))), "{text}");

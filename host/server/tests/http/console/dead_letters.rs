@@ -163,7 +163,8 @@ async fn dead_letters_beyond_the_summary_can_be_listed_and_redriven() {
     put_many(&server, "oncue.dead-letter", "", 10_000).await;
     dead_letters(&server, "a", 2).await;
     let page = get(&server, "/dead-letters?from=a").await.is(200);
-    page.has_not("There are no dead letters")
+    let page = page
+        .has_not("There are no dead letters")
         .has("more are left to search")
         .has("Redrive all matching");
     let next = format!(

@@ -230,7 +230,13 @@ async fn an_empty_later_page_does_not_call_the_queue_empty() {
     let page = get(&server, "/queues/q/messages").await.is(200);
     let next = format!("/queues/q/messages?cursor={}", page.between("cursor=", '"'));
     let remove = format!("/queues/q/messages/{last}/remove");
-    super::act(&server, &remove, "confirm=remove").await;
+    act(&server, &remove, "confirm=remove").await;
     let page = get(&server, &next).await.is(200);
     page.has("There are no further messages.");
+}
+
+#[tokio::test]
+async fn the_overview_does_not_guess_the_kind_of_store_from_its_free_space() {
+    let server = Server::start().await;
+    get(&server, "/").await.is(200).has("free space unknown");
 }
