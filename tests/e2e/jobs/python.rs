@@ -44,9 +44,10 @@ pub(super) fn passes_the_checks(scene: &Scene) {
         let check = json!({"name": name});
         scene.succeeds("check", &check, &check);
     }
-    let forgetful = json!({"name": "database.forgets_to_commit"});
-    let dead = scene.run("check", &forgetful).unwrap_err();
-    assert!(dead.to_string().contains("not committed"), "{dead}");
+    for name in ["database.forgets_to_commit", "database.abandons_connection"] {
+        let dead = scene.run("check", &json!({"name": name})).unwrap_err();
+        assert!(dead.to_string().contains("not committed"), "{dead}");
+    }
     let count = "SELECT count(*) FROM orders WHERE id = 'forgotten'";
     assert_eq!(scene.database.psql(count), "0");
 }

@@ -24,11 +24,24 @@ class Connection:
 
     def __init__(self, database: str | None = None, *, autocommit: bool = False) -> None:
         self.database = optional(database, str, "database")
-        self.autocommit = autocommit
-        """Whether statements run directly in the unit of work, without a nested transaction."""
+        self._autocommit = autocommit
         self.closed = False
         self.parse_json: Callable[[str], Any] = json.loads
         self._has_only_read = True
+
+    @property
+    def autocommit(self) -> bool:
+        """Whether statements run directly in the unit of work, without a nested transaction."""
+        return self._autocommit
+
+    @autocommit.setter
+    def autocommit(self, value: bool) -> None:
+        # Later statements would join the open transaction, and `close` would discard them.
+        if value and not self._autocommit and self in _in_transaction:
+            raise ProgrammingError(
+                "autocommit cannot be turned on in a transaction; call commit() or rollback() first"
+            )
+        self._autocommit = value
 
     def cursor(self) -> "Cursor":
         self._check_open()

@@ -48,6 +48,17 @@ def _would_change(value: object, cast: str) -> bool:
 
 
 class _Connection(sql.Connection):
+    proxy: object = None
+    """SQLAlchemy's proxy for this connection, while a transaction is open."""
+
+    def commit(self) -> None:
+        super().commit()
+        self.proxy = None
+
+    def rollback(self) -> None:
+        super().rollback()
+        self.proxy = None
+
     def _run(self, statement: str, parameters: Any) -> Any:
         """Removes each marked cast that would change its parameter. The compiler cannot decide
         this, because a compiled statement is cached and run with many values."""
@@ -129,6 +140,16 @@ class Dialect(base.PGDialect):
         connection = _Connection(*arguments, **options)
         connection.parse_json = self._json_deserializer or connection.parse_json
         return connection
+
+    def do_begin(self, dbapi_connection: Any) -> None:
+        """Keeps the pool's proxy alive. Its garbage collection would roll back a transaction that
+        the handler forgot to commit, and the message would then commit without the changes."""
+        if not dbapi_connection.autocommit:
+            dbapi_connection.dbapi_connection.proxy = dbapi_connection
+
+    def do_ping(self, dbapi_connection: Any) -> bool:
+        """Sends nothing, because the host checks its own connections."""
+        return True
 
     def initialize(self, connection: Any) -> None:
         """Reads the server's settings in one statement, because every instance repeats this."""
