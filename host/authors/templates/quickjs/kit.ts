@@ -131,7 +131,8 @@ export class Message {
   reply(value: unknown, options: PutOptions = {}): string {
     const { replyTo, correlationId, id } = this.plain.metadata();
     if (replyTo === null) throw new Reject("the message has no reply-to queue");
-    return put(replyTo, value, { correlationId: correlationId ?? id, ...options });
+    const { correlationId: chosen = correlationId ?? id } = options ?? {};
+    return put(replyTo, value, { ...options, correlationId: chosen });
   }
 }
 

@@ -98,6 +98,13 @@ function checked(config: ClientConfig): ClientConfig {
         '"oncue database define", grant it, and pass at most { database: NAME }',
     );
   }
+  // These usually select a schema or a role, so ignoring them would change what statements do.
+  if (["options", "onConnect"].some((name) => Reflect.get(config, name))) {
+    throw new TypeError(
+      '"options" and "onConnect" are not supported, because settings end with the unit of work; ' +
+        "run SET in the handler, or put the settings on the database user",
+    );
+  }
   return config;
 }
 
