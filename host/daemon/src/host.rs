@@ -35,6 +35,9 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         let memory = machine::memory_capacity();
         return Ok(Arc::new(MemoryStore::new(fastrand::u32(..), memory)));
     }
+    for warning in store_ids::loss_check_warnings(&home.data) {
+        tracing::warn!("{warning}");
+    }
     let mut options = store_ids::with_loss_checks(&home.data, store_options(config));
     let is_put_back = put_back::detect(&home.data);
     options.is_put_back = is_put_back;

@@ -33,12 +33,35 @@ pub(crate) fn record(data: &Path) {
     }
 }
 
+/// Returns a warning if [`detect`] needs the file, but the file is damaged or unreadable.
+pub(crate) fn warning(data: &Path) -> Option<String> {
+    let path = data.join(FILE);
+    let error = read(&path).err()?;
+    let is_expected = error.kind() == io::ErrorKind::NotFound || data.join(WITNESS).is_symlink();
+    (!is_expected).then(|| {
+        format!(
+            "\"{file}\" cannot be read ({error}), so an older copy of the data directory would \
+             not be recognised; if this is such a copy, run oncue repair --accept-loss. A host \
+             rewrites the file when it starts",
+            file = path.display()
+        )
+    })
+}
+
 fn is_copy_in_place(data: &Path) -> io::Result<bool> {
     let path = data.join(FILE);
-    let text = fs::read_to_string(&path)?;
-    let (time, recorded_place) = text.split_once('\n').unwrap_or_default();
-    let recorded: u128 = time.parse().map_err(io::Error::other)?;
+    let (recorded, recorded_place) = read(&path)?;
     Ok(creation_time(&fs::metadata(&path)?)? > recorded && recorded_place == place(data)?)
+}
+
+/// Returns the creation time and the place that the file records.
+fn read(path: &Path) -> io::Result<(u128, String)> {
+    let text = fs::read_to_string(path)?;
+    let (time, place) = text.split_once('\n').unwrap_or_default();
+    match time.parse() {
+        Ok(time) if place.ends_with('\n') => Ok((time, place.to_owned())),
+        _ => Err(io::Error::other("it is damaged")),
+    }
 }
 
 fn write(data: &Path) -> io::Result<()> {

@@ -16,24 +16,37 @@ use std::path::{Path, PathBuf};
 use oncue_store::embedded::EmbeddedOptions;
 
 use crate::home::WITNESS;
+use crate::put_back;
 
 const FILE: &str = "store-ids";
 
 /// The maximum number of ids in the file. The oldest ids are dropped first.
 const MAX_IDS: usize = 256;
 
+/// The contents of a file that lists stores.
+#[derive(Default)]
+struct List {
+    /// The ids that could be read, starting with the current store.
+    ids: Vec<u32>,
+    /// The reason why ids may be missing.
+    fault: Option<String>,
+}
+
 /// Records `id` as the current store of the data directory, which supersedes all earlier stores.
 pub(crate) fn record(data: &Path, id: u32) {
     let paths = list_paths(data);
-    let lists: Vec<Vec<u32>> = paths.iter().map(|path| read(path)).collect();
+    let lists: Vec<List> = paths.iter().map(|path| read(path)).collect();
     let mut ids = vec![id];
-    for earlier in lists.iter().flatten() {
+    for earlier in lists.iter().flat_map(|list| &list.ids) {
         if !ids.contains(earlier) {
             ids.push(*earlier);
         }
     }
     ids.truncate(MAX_IDS);
-    for (path, _) in paths.iter().zip(&lists).filter(|(_, list)| **list != ids) {
+    for (path, list) in paths.iter().zip(&lists) {
+        if list.ids == ids && list.fault.is_none() {
+            continue;
+        }
         // A host must be able to start on a full disk, and the next start tries again.
         if let Err(error) = write(path, &ids) {
             tracing::warn!(%error, "\"{}\" cannot be written", path.display());
@@ -46,12 +59,30 @@ pub(crate) fn record(data: &Path, id: u32) {
 #[must_use]
 pub fn with_loss_checks(data: &Path, options: EmbeddedOptions) -> EmbeddedOptions {
     let paths = list_paths(data);
-    let earlier = paths.iter().flat_map(|path| read(path).into_iter().skip(1));
+    let earlier = paths
+        .iter()
+        .flat_map(|path| read(path).ids.into_iter().skip(1));
     EmbeddedOptions {
         witness: Some(data.join(WITNESS)),
         superseded: earlier.collect(),
         ..options
     }
+}
+
+/// Returns a warning for each damaged or unreadable file that weakens the checks for an outdated
+/// store. A missing file is normal, because earlier releases wrote none.
+#[must_use]
+pub fn loss_check_warnings(data: &Path) -> Vec<String> {
+    let warning = |path: PathBuf| {
+        let fault = read(&path).fault?;
+        Some(format!(
+            "\"{file}\" {fault}, so a store that was given up earlier may not be recognised; \
+             check that this store is the current one. A host rewrites the file when it starts",
+            file = path.display()
+        ))
+    };
+    let lists = list_paths(data).into_iter().filter_map(warning);
+    lists.chain(put_back::warning(data)).collect()
 }
 
 /// Returns the paths of the files that list the stores of the data directory.
@@ -65,24 +96,35 @@ fn list_paths(data: &Path) -> Vec<PathBuf> {
     paths
 }
 
-fn read(path: &Path) -> Vec<u32> {
-    let text = fs::read_to_string(path).unwrap_or_else(|error| {
-        if error.kind() != io::ErrorKind::NotFound {
-            tracing::warn!(%error, "\"{}\" cannot be read", path.display());
+fn read(path: &Path) -> List {
+    let bytes = match fs::read(path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return List::default(),
+        Err(error) => {
+            return List {
+                ids: Vec::new(),
+                fault: Some(format!("cannot be read ({error})")),
+            };
         }
-        String::new()
-    });
+    };
+    let text = String::from_utf8_lossy(&bytes);
     let parse = |line: &str| u32::from_str_radix(line.get(..8)?, 16).ok();
-    text.lines().filter_map(parse).collect()
+    let ids: Vec<u32> = text.lines().filter_map(parse).collect();
+    let is_damaged = ids.is_empty() || text != format_ids(&ids);
+    let fault = is_damaged.then(|| "is damaged".to_owned());
+    List { ids, fault }
+}
+
+fn format_ids(ids: &[u32]) -> String {
+    let lines: Vec<String> = ids.iter().map(|id| format!("{id:08x}\n")).collect();
+    lines.concat()
 }
 
 fn write(path: &Path, ids: &[u32]) -> io::Result<()> {
     let mut partial = path.to_path_buf();
     partial.as_mut_os_string().push(".new");
     let mut file = File::create(&partial)?;
-    for id in ids {
-        writeln!(file, "{id:08x}")?;
-    }
+    file.write_all(format_ids(ids).as_bytes())?;
     file.sync_all()?;
     fs::rename(&partial, path)?;
     File::open(path.with_file_name("."))?.sync_all()
@@ -103,6 +145,26 @@ mod tests {
         assert_eq!(superseded_after(2), [1]);
         assert_eq!(superseded_after(2), [1]);
         assert_eq!(superseded_after(3), [2, 1]);
+    }
+
+    #[test]
+    fn a_damaged_list_is_reported_until_it_is_rewritten() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let (data, target) = (folder.path(), folder.path().join("outside"));
+        fs::write(&target, "").expect("written");
+        std::os::unix::fs::symlink(&target, data.join(WITNESS)).expect("linked");
+        assert!(loss_check_warnings(data).is_empty());
+        record(data, 1);
+        for name in [FILE, "outside.ids"] {
+            for text in ["", "junk\n", "00000001\n0000", "00000001x00000002\n"] {
+                fs::write(data.join(name), text).expect("written");
+                let warnings = loss_check_warnings(data);
+                assert_eq!(warnings.len(), 1, "{name}: {text:?}");
+                assert!(warnings[0].contains(name), "{warnings:?}");
+                record(data, 1);
+                assert!(loss_check_warnings(data).is_empty());
+            }
+        }
     }
 
     #[test]

@@ -198,6 +198,19 @@ fn a_store_that_was_replaced_by_an_older_copy_starts_only_after_a_repair() {
 }
 
 #[test]
+fn a_damaged_file_that_weakens_a_check_is_reported_by_verify_and_the_host() {
+    let home = Dirs::new();
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    for name in ["store-ids", "store-place"] {
+        fs::write(home.data().join(name), "").unwrap();
+        expect(&home, "verify --data-dir data", 0, name);
+        let host = home.start();
+        until("the warning", || host.log().contains(name));
+        assert_eq!(host.stop(), 0);
+    }
+}
+
+#[test]
 fn an_older_copy_of_the_whole_directory_is_refused_if_the_witness_is_a_link() {
     let home = Dirs::new();
     let [older, outside] = ["older", "witness"].map(|it| home.path().join(it));

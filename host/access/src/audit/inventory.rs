@@ -30,11 +30,18 @@ pub(super) struct Inventory {
 
 impl Inventory {
     pub(super) fn load(directory: &Path) -> Self {
-        let text = fs::read_to_string(directory.join(INVENTORY)).unwrap_or_default();
-        let mut lines = text.lines().map(|line| u64::from_str_radix(line, 16).ok());
+        let path = directory.join(INVENTORY);
+        let (known, is_intact) = read_fingerprints(&path);
+        if !is_intact {
+            tracing::warn!(
+                "\"{}\" is damaged or cannot be read, so the loss of a rotated audit file before \
+                 this start may go unnoticed",
+                path.display()
+            );
+        }
         Self {
             directory: directory.to_owned(),
-            known: std::array::from_fn(|_| lines.next().flatten().unwrap_or(UNUSED)),
+            known,
             lost: Vec::new(),
         }
     }
@@ -99,6 +106,19 @@ impl Inventory {
     }
 }
 
+/// Returns the readable fingerprints in the file at `path`, and whether the file is intact. A
+/// missing file counts as intact, because it is created only by the first rotation.
+fn read_fingerprints(path: &Path) -> (Fingerprints, bool) {
+    let text = match fs::read_to_string(path) {
+        Ok(text) => text,
+        Err(error) => return ([UNUSED; FILES - 1], error.kind() == io::ErrorKind::NotFound),
+    };
+    let mut lines = text.lines().map(|line| u64::from_str_radix(line, 16).ok());
+    let parsed: [Option<u64>; FILES - 1] = std::array::from_fn(|_| lines.next().flatten());
+    let known = parsed.map(|it| it.unwrap_or(UNUSED));
+    (known, !parsed.contains(&None))
+}
+
 /// Returns the fingerprints of the rotated files, except those that an unfinished merge replaces.
 fn scan(directory: &Path) -> io::Result<Fingerprints> {
     let [_, newer] = oldest_two(directory);
@@ -160,6 +180,20 @@ mod tests {
         let entries = read(audit.directory(), &query).expect("readable").entries;
         let objects = entries.iter().filter_map(|it| it["object"].as_str());
         objects.map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_damaged_inventory_is_recognised() {
+        let data = tempfile::tempdir().expect("a directory");
+        assert!(read_fingerprints(&data.path().join(INVENTORY)).1);
+        let audit = filled(data.path(), 3);
+        assert!(reported(&audit).is_empty());
+        let path = audit.directory().join(INVENTORY);
+        assert!(path.exists() && read_fingerprints(&path).1);
+        for text in ["", "junk\n", "0000000000000001\n"] {
+            fs::write(&path, text).expect("written");
+            assert!(!read_fingerprints(&path).1, "{text:?}");
+        }
     }
 
     #[test]

@@ -98,9 +98,12 @@ fn find_store(config: &Config) -> Result<PathBuf, Failure> {
     Ok(store)
 }
 
+fn data_dir_of(store: &Path) -> &Path {
+    store.parent().unwrap_or(Path::new("."))
+}
+
 fn options_for(store: &Path) -> EmbeddedOptions {
-    let data = store.parent().unwrap_or(Path::new("."));
-    store_ids::with_loss_checks(data, EmbeddedOptions::default())
+    store_ids::with_loss_checks(data_dir_of(store), EmbeddedOptions::default())
 }
 
 fn check(context: &Context, store: &Path) -> Result<Verdict, Failure> {
@@ -109,7 +112,10 @@ fn check(context: &Context, store: &Path) -> Result<Verdict, Failure> {
         .progress(|| "reading the whole store".to_owned());
     let verdict = EmbeddedStore::verify(store, &options_for(store));
     context.screen.end_progress();
-    verdict.map_err(refused)
+    let mut verdict = verdict.map_err(refused)?;
+    let warnings = store_ids::loss_check_warnings(data_dir_of(store));
+    verdict.remarks.extend(warnings);
+    Ok(verdict)
 }
 
 fn refused(error: OpenError) -> Failure {
