@@ -211,6 +211,15 @@ fn a_damaged_file_that_weakens_a_check_is_reported_by_verify_and_the_host() {
 }
 
 #[test]
+fn a_host_whose_store_was_deleted_advises_a_backup() {
+    let home = Dirs::new();
+    let host = start_with_a_message(&home);
+    fs::remove_dir_all(home.data().join("store")).unwrap();
+    expect_stopped(&host);
+    until("the advice", || host.log().contains("try oncue backup"));
+}
+
+#[test]
 fn an_older_copy_of_the_whole_directory_is_refused_if_the_witness_is_a_link() {
     let home = Dirs::new();
     let [older, outside] = ["older", "witness"].map(|it| home.path().join(it));

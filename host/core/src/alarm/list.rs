@@ -96,8 +96,8 @@ alarms! {
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
         "free disk space or inodes (for a shared store, also on the database server); after a disk \
-         error, check the disk and restart the host; if the store is missing, put it back or \
-         restore a backup";
+         error, check the disk and restart the host; if the store is missing, try oncue backup \
+         before you stop the host, then put the store back or restore a backup";
     /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; then restore a backup, or keep the readable data by \

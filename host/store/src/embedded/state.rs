@@ -235,8 +235,9 @@ impl StoreState {
 
     fn stop_as_missing(&self) {
         self.failure.get_or_init(|| {
-            let why = "the store's directory or its files were deleted, moved or replaced; put \
-                       them back or restore a backup, then restart the host";
+            let why = "the store's directory or its files were deleted, moved or replaced; try \
+                       oncue backup before you stop the host, then put them back or restore a \
+                       backup, and restart the host";
             tracing::error!(store = %self.dir.path().display(), "the store has stopped writing: \
                 {why}");
             why.to_owned()
