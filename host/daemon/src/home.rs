@@ -50,9 +50,13 @@ const NO_DATA: [&str; 3] = ["lost+found", "lock", "ballast"];
 pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     let (store, restoring) = (data.join(STORE), data.join(RESTORING));
     if restoring.exists() && !store.exists() {
+        let next_step = match has_had_store(data) {
+            true => " and start once with --accept-loss",
+            false => "",
+        };
         let message = format!(
             "a restore into \"{directory}\" has not finished; wait for it, run `oncue restore` \
-             again, or remove \"{partial}\" to begin with empty queues",
+             again, or remove \"{partial}\"{next_step} to begin with empty queues",
             directory = data.display(),
             partial = restoring.display()
         );
@@ -70,6 +74,12 @@ pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     Ok(store)
 }
 
+/// Returns whether a local store was ever created in the data directory.
+fn has_had_store(data: &Path) -> bool {
+    // Earlier versions wrote no marker, but every durable host leaves its in-flight file.
+    data.join(HAD_STORE).exists() || data.join(IN_FLIGHT_FILE).exists()
+}
+
 /// Checks that the local store exists, or that the data directory has never had a store.
 ///
 /// # Errors
@@ -83,9 +93,7 @@ pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
         }),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     };
-    // Earlier versions wrote no marker, but every durable host leaves its in-flight file.
-    let has_existed = [HAD_STORE, IN_FLIGHT_FILE].map(|name| data.join(name).exists());
-    if !is_gone || !has_existed.contains(&true) {
+    if !is_gone || !has_had_store(data) {
         return Ok(());
     }
     let fact = format!(
@@ -284,6 +292,17 @@ pub fn make_data(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unfinished_restore_names_accept_loss_only_if_the_host_would_need_it() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let data = folder.path();
+        fs::create_dir(data.join(RESTORING)).expect("created");
+        let message = || store_path(data).expect_err("unfinished").message;
+        assert!(!message().contains("--accept-loss"));
+        record_store(data);
+        assert!(message().contains("--accept-loss"));
+    }
 
     #[test]
     fn a_store_directory_is_refused_unless_it_already_has_a_nested_store() {
