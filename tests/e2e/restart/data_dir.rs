@@ -237,6 +237,7 @@ fn an_older_copy_of_the_whole_directory_is_refused_if_the_witness_is_a_link() {
     fs::remove_file(&outside).unwrap();
     let log = home.try_start(&[], &[]).err().unwrap();
     assert!(log.contains("mount the volume"), "{log}");
+    assert!(!log.contains("has free space"), "{log}");
     assert!(!outside.exists());
 }
 
@@ -254,6 +255,7 @@ fn a_linked_witness_is_refused_to_a_copy_and_follows_a_moved_directory() {
     copy(&home.data().join("."), &other.data());
     let log = other.try_start(&[], &[]).err().unwrap();
     assert!(log.contains("belongs to the data directory"), "{log}");
+    assert!(!log.contains("has free space"), "{log}");
     assert_eq!(fs::read(&outside).unwrap(), record);
 
     fs::remove_dir_all(home.data()).unwrap();

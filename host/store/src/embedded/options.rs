@@ -184,6 +184,15 @@ pub enum OpenError {
         file = path.display()
     )]
     Stray { path: PathBuf },
+    /// The high-water file outside the store cannot be read, or is a link that must not be used.
+    #[error(
+        "high-water file \"{file}\" cannot be used: {error} [store-stopped]",
+        file = path.display()
+    )]
+    Witness {
+        path: PathBuf,
+        error: std::io::Error,
+    },
     /// An I/O operation failed.
     #[error(
         "store directory \"{directory}\" cannot be opened: {error}; check that it exists, is \

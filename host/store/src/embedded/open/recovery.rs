@@ -105,7 +105,7 @@ pub(crate) fn replay(
 ) -> Result<(Engine, Findings, SuspectKeyspaces), OpenError> {
     let disk = |error| dir.disk_error(error);
     if let Some(path) = &options.witness {
-        Witness::check_owner(path).map_err(|error| OpenError::Disk {
+        Witness::check_owner(path).map_err(|error| OpenError::Witness {
             path: path.clone(),
             error,
         })?;
@@ -150,7 +150,7 @@ pub(crate) fn replay(
         .filter(|_| findings.losses.is_empty())
     {
         let loss = Witness::find_loss(path, &engine, &mut findings.remarks);
-        let loss = loss.map_err(|error| OpenError::Disk {
+        let loss = loss.map_err(|error| OpenError::Witness {
             path: path.clone(),
             error,
         });
