@@ -116,10 +116,10 @@ pub enum CommitError {
          960 MiB) [too-large]"
     )]
     TooLarge { bytes: u64, max: u64 },
-    /// The disk is full. Nothing was written.
+    /// The disk is full, or its free space is below the reserve. Nothing was written.
     #[error(
-        "the store is full; free disk space (for a shared store, also on the database server) \
-         [store-full]"
+        "the store is full; free disk space (for a shared store, also on the database server), \
+         or lower store-reserve if the free space is only below that setting [store-full]"
     )]
     Full,
     /// A put would make a queue exceed its share of the disk or of memory. Nothing was written.

@@ -255,9 +255,16 @@ impl StoreState {
         let usable = free.saturating_sub(beyond_reserve);
         match self.stop_reason() {
             None if self.dir.is_full(usable) => {
+                let reserve = self.options.reserve_bytes;
+                let (needed, fix) = match beyond_reserve {
+                    0 => (reserve, "lower store-reserve"),
+                    more => (reserve.saturating_add(more), "drain the queues"),
+                };
                 tracing::error!(
                     free,
-                    "the disk is nearly full, so puts are refused; free some disk space"
+                    "the disk is nearly full, so puts are refused: {free} bytes are free, but the \
+                     store needs {needed} (store-reserve is {reserve}); free some disk space or \
+                     {fix}"
                 );
                 self.stop(StopReason::Full);
             }

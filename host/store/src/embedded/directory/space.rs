@@ -83,8 +83,10 @@ impl DataDir {
         }
         match std::fs::remove_file(self.ballast()) {
             Ok(()) => tracing::warn!(
-                "the disk is full; released the reserved space (the ballast file) so that \
-                 consumers can still get messages; free some disk space"
+                "free disk space has run out or is below the reserve (store-reserve is {reserve} \
+                 bytes); deleted the ballast file so that consumers can still get messages; free \
+                 some disk space",
+                reserve = self.reserve_bytes
             ),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {

@@ -45,6 +45,7 @@ fn a_full_disk_refuses_puts_lets_gets_go_on_and_opens_again_by_itself() {
     free.store(9 * MEBIBYTE, Ordering::Relaxed);
     wait_for(&rig, Some(StopReason::Full));
     assert_eq!(rig.draft(&q).try_send(), Err(CommitError::Full));
+    assert!(CommitError::Full.to_string().contains("store-reserve"));
     assert!(
         rig.draft(&q).volatile().try_send().is_ok(),
         "it needs no disk"
