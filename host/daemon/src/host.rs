@@ -46,8 +46,8 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
     if is_put_back {
         tracing::warn!(
             "the data directory was replaced by a copy of itself, so it is treated as a restored \
-             backup: changes made since the copy are lost, and every channel waits for \"oncue \
-             channel reset\""
+             backup: if the original changed after the copy was made, those changes are lost; \
+             every channel waits for \"oncue channel reset\""
         );
     }
     put_back::record(&home.data);
