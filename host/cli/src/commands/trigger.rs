@@ -69,7 +69,7 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     let note = args.queue.as_ref().map(|_| only_here(&answer));
     let note = note.transpose()?.unwrap_or_default();
     let state = if verb == "pause" {
-        "is paused: running tasks finish, but new tasks and AMQP deliveries wait".to_owned()
+        describe_pause(args).to_owned()
     } else if args.queue.is_none() && args.process.is_none() {
         "is resumed; any queue or process that was paused separately stays paused".to_owned()
     } else {
@@ -87,6 +87,16 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
         }
     };
     done(context, &answer, &format!("{what} {state}{note}"))
+}
+
+/// Describes what a pause stops. AMQP consumers belong to a queue, not to a process.
+fn describe_pause(args: &PauseArgs) -> &'static str {
+    if args.process.is_some() {
+        "is paused: running tasks finish, but new tasks wait; AMQP deliveries continue unless the \
+         queue or the host is paused"
+    } else {
+        "is paused: running tasks finish, but new tasks and AMQP deliveries wait"
+    }
 }
 
 /// Warns if the queue in `view` starts no tasks for a lasting reason that is not in `expected`.
@@ -160,5 +170,16 @@ mod tests {
         check(&queue, "processes/p", "process \"p\" is paused; resume it");
         let process = json!({ "queues": ["a", "b"] });
         check(&process, "queues/b", "queue \"b\" is paused; resume it");
+    }
+
+    #[test]
+    fn pausing_a_process_does_not_claim_to_stop_deliveries() {
+        let mut args = PauseArgs {
+            queue: None,
+            process: None,
+        };
+        assert!(describe_pause(&args).contains("AMQP deliveries wait"));
+        args.process = Some(crate::args::values::process_name("p").expect("a name"));
+        assert!(describe_pause(&args).contains("AMQP deliveries continue"));
     }
 }
