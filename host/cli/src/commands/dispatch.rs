@@ -12,6 +12,7 @@ use super::{
     message, mqsc, plugin, process, put, queue, replay, schedule, shell, state, status, target,
     task, token, top, trigger, verify, workers,
 };
+use crate::args::dead_letters::DeadLetterCommand;
 use crate::args::{Cli, Command};
 use crate::client::Client;
 
@@ -38,24 +39,23 @@ pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
     done.and(flushed)
 }
 
-/// Returns whether a command must run to its end even if nothing reads its output, because it
-/// prints before its work is done or before its exit code is known. `get` must never be listed,
-/// because it would acknowledge messages that were not delivered.
+/// Returns whether a command must run to its end even if nothing reads its output. This is the
+/// default, because a closed pipe would otherwise turn a partial change or a failed check into exit
+/// code 0. The exceptions are `get`, and read-only commands whose output is long or endless.
 fn must_finish(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Put(_)
-            | Command::Apply(_)
-            | Command::Mqsc(_)
-            | Command::Plugin(_)
-            | Command::Run(_)
-            | Command::Test(_)
-            | Command::Replay(_)
-            | Command::Verify(_)
-            | Command::Repair(_)
-            | Command::Check(_)
-            | Command::Doctor(_)
-    )
+    match command {
+        // `get` would acknowledge messages that were not delivered.
+        Command::Get(_)
+        | Command::Browse(_)
+        | Command::Dlq(DeadLetterCommand::List(_))
+        | Command::Export(_)
+        | Command::Tasks(_)
+        | Command::Logs(_)
+        | Command::Top(_)
+        | Command::Audit(_) => false,
+        Command::Dlq(DeadLetterCommand::Export(args)) => args.out.is_some(),
+        _ => true,
+    }
 }
 
 /// Warns if the command runs with the token in the environment although a flag names another one.
@@ -134,5 +134,38 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         }
         #[cfg(feature = "demo")]
         Command::Demo(_) => unreachable!("the caller runs it itself"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn a_closed_pipe_stops_only_gets_and_listings() {
+        let finishes = |line: &str| {
+            let cli = Cli::try_parse_from(line.split(' ')).expect("a valid command");
+            must_finish(&cli.command)
+        };
+        for line in [
+            "oncue lease extend a b --lease 1m",
+            "oncue lease ack a b",
+            "oncue dlq redrive --all",
+            "oncue dlq export -O file",
+            "oncue pause",
+        ] {
+            assert!(finishes(line), "{line}");
+        }
+        for line in [
+            "oncue get q",
+            "oncue logs -f",
+            "oncue top",
+            "oncue audit",
+            "oncue dlq export",
+        ] {
+            assert!(!finishes(line), "{line}");
+        }
     }
 }
