@@ -107,12 +107,13 @@ pub(super) fn body_of(message: &MessageJson) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Prints a body followed by a newline. A binary body is printed as base64, with a note on stderr.
+/// Prints a body followed by a newline. A binary body is printed as base64, with a warning that
+/// `--quiet` keeps, because nothing in the output distinguishes base64 from text.
 pub(super) fn print_body(screen: &Screen, id: &str, body: &[u8]) -> Result<(), Failure> {
     match BodyText::of(body) {
         BodyText::Text(text) => screen.line(&text),
         BodyText::Base64(text) => {
-            screen.say(&format!(
+            screen.warn_incomplete(&format!(
                 "message {id}: the body is not text and is shown as base64; use --raw for the \
                  bytes"
             ));
