@@ -16,8 +16,10 @@ Examples:
   oncue dlq list --queue orders.failed  # count only those on this backout queue
 
 The list covers the dead-letter queue and all backout queues. The grouped counts cover at most \
-10000 messages of each queue. OLDEST is the age of the oldest message, and NEWEST is the time \
-since the last failure.";
+10000 messages of each queue. OLDEST is the time since the oldest message was put, and \
+LAST-FAILED is the time since the last failure.
+
+The options --max and --detail need --messages or --search.";
 
 const SHOW: &str = "\
 Example:

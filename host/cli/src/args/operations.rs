@@ -16,7 +16,10 @@ Example:
   oncue explain orders
 
 The first line is the conclusion. Below it, each trigger condition is listed with its current \
-value and the source of that value. The condition that blocks the queue is marked.";
+value and the source of that value. The condition that blocks the queue is marked.
+
+The numbers after \"last steps\" are explained under \"The step numbers\" in the manual \
+(concepts.md).";
 
 const TASKS: &str = "\
 Examples:

@@ -26,10 +26,8 @@ pub(super) fn man(context: &Context, args: &ManArgs) -> Result<(), Failure> {
     let directory = &args.directory;
     fs::create_dir_all(directory)
         .with_context(|| format!("directory \"{}\" cannot be created", directory.display()))?;
-    let mut command = Cli::command();
-    command.build();
     let mut pages = Vec::new();
-    write_pages(&command, NAME, directory, &mut pages)?;
+    write_pages(&documented_command(), NAME, directory, &mut pages)?;
     let screen = &context.screen;
     if screen.is_json() {
         return screen.json(&json!({ "pages": pages }));
@@ -40,6 +38,13 @@ pub(super) fn man(context: &Context, args: &ManArgs) -> Result<(), Failure> {
         directory.display()
     ));
     Ok(())
+}
+
+/// Returns the command tree without clap's `help` subcommands, which have no pages to refer to.
+fn documented_command() -> clap::Command {
+    let mut command = Cli::command().disable_help_subcommand(true);
+    command.build();
+    command
 }
 
 fn write_pages(
@@ -57,7 +62,7 @@ fn write_pages(
         .with_context(|| format!("file \"{}\" cannot be written", path.display()))?;
     pages.push(file);
     for inner in command.get_subcommands() {
-        if inner.get_name() != "help" && !inner.is_hide_set() {
+        if !inner.is_hide_set() {
             let name = format!("{name}-{}", inner.get_name());
             write_pages(inner, &name, directory, pages)?;
         }
@@ -72,10 +77,12 @@ mod tests {
     #[test]
     fn every_command_has_a_page() {
         let place = tempfile::tempdir().expect("a folder");
-        let mut command = Cli::command();
-        command.build();
         let mut pages = Vec::new();
-        write_pages(&command, NAME, place.path(), &mut pages).expect("written");
+        write_pages(&documented_command(), NAME, place.path(), &mut pages).expect("written");
+        for name in &pages {
+            let page = fs::read_to_string(place.path().join(name)).expect("a page");
+            assert!(!page.contains("help(1)"), "{name} refers to a missing page");
+        }
         for wanted in [
             "oncue.1",
             "oncue-put.1",

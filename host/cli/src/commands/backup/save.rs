@@ -125,6 +125,16 @@ fn resume_or_begin<'a>(
     Ok((begin(context, args)?, 0))
 }
 
+/// Describes a failed write. A closed pipe is a failure here, because the backup is incomplete.
+fn write_failure(name: &Path, error: &io::Error) -> Failure {
+    if error.kind() != io::ErrorKind::BrokenPipe {
+        return unwritable(name, error);
+    }
+    let message = "the backup is not complete, because the program that reads it closed the pipe; \
+        check that program's errors";
+    Failure::new(Exit::Failed, message)
+}
+
 /// A reader that fetches a backup in chunks, and copies each chunk to `out` as it is read.
 struct Transfer<'a, 's, W> {
     source: &'a mut Source<'s>,
@@ -158,7 +168,7 @@ impl<'a, 's, W: Write> Transfer<'a, 's, W> {
     fn advance(&mut self) -> Result<(), Failure> {
         let piece = self.source.read_at(self.offset)?;
         let written = self.out.write_all(&piece).and_then(|()| self.out.flush());
-        written.map_err(|error| unwritable(self.name, error))?;
+        written.map_err(|error| write_failure(self.name, &error))?;
         self.offset += piece.len() as u64;
         self.piece = Cursor::new(piece);
         Ok(())
@@ -187,5 +197,12 @@ mod tests {
         assert!(describe_unfinished(&existing).ends_with("Cargo.toml\" is unchanged"));
         let missing = describe_unfinished(Path::new("missing.backup"));
         assert_eq!(missing, "\"missing.backup\" is not complete");
+    }
+
+    #[test]
+    fn a_closed_pipe_fails_the_backup_and_names_the_reader() {
+        let failure = write_failure(Path::new("stdout"), &io::ErrorKind::BrokenPipe.into());
+        assert_eq!(failure.exit, Exit::Failed);
+        assert!(failure.message.contains("closed the pipe"), "{failure}");
     }
 }

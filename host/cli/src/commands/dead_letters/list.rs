@@ -2,6 +2,7 @@
 
 use oncue_api_types::client::{DeadLettersView, PageJson};
 use oncue_core::cause::words_first;
+use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
@@ -30,7 +31,7 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
     let (mut total, mut views) = (Value::Null, Vec::new());
     for queue in &holders {
         let request = Request::get(&["dead-letters"]).query("queue", Some(queue));
-        let mut view = context.client.ask(request)?;
+        let mut view = context.client.ask(request).map_err(suggest_messages)?;
         if let Some(groups) = view.get_mut("groups").and_then(Value::as_array_mut) {
             // A group has the same filterable fields as a dead-letter record.
             groups.retain(|group| decode(group).is_ok_and(|it| is_selected(&it, &args.filter)));
@@ -56,6 +57,15 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
         report_uncounted(context, view);
     }
     check_none_damaged(damaged)
+}
+
+/// Adds a hint to a refusal of the grouped counts, which need more rights than the messages do.
+fn suggest_messages(mut failure: Failure) -> Failure {
+    if failure.code == Some(Code::NotPermitted) {
+        let hint = "to list dead letters with only the right \"browse\", add --messages";
+        failure.faults.push(hint.to_owned());
+    }
+    failure
 }
 
 /// Prints a note if the dead-letter summary leaves out some of the queue's messages, because they
@@ -88,7 +98,7 @@ fn groups(views: &[DeadLettersView]) -> Table {
     let shows_holder = views.iter().any(is_backed_out);
     let mut titles = vec![">COUNT", "REASON", "FROM"];
     titles.extend(shows_holder.then_some("IN"));
-    titles.extend(["PROCESS", ">OLDEST", ">NEWEST", "LATEST", "DETAIL"]);
+    titles.extend(["PROCESS", ">OLDEST", ">LAST-FAILED", "LATEST", "DETAIL"]);
     let mut table = Table::new(&titles);
     for view in views {
         let age = |time: u64| duration_cell(view.now.saturating_sub(time));
@@ -188,12 +198,19 @@ mod tests {
         let text = groups(&[sample(view)]).render(None, false);
         let lines: Vec<&str> = text.lines().collect();
         assert!(
-            lines[1].starts_with("1 200  trapped    orders  p        2h 46m    1.0s  a1"),
+            lines[1].starts_with("1 200  trapped    orders  p        2h 46m         1.0s  a1"),
             "{text}"
         );
         assert!(
             lines[1].contains("\\u{1b}") && lines[2].contains("hop-limit"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn refused_counts_suggest_listing_the_messages() {
+        let hints = |code: Code| suggest_messages(Failure::coded(code, "no")).faults;
+        assert!(hints(Code::NotPermitted).concat().contains("--messages"));
+        assert!(hints(Code::NotFound).is_empty());
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use oncue_api_types::client::{
     AlarmView, AlarmsView, HostsView, PluginView, PluginsPage, QueueView, QueuesPage, StatusView,
 };
+use oncue_core::code::Code;
 use oncue_daemon::config::Config;
 use oncue_daemon::doctor::{Line, Of};
 use oncue_terminal::exit::{Exit, Failure};
@@ -95,8 +96,14 @@ fn of_host(line: Line) -> Line {
 }
 
 fn refused(failure: &Failure) -> Line {
-    let cure = "Specify the host with --url, and pass a token if it requires one.";
-    Line::fail("host", failure.message.clone(), cure)
+    Line::fail("host", failure.message.clone(), refusal_hint(failure.code))
+}
+
+fn refusal_hint(code: Option<Code>) -> &'static str {
+    match code {
+        Some(Code::NotPermitted) => "Use a token that has the right \"observe\".",
+        _ => "Specify the host with --url, and pass a token if it requires one.",
+    }
 }
 
 /// Checks whether the listen address can be bound.
@@ -291,5 +298,11 @@ mod tests {
         let line = judge_queues(&vec![queue(2, "no-process"); 7]);
         assert_eq!(line.state, FindingState::Warn);
         assert!(line.fact.ends_with("and 2 more"), "{}", line.fact);
+    }
+
+    #[test]
+    fn a_missing_right_is_not_blamed_on_the_url() {
+        assert!(refusal_hint(Some(Code::NotPermitted)).contains("observe"));
+        assert!(refusal_hint(None).contains("--url"));
     }
 }
