@@ -180,6 +180,15 @@ fn a_body_goes_into_a_pipe_byte_for_byte() {
 }
 
 #[test]
+fn quiet_keeps_the_warning_about_a_body_printed_as_base64() {
+    let (_home, host) = with_queues();
+    host.put("q", &b"\xff\0"[..]);
+    let (code, out, talk) = oncue(&host, &["get", "q", "--max", "2", "-q"]);
+    assert_eq!((code, out.as_str()), (0, "/wA=\n"));
+    assert!(talk.starts_with("warning: "), "{talk}");
+}
+
+#[test]
 fn lines_of_json_put_as_one_message_draw_a_hint() {
     let (_home, host) = with_queues();
     for (body, is_hinted) in [("{}\r\n{}\r\n", true), ("{\n}\n", false), ("{}\n", false)] {
