@@ -7,12 +7,29 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::HoldReason;
 
 use super::catalog::Catalog;
+use crate::contract::plugin::PluginState;
 use crate::contract::status::{ConditionView, Explanation};
 
 /// Returns whether the reason why a queue starts no task may resolve itself once the plugins have
 /// been read and compiled.
 pub(super) fn may_pass(catalog: &Catalog, reason: &HoldReason) -> bool {
     catalog.plugins_awaited || matches!(reason, HoldReason::ComponentCompiling(_))
+}
+
+/// Returns the text of the reason why a queue has no runnable handler. A plugin that was
+/// quarantined before it ever loaded defines no process, and installing it again would not help.
+pub(super) fn unserved_text(catalog: &Catalog, reason: &HoldReason) -> String {
+    if let HoldReason::NoProcess(Some(process)) = reason
+        && let Some(plugin) = catalog.plugin_of(process)
+        && matches!(plugin.state, PluginState::Quarantined { .. })
+    {
+        // The cause is omitted, because callers without the right `observe` can read this text.
+        return format!(
+            "the process \"{process}\" is not defined, because its plugin is quarantined; see \
+             \"oncue plugin list\" for the cause"
+        );
+    }
+    reason.to_string()
 }
 
 /// Returns a warning for a queue that has an explicit trigger but no runnable handler. A queue with
@@ -30,6 +47,7 @@ pub(super) fn unserved_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<
     };
     let queue = &entry.name;
     let is_loading = matches!(reason, HoldReason::ComponentCompiling(_));
+    let reason = unserved_text(catalog, &reason);
     (!is_loading)
         .then(|| format!("queue \"{queue}\" has {what} but no handler can run for it: {reason}"))
 }
@@ -43,7 +61,7 @@ pub(super) fn served_condition(catalog: &Catalog, entry: &QueueEntry) -> Option<
     }
     let reason = catalog.unserved(entry);
     let value = match &reason {
-        Some(reason) => reason.to_string(),
+        Some(reason) => unserved_text(catalog, reason),
         None => format!("\"{}\" is ready", entry.attributes.process.as_ref()?),
     };
     Some(ConditionView {

@@ -495,3 +495,39 @@ fn explain_tells_where_each_value_comes_from_and_when_it_is_looked_at_again() {
     rig.advance(at.since(explained.now));
     assert_eq!(rig.run_all(), ["m"]);
 }
+
+#[test]
+fn a_queue_without_trigger_or_get_does_not_promise_gets() {
+    let mut rig = served(&[("trigger", "none"), ("get", "disabled")]);
+    let explained = rig.explain("q");
+    assert_eq!(explained.reason, Some("trigger-type-none"));
+    for text in [explained.sentence, rig.queue("q").reason_text.unwrap()] {
+        assert!(text.contains("get is disabled"), "{text}");
+    }
+}
+
+#[test]
+fn a_process_that_is_undefined_because_of_a_quarantine_says_so() {
+    let mut rig = Rig::new();
+    let state = PluginState::Quarantined {
+        reason: "k4711".to_owned(),
+        serving: None,
+    };
+    let mut bad = update("bad", state, &[], &[]);
+    bad.definitions = None;
+    rig.update(bad).unwrap();
+    rig.define("q", &[("trigger", "first"), ("process", "bad")]);
+    rig.put("q", "m");
+    let explained = rig.explain("q");
+    assert_eq!(explained.reason, Some("no-process"));
+    assert!(explained.sentence.contains("oncue plugin list"));
+    let all = format!("{explained:?} {:?}", rig.queue("q"));
+    assert!(!all.contains("install its plugin"), "{all}");
+    assert!(!explained.sentence.contains("k4711"));
+}
+
+#[test]
+fn a_next_check_that_is_shared_by_all_queues_says_so() {
+    let sentence = after(retry()).explain("q").sentence;
+    assert!(sentence.contains("another queue"), "{sentence}");
+}

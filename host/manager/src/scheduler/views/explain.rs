@@ -11,11 +11,15 @@ use crate::contract::error::ApiError;
 use crate::contract::status::{ConditionView, Explanation, VisibleQueues};
 use crate::scheduler::homes::holds::explain_home;
 use crate::scheduler::main_loop::Manager;
-use crate::scheduler::unserved::{explain_declared, served_condition};
+use crate::scheduler::unserved::{explain_declared, served_condition, unserved_text};
 
 /// The offset in an explanation at which the last failure's error belongs, that error, and the
 /// outcome of the failed task.
 type LastCause = (usize, String, Outcome);
+
+/// The text for a queue that an AMQP consumer reads. It has no counts, because the trigger rule
+/// counts a subscription as a waiting get, and does not count its deliveries as leases.
+const SUBSCRIBED: &str = "an external consumer is subscribed to the queue";
 
 impl Manager {
     pub(super) fn explain(
@@ -35,7 +39,7 @@ impl Manager {
             value: condition.value,
             source: source(entry, condition.source),
         });
-        let (sentence, cause) = self.sentence(name, &explained.verdict, seen, now);
+        let (sentence, cause) = self.sentence(entry, &explained.verdict, seen, now);
         let mut view = Explanation {
             queue: name.clone(),
             verdict: word(&explained.verdict),
@@ -58,6 +62,7 @@ impl Manager {
             now: self.shared.to_wall(now),
         };
         explain_declared(&self.cx.catalog, entry, &mut view);
+        self.reword_conditions(entry, &mut view.conditions);
         // The reason code stays the same, because it is the reason why no task starts.
         let has_no_trigger = view.reason == Some(HoldReason::TriggerTypeNone.as_str());
         // If get is disabled, gets over HTTP fail too, so the sentence below would mislead.
@@ -71,15 +76,50 @@ impl Manager {
         Ok(view)
     }
 
+    /// Returns the text of the reason why a queue starts no task, taking into account facts that
+    /// the trigger rule does not have.
+    pub(super) fn reason_text(&self, entry: &QueueEntry, reason: &HoldReason) -> String {
+        match reason {
+            HoldReason::TriggerTypeNone if !entry.attributes.get => {
+                "the trigger type is none and get is disabled, so applications cannot get its \
+                 messages; set get=enabled"
+                    .to_owned()
+            }
+            HoldReason::ConsumerOpen { .. } if self.shared.consumers.count(&entry.name) > 0 => {
+                SUBSCRIBED.to_owned()
+            }
+            HoldReason::NoProcess(_) => unserved_text(&self.cx.catalog, reason),
+            _ => self.store_state.reason_text(reason),
+        }
+    }
+
+    /// Makes the values of unmet conditions agree with [`Self::reason_text`].
+    fn reword_conditions(&self, entry: &QueueEntry, conditions: &mut [ConditionView]) {
+        let unserved = self.cx.catalog.unserved(entry);
+        for condition in conditions.iter_mut().filter(|it| !it.holds) {
+            match (condition.name.as_str(), &unserved) {
+                ("no-consumer-open", _) if self.shared.consumers.count(&entry.name) > 0 => {
+                    SUBSCRIBED.clone_into(&mut condition.value);
+                }
+                ("start-not-held", Some(reason)) => {
+                    let text = unserved_text(&self.cx.catalog, reason);
+                    condition.value = condition.value.replace(&reason.to_string(), &text);
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// Returns a sentence that explains why a queue does or does not start a task. Also returns the
     /// cause of the last failure, for [`Explanation::cause`].
     fn sentence(
         &self,
-        name: &QueueName,
+        entry: &QueueEntry,
         verdict: &Verdict,
         seen: &VisibleQueues,
         now: Timestamp,
     ) -> (String, Option<LastCause>) {
+        let name = &entry.name;
         let mut cause = None;
         let (reason, until) = match verdict {
             Verdict::Fire(cause) => {
@@ -89,7 +129,7 @@ impl Manager {
             Verdict::Hold { reason, until } => (reason, until),
         };
         let (cx, machines) = (&self.cx, &self.machines);
-        let why = self.store_state.reason_text(reason);
+        let why = self.reason_text(entry, reason);
         let mut sentence = format!("queue \"{name}\" is held: {why}");
         sentence.extend(machines.describe(&cx.catalog, name, reason, now));
         sentence.push_str(&machines.describe_holders(&cx.tasks, name, reason, seen, now));
@@ -107,6 +147,10 @@ impl Manager {
         if let Some(until) = until {
             let wait = oncue_core::quantity::format_duration(until.since(now));
             sentence.push_str(&format!("; next check in {wait}"));
+            // The store reports only the earliest deadline among the messages of all queues.
+            if entry.next_due == Some(*until) {
+                sentence.push_str(" (the host's next timer, which may belong to another queue)");
+            }
         }
         (sentence, cause)
     }

@@ -103,7 +103,7 @@ impl Manager {
             owed: counted.saturating_sub(u64::from(entry.gate.starting())),
             verdict: word(&verdict),
             reason: reason.map(reason_code),
-            reason_text: reason.map(|reason| self.store_state.reason_text(reason)),
+            reason_text: reason.map(|reason| self.reason_text(entry, reason)),
             control: entry.gate.control().as_str(),
             start_owed: entry.gate.start_owed(),
             paused: entry.paused,
