@@ -16,6 +16,8 @@ pub(super) struct Failures {
     pub(super) reason: &'static str,
     /// The handler's error message. Empty if the caller may not read it.
     pub(super) cause: String,
+    /// Whether the caller may not read the error message.
+    pub(super) is_cause_hidden: bool,
     pub(super) ago: String,
     pub(super) task: Option<String>,
     /// The number of failed attempts in the last hour, if there were any.
@@ -36,6 +38,7 @@ impl Failures {
             queue: last.queue.to_string(),
             reason: last.reason,
             cause: format::plain(last.cause.as_deref().unwrap_or_default()),
+            is_cause_hidden: last.cause.is_none(),
             ago: ago(last.time, now),
             task: last.task.map(|task| task.to_string()),
             attempts: (view.last_hour > 0).then(|| format::number(view.last_hour)),

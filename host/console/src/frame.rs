@@ -241,7 +241,8 @@ fn warnings(status: &StatusView) -> Vec<Warning> {
     if status.paused {
         warn(
             false,
-            "The host is paused, so no tasks start. Puts and gets still work.",
+            "The host is paused, so no tasks start and AMQP clients receive no messages. Puts, \
+             and gets over HTTP, still work.",
         );
     }
     warnings

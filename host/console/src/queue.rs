@@ -74,6 +74,10 @@ impl Condition {
             source: view.source,
         }
     }
+
+    fn unmet_label(&self) -> String {
+        unmet_label(&self.name)
+    }
 }
 
 /// Returns the plain-English label for a trigger condition's identifier.
@@ -101,10 +105,39 @@ fn label(name: &str) -> String {
         }
         "within-rate" => "The rate limit allows a message",
         "machine-fits" => "A suitable machine is available",
-        "process-serves" => "A process is bound to the queue",
+        "process-serves" => "A process is bound, defined and ready",
         "resources" => "Resources are available",
         "not-in-process-elsewhere" => "No other host is already starting a task for this queue",
         other => return other.replace('-', " "),
+    };
+    label.to_owned()
+}
+
+/// Returns a statement of what is the case while a trigger condition is not met.
+fn unmet_label(name: &str) -> String {
+    let label = match name {
+        "store-writes" => "The store is not writable",
+        "host-runs" => "The host is stopping",
+        "trigger-type" => "The queue has no trigger",
+        "trigger-control" => "The trigger is off",
+        "not-paused" => "A pause is in effect",
+        "get-enabled" => "Get is disabled",
+        "messages-count" => "No eligible message is waiting",
+        "start-not-held" => "The handler cannot be started",
+        "not-backing-off" => "The trigger is backing off",
+        "no-start-under-way" => "A task is already being started",
+        "no-consumer-open" => "A consumer has the queue open",
+        "starts-owed" => "No message needs another task",
+        "depth-reached" => "The trigger depth is not reached",
+        "below-max-tasks" => "The queue is at its max-tasks limit",
+        "at-home" => "The queue cannot be served on this queue manager now",
+        "circuit-closed" => "The target's circuit is not closed",
+        "target-has-room" => "The target is at its target.max-tasks limit",
+        "within-rate" => "The rate limit is reached",
+        "machine-fits" => "No suitable machine is available",
+        "resources" => "Resources are not available",
+        "not-in-process-elsewhere" => "Another host is already starting a task for this queue",
+        other => return format!("Not met: {}", label(other)),
     };
     label.to_owned()
 }
@@ -188,7 +221,6 @@ struct QueuePage {
     chart: Option<Chart>,
     flow: Flow,
     last_fired: Option<String>,
-    next_check: Option<String>,
     counts: Vec<Count>,
     has_retries: bool,
     /// A sentence that says which queue manager hosts the queue, if the `home` attribute is set.
@@ -337,9 +369,6 @@ fn about(
             .zip(view.next_scheduled_local.clone()),
         flow: flow(&ended(explained.last_trace, view.running)),
         last_fired: explained.last_fired.map(|fired| ago(fired, now)),
-        next_check: explained
-            .next_check
-            .map(|next| format::duration(next.since(now))),
         counts: counts(view),
         has_retries: view.counts.retrying > 0,
         attributes: attributes(&view.attributes, QUEUE_ATTRIBUTES, &view.origins),

@@ -71,7 +71,10 @@ pub(super) async fn pause(it: OnQueue) -> Response {
     let done = it.viewer.queues().pause(queue, paused).await;
     it.back(done.map(|view| {
         if paused {
-            format!("Queue \"{queue}\" is paused. No tasks start for it.")
+            format!(
+                "Queue \"{queue}\" is paused. No tasks start for it, and AMQP clients receive \
+                 none of its messages."
+            )
         } else if view.reason == Some("paused") {
             format!("Queue \"{queue}\" is no longer paused itself, but its process or the host is.")
         } else {
@@ -160,7 +163,7 @@ pub(super) async fn pause_host(viewer: Viewer, form: Form) -> Response {
     let paused = form.text("paused") == "true";
     let done = viewer.host().pause(paused).await;
     let word = if paused {
-        "paused. No tasks start."
+        "paused. No tasks start, and AMQP clients receive no messages."
     } else {
         "resumed."
     };

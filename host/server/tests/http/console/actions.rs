@@ -92,7 +92,8 @@ async fn actions_are_done_and_said() {
     assert_eq!(server.ids("q").await.len(), 0);
     act(&server, "/host/pause", "paused=true")
         .await
-        .has("The host is paused");
+        .has("The host is paused")
+        .has("AMQP clients receive no messages");
 }
 
 #[tokio::test]
