@@ -1,7 +1,7 @@
 //! The forms that define, delete, bind and publish to exchanges. Each names its exchange in the
 //! field `name`.
 
-use oncue_api_types::{argument_of_text, parse_binding};
+use oncue_api_types::{ExchangeView, argument_of_text, parse_binding};
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, Raw};
 use oncue_core::exchange::{Arguments, Binding, Destination, ExchangeName};
@@ -10,6 +10,7 @@ use oncue_manager::ApiError;
 use oncue_manager::contract::routing::Publish;
 use oncue_server::web::Problem;
 
+use super::editor::digest_of;
 use super::exchanges::{PATH, named};
 use super::form::{Form, back, confirmed};
 use super::page::{PageError, PageResult};
@@ -46,13 +47,25 @@ fn exchange(viewer: &Viewer, form: &Form) -> Result<ExchangeName, PageError> {
     Ok(named(form)?)
 }
 
-/// Defines an exchange, or replaces its attributes with the form's.
+/// Returns a digest of an exchange's attributes, which the Alter form submits in the field `was`.
+pub(super) fn attributes_digest(view: &ExchangeView) -> String {
+    let alternate = view.alternate.as_ref().map(ExchangeName::as_str);
+    digest_of(&format!(
+        "{} {} {} {alternate:?} {:?}",
+        view.kind, view.internal, view.auto_delete, view.subscribers
+    ))
+}
+
+/// Defines an exchange, or replaces its attributes with the form's. Refuses an Alter form if the
+/// exchange was changed or deleted after the form was loaded.
 pub(super) async fn define(viewer: Viewer, form: Form) -> PageResult {
     let name = exchange(&viewer, &form)?;
     let subscribers = form.text("subscribers").split([',', ' ']);
     let subscribers = subscribers.filter(|it| !it.is_empty()).map(Raw::text);
     let current = viewer.exchanges().show(&name).ok();
     let exists = current.is_some();
+    let digest = current.as_ref().map(attributes_digest);
+    let is_stale = form.is_on("was") && form.get("was") != digest.as_deref();
     // The default exchange has the empty name, so an empty field must not remove that alternate.
     let kept = current
         .and_then(|view| view.alternate)
@@ -72,6 +85,12 @@ pub(super) async fn define(viewer: Viewer, form: Form) -> PageResult {
     let done = if exists && form.is_on("new") {
         let detail = format!("exchange \"{name}\" already exists; you can alter it on this page");
         Err(ApiError::new(Code::ExchangeMismatch, detail))
+    } else if is_stale {
+        let detail = format!(
+            "nothing was saved, because exchange \"{name}\" was changed or deleted after the form \
+             was loaded; review it and try again"
+        );
+        Err(ApiError::new(Code::DefinitionsChanged, detail))
     } else {
         viewer.exchanges().patch(&name, &patch).await
     };

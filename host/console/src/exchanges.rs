@@ -7,7 +7,7 @@ use oncue_core::exchange::{Destination, ExchangeKind, ExchangeName, Hop};
 use oncue_manager::ApiError;
 use oncue_manager::contract::routing::BindingFilter;
 
-use super::exchange_forms::pairs;
+use super::exchange_forms::{attributes_digest, pairs};
 use super::format;
 use super::frame::Frame;
 use super::page::{PageError, PageResult, page};
@@ -71,6 +71,8 @@ struct ExchangesPage {
 struct ExchangePage {
     frame: Frame,
     view: ExchangeView,
+    /// The digest of the attributes that the Alter form shows.
+    was: String,
     bindings: Vec<BindingRow>,
     next: Option<String>,
     diagram: Diagram,
@@ -223,6 +225,7 @@ pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
         defines: may(ExchangeRight::Define),
         subscribes: may(ExchangeRight::Subscribe),
         publishes: may(ExchangeRight::Publish) && !view.internal,
+        was: attributes_digest(&view),
         view,
         frame: Frame::new(&viewer, PATH, &params).await?.without_refresh(),
     })

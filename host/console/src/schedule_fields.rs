@@ -63,6 +63,13 @@ pub(super) fn value(fields: &[Field], before: Option<&Schedule>) -> Result<Raw, 
                         .collect(),
                 )
             }
+            ("properties", Some(before)) if !fits_lines(before) => {
+                return Err(Fault::new(
+                    "properties",
+                    "cannot be edited here, because a stored property does not fit one \
+                     NAME=VALUE line; use \"oncue apply\", or empty the field to remove them all",
+                ));
+            }
             ("properties", _) => properties(field.text())?,
             ("body", _) => Raw::text(field.text()),
             _ => Raw::text(field.text().trim()),
@@ -70,6 +77,15 @@ pub(super) fn value(fields: &[Field], before: Option<&Schedule>) -> Result<Raw, 
         table.push((field.name.to_owned(), value));
     }
     Ok(Raw::Table(table))
+}
+
+/// Returns whether every stored property is unchanged when parsed from a `NAME=VALUE` line.
+fn fits_lines(schedule: &Schedule) -> bool {
+    schedule.properties.iter().all(|(name, value)| {
+        name.trim() == name.as_str()
+            && !name.contains(['=', '\n', '\r'])
+            && !value.contains(['\n', '\r'])
+    })
 }
 
 fn properties(text: &str) -> Result<Raw, Fault> {
@@ -83,4 +99,27 @@ fn properties(text: &str) -> Result<Raw, Fault> {
         .collect::<Option<_>>()
         .map(Raw::Table)
         .ok_or_else(fault)
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_core::definition::{Patch as _, QueueAttributes, QueuePatch};
+
+    use super::*;
+
+    #[test]
+    fn editing_properties_never_splits_a_stored_value() {
+        for (stored, is_accepted) in [("one", true), ("one\nb=two", false)] {
+            let json = serde_json::json!({
+                "schedule": {"cron": "@daily", "properties": {"a": stored}}
+            });
+            let raw: Raw = serde_json::from_str(&json.to_string()).unwrap();
+            let mut attributes = QueueAttributes::default();
+            QueuePatch::parse(&raw).unwrap().apply(&mut attributes);
+            let before = attributes.schedule.as_deref();
+            let typed = format!("a={stored}\nc=3");
+            let form = Params::of(vec![("properties".to_owned(), typed)]);
+            assert_eq!(value(&fields(before, &form), before).is_ok(), is_accepted);
+        }
+    }
 }

@@ -391,3 +391,19 @@ async fn a_non_durable_exchange_is_not_defined_and_its_bindings_get_a_warning() 
         assert_eq!(is_warned, is_temporary, "{answer}");
     }
 }
+
+#[tokio::test]
+async fn the_console_refuses_an_alter_form_that_is_out_of_date() {
+    let server = server().await;
+    let page = get(&server, "/exchanges/show?name=events").await.is(200);
+    let was = page.between("name=\"was\" value=\"", '"');
+    let form = |who: &str| format!("name=events&type=topic&subscribers={who}&was={was}");
+    act(&server, "/exchanges/define", &form("first"))
+        .await
+        .has("is altered");
+    act(&server, "/exchanges/define", &form("second"))
+        .await
+        .has("[definitions-changed]");
+    let stored = server.get("/v1/exchanges/events").await.is(200).json();
+    assert_eq!(stored["subscribers"], json!(["first"]));
+}
