@@ -107,7 +107,13 @@ pub(super) async fn close(
 ) -> PageResult {
     let ConnectionPath(id) = id?;
     let done = viewer.connections().close(id).await;
-    let done = done.map(|()| format!("Connection {id} is closing. Its messages are requeued."));
+    let done = done.map(|()| {
+        format!(
+            "Connection {id} is closing. Its exclusive queues, and auto-delete queues that lose \
+             their last consumer, are deleted with their messages. On other queues, its \
+             unacknowledged messages are requeued, subject to x-delivery-limit and length limits."
+        )
+    });
     Ok(back(&viewer, PATH, done.map_err(Into::into)))
 }
 

@@ -221,3 +221,25 @@ fn a_consumer_is_listed_and_ended(host: &Host, mut client: Client) {
     );
     until("the messages are requeued", || ready() == 3);
 }
+
+#[test]
+fn closing_a_connection_names_the_queues_that_it_deletes() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let (mut client, mut other) = (Client::connect(&address), Client::connect(&address));
+    for (queue, kind) in [
+        ("auto", Kind::AutoDelete),
+        ("shared", Kind::AutoDelete),
+        ("own", Kind::Exclusive),
+        ("lasting", Kind::Durable),
+    ] {
+        client.declare(queue, kind).unwrap();
+        client.consume(queue, queue, [false, false]).unwrap();
+    }
+    other.consume("shared", "other", [false, false]).unwrap();
+    let id = json_of(&host, &["consumer", "list", "auto"])["consumers"][0]["connection"].clone();
+    let (code, _, talk) = oncue(&host, &["connection", "close", &id.to_string()]);
+    assert_eq!(code, 0, "{talk}");
+    let named = ["auto", "own", "shared", "lasting"].map(|it| talk.contains(&format!("\"{it}\"")));
+    assert_eq!(named, [true, true, false, false], "{talk}");
+}

@@ -9,7 +9,7 @@ use oncue_terminal::fields::queue_name;
 pub(crate) enum ConnectionCommand {
     /// List the connections of AMQP clients, with their consumers and unacknowledged messages
     List,
-    /// Close a connection; its unacknowledged messages return to their queues
+    /// Close a connection; this can delete its exclusive and auto-delete queues
     Close {
         /// Id of the connection, from "oncue connection list"
         #[arg(value_name = "NUMBER")]

@@ -44,8 +44,10 @@ async fn list_connections(session: Session, query: Query) -> RouteResult<Json<Co
 
 /// Closes the connection of an AMQP client.
 ///
-/// Its unacknowledged messages return to their queues shortly after. Most clients reconnect; revoke
-/// the token to keep one out.
+/// Its exclusive queues, and auto-delete queues that lose their last consumer, are deleted with
+/// their messages. To keep an auto-delete queue, cancel its consumer first. On other queues, the
+/// unacknowledged messages are requeued shortly after, subject to `x-delivery-limit` and length
+/// limits. Most clients reconnect; revoke the token to keep one out.
 #[utoipa::path(
     delete, path = "/v1/connections/{connection}", tag = "clients",
     params(("connection" = u64, Path, description = "The connection's id")),
@@ -91,8 +93,8 @@ async fn list_consumers(session: Session, query: Query) -> RouteResult<Json<Cons
 
 /// Cancels a consumer, and notifies its client.
 ///
-/// The client keeps the messages that it has not acknowledged. Close its connection to take them
-/// back.
+/// The client keeps the messages that it has not acknowledged. Closing its connection takes
+/// them back, but can delete exclusive and auto-delete queues.
 #[utoipa::path(
     delete, path = "/v1/consumers/{consumer}", tag = "clients",
     params(("consumer" = u64, Path, description = "The consumer's id")),

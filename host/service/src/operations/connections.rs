@@ -27,8 +27,8 @@ impl Connections<'_> {
         Ok(connections)
     }
 
-    /// Asks a connection to close. Its unacknowledged messages return to their queues shortly
-    /// after.
+    /// Asks a connection to close. As when the client closes it, this can delete exclusive and
+    /// auto-delete queues, and releases the unacknowledged messages of the other queues.
     pub async fn close(self, id: u64) -> Result<()> {
         let work = async { self.service.0.connections.close(id) };
         self.perform(CloseConnection, OnObject(&id.to_string()), work)
