@@ -171,10 +171,11 @@ impl DeclaredTable {
                         "deleting a non-durable queue and moving its messages to \
                          oncue.dead-letter, because the repair may have lost a later, durable \
                          definition of the queue; create the queue again, then redrive them");
-                } else if messages > 0 && !declaration.exclusive {
+                } else if messages > 0 && !(declaration.exclusive && queue.name.is_server_named()) {
                     tracing::warn!(queue = %queue.name, messages,
                         "deleting a queue and its messages, because a client declared the queue \
-                         as non-durable; declare it as durable to keep it across restarts");
+                         as non-durable or exclusive; declare it as durable and not exclusive to \
+                         keep it across restarts");
                 }
                 shared.begin_deletion(queue, None);
             }
