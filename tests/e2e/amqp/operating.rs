@@ -243,3 +243,22 @@ fn closing_a_connection_names_the_queues_that_it_deletes() {
     let named = ["auto", "own", "shared", "lasting"].map(|it| talk.contains(&format!("\"{it}\"")));
     assert_eq!(named, [true, true, false, false], "{talk}");
 }
+
+#[test]
+fn an_import_uses_the_hosts_exchanges_and_warns_of_its_defined_queues() {
+    let dirs = Dirs::new();
+    let (host, _) = start(&dirs, &[]);
+    run(&host, &["queue", "define", "old"]);
+    run(&host, &["exchange", "define", "known", "--type", "fanout"]);
+    let export = json!({"queues": [{"name": "old"}, {"name": "new"}], "bindings": [
+        {"source": "known", "destination": "new"}, {"source": "unknown", "destination": "new"}]});
+    let file = dirs.path().join("rabbitmq.json");
+    std::fs::write(&file, export.to_string()).unwrap();
+    let (code, out, talk) = oncue(&host, &["apply", "-f", file.to_str().unwrap()]);
+    assert_eq!(code, 0, "{talk}");
+    assert!(talk.contains("queue \"old\" was defined"), "{talk}");
+    assert!(!talk.contains("queue \"new\" was defined"), "{talk}");
+    assert!(out.contains("! binding \"unknown -> new\""), "{out}");
+    let route = json_of(&host, &["exchange", "route", "known", "key"]);
+    assert_eq!(route["queues"], json!(["new"]));
+}

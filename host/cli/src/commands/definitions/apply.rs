@@ -12,7 +12,7 @@ use oncue_terminal::render::values::items;
 use serde_json::{Value, json};
 
 use super::writing::toml_of;
-use super::{Context, ObjectKind, document, nested, reading, topology};
+use super::{Context, ObjectKind, document, nested, rabbitmq, reading, topology};
 use crate::args::files::ApplyArgs;
 use crate::client::{Request, decode};
 use crate::commands::dangling;
@@ -22,7 +22,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     let mut file = reading::file(&args.file, args.vhost.as_deref())?;
     if let Some(skipped) = &mut file.skipped {
         let on_host = topology::keep_additions(context, &mut file.topology)?;
-        skipped.retain(|it| !it.is_resolved_by(&on_host));
+        rabbitmq::resolve(skipped, &mut file.topology, &on_host);
     }
     let wanted = &file.objects;
     if wanted.is_empty() && file.topology.count() == 0 {
@@ -43,6 +43,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
     let changed = changes.iter().map(|it| (it.what.clone(), it.name.clone()));
     let changed: BTreeSet<(String, String)> = changed.collect();
     let warn = || {
+        topology::warn_of_defined_queues(context, &file.topology);
         if !args.dry_run && !changed.is_empty() {
             warn_of_queues(context, &changed);
         }

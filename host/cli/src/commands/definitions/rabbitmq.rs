@@ -70,13 +70,32 @@ pub(super) struct Skipped {
     pub(super) what: String,
     pub(super) name: String,
     pub(super) reason: String,
+    /// A binding that lacks only these exchanges, which the host may have.
+    #[serde(skip)]
+    pending: Option<(Binding, Vec<String>)>,
 }
 
 impl Skipped {
     /// Returns whether this entry reports that one of `exchanges` is used but not defined.
-    pub(super) fn is_resolved_by(&self, exchanges: &BTreeSet<String>) -> bool {
+    fn is_resolved_by(&self, exchanges: &BTreeSet<String>) -> bool {
         self.reason == NOT_EXPORTED && exchanges.contains(&self.name)
     }
+}
+
+/// Imports the skipped bindings whose missing exchanges are all in `on_host`, and removes the
+/// reports that those exchanges resolve.
+pub(super) fn resolve(
+    skipped: &mut Vec<Skipped>,
+    topology: &mut Topology,
+    on_host: &BTreeSet<String>,
+) {
+    skipped.retain(|it| match &it.pending {
+        Some((binding, missing)) if missing.iter().all(|name| on_host.contains(name)) => {
+            topology.bindings.insert(binding.clone());
+            false
+        }
+        _ => !it.is_resolved_by(on_host),
+    });
 }
 
 /// The result of a conversion.
@@ -195,8 +214,11 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
     for entry in ours("bindings") {
         let [source, destination] =
             ["source", "destination"].map(|it| text(entry, it).unwrap_or_default());
-        let added = import.add_binding(&built_in, entry);
-        import.note("binding", format!("{source} -> {destination}"), added);
+        let name = format!("{source} -> {destination}");
+        match import.read_binding(entry) {
+            Ok(Some(binding)) => import.add_binding(&built_in, name, binding),
+            other => import.note("binding", name, other.map(|_| ())),
+        }
     }
     import.note_missing_exchanges(&built_in);
     for entry in ours("policies") {
@@ -316,7 +338,12 @@ impl Import {
     fn note(&mut self, what: &str, name: String, result: Result<(), String>) {
         if let Err(reason) = result {
             let what = what.to_owned();
-            self.skipped.push(Skipped { what, name, reason });
+            self.skipped.push(Skipped {
+                what,
+                name,
+                reason,
+                pending: None,
+            });
         }
     }
 
@@ -347,11 +374,42 @@ impl Import {
         }
     }
 
-    fn add_binding(&mut self, built_in: &ExchangeTable, entry: &Raw) -> Result<(), String> {
-        let topology = &mut self.topology;
+    /// Adds a binding, or lists it as pending if the file does not define one of its exchanges.
+    fn add_binding(&mut self, built_in: &ExchangeTable, name: String, binding: Binding) {
+        let mut ends = vec![&binding.source];
+        if let Destination::Exchange(destination) = &binding.destination {
+            ends.push(destination);
+        }
+        ends.retain(|&it| !self.topology.exchanges.contains_key(it) && built_in.get(it).is_none());
+        let missing = Vec::from_iter(ends.iter().map(ToString::to_string));
+        if missing.is_empty() {
+            self.topology.bindings.insert(binding);
+            return;
+        }
+        self.skipped.push(Skipped {
+            what: "binding".to_owned(),
+            name,
+            reason: format!(
+                "the file does not define exchange \"{}\"; define it on the host as durable, and \
+                 import the file again",
+                missing.join("\" or \"")
+            ),
+            pending: Some((binding, missing)),
+        });
+    }
+
+    /// Reads a binding. Returns `None` if it needs no import.
+    fn read_binding(&self, entry: &Raw) -> Result<Option<Binding>, String> {
+        let topology = &self.topology;
         let exchange = |field: &str| {
-            let name = exchange_name(text(entry, field).unwrap_or_default())?;
-            match topology.exchanges.contains_key(&name) || built_in.get(&name).is_some() {
+            let given = text(entry, field).unwrap_or_default();
+            let name = exchange_name(given)?;
+            // The host's exchange of that name may route differently from a skipped one.
+            let is_skipped = |it: &Skipped| it.what == "exchange" && it.name == given;
+            match topology.exchanges.contains_key(&name)
+                || name.is_default()
+                || !self.skipped.iter().any(is_skipped)
+            {
                 true => Ok(name),
                 false => Err(format!("exchange \"{name}\" is not imported")),
             }
@@ -359,7 +417,7 @@ impl Import {
         let source = exchange("source")?;
         if source.is_default() {
             // The default exchange reaches every queue without bindings.
-            return Ok(());
+            return Ok(None);
         }
         let destination = match text(entry, "destination_type") {
             Some("exchange") => Destination::Exchange(exchange("destination")?),
@@ -378,11 +436,10 @@ impl Import {
         let inexact = "an argument is a list, a table or \"undefined\", which cannot be imported; \
                        have the client create this binding";
         let key = text(entry, "routing_key").unwrap_or_default();
-        topology.bindings.insert(Binding {
+        Ok(Some(Binding {
             arguments: Arguments(arguments.collect::<Option<_>>().ok_or(inexact)?),
             ..Binding::new(source, destination, key)
-        });
-        Ok(())
+        }))
     }
 }
 

@@ -124,6 +124,25 @@ pub(super) fn keep_additions(
     Ok(durable)
 }
 
+/// Warns of each queue that the file declares but that exists without a declaration, because
+/// applying the file does not turn it into a declared queue. A failed query is ignored.
+pub(super) fn warn_of_defined_queues(context: &Context, topology: &Topology) {
+    if topology.declared.is_empty() {
+        return;
+    }
+    let declared = BTreeSet::from_iter(topology.declared.keys().map(QueueName::as_str));
+    for view in list(context, "queues").unwrap_or_default() {
+        let name = view["name"].as_str().unwrap_or_default();
+        if view["declaration"].is_null() && declared.contains(name) {
+            context.screen.warn_incomplete(&format!(
+                "queue \"{name}\" was defined by an operator or a manifest, so it keeps oncue's \
+                 rules instead of RabbitMQ's; to replace it with the file's declaration, drain \
+                 and delete the queue, and apply the file again"
+            ));
+        }
+    }
+}
+
 /// Returns the tables of a topology as JSON.
 pub(super) fn tables(topology: &Topology) -> impl Iterator<Item = (String, Value)> + use<> {
     let tables = topology.to_tables().into_iter();
