@@ -262,3 +262,15 @@ fn an_import_uses_the_hosts_exchanges_and_warns_of_its_defined_queues() {
     let route = json_of(&host, &["exchange", "route", "known", "key"]);
     assert_eq!(route["queues"], json!(["new"]));
 }
+
+#[test]
+fn a_refused_delay_does_not_reveal_the_default_expiry_of_a_bound_queue() {
+    let dirs = Dirs::new();
+    let (host, _) = start(&dirs, &[]);
+    run(&host, &["queue", "define", "payroll", "default-expiry=47s"]);
+    run(&host, &["exchange", "bind", "amq.fanout", "payroll"]);
+    let publish = ["publish", "amq.fanout", "key", "body", "--delay", "50s"];
+    let (_, _, talk) = oncue(&host, &publish);
+    assert!(talk.contains("[invalid-message]"), "{talk}");
+    assert!(!talk.contains("47s"), "{talk}");
+}

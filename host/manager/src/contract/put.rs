@@ -168,10 +168,10 @@ fn expires_before_due(options: &PutOptions, attributes: &QueueAttributes) -> Opt
         let (delay, expiry) = (format_millis(delay), format_millis(expiry));
         let cause = match options.expiry {
             Some(_) => format!("its expiry removes the message {expiry} after the put"),
-            None => format!(
-                "a put without an expiry gets the queue's default-expiry of {expiry}, which \
-                 counts from the put"
-            ),
+            // The value is left out, because a publisher may have no right to see the queue.
+            None => "a put without an expiry gets the queue's default-expiry, which counts from \
+                     the put and is not longer than the delay"
+                .to_owned(),
         };
         let message = format!("is {delay}, but {cause}; give an expiry longer than the delay");
         Fault::new("delay", message)
