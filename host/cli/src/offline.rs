@@ -24,7 +24,7 @@ use serde_json::json;
 /// are checked one at a time.
 const SLOTS: u32 = 16;
 
-/// The attributes that `plugin check` prints, which cover a plugin's resource limits and grants.
+/// The attributes that `plugin check` prints in addition to every grant.
 const SHOWN: &[&str] = &[
     "fuel",
     "memory",
@@ -36,15 +36,6 @@ const SHOWN: &[&str] = &[
     "output",
     "reuse",
     "batch",
-    "grants.put",
-    "grants.get",
-    "grants.browse",
-    "grants.publish",
-    "grants.http",
-    "grants.sockets",
-    "grants.database",
-    "grants.databases-at-least-once",
-    "grants.environment",
 ];
 
 fn compiler() -> Result<Compiler, Failure> {
@@ -279,7 +270,8 @@ fn report_table(report: &CheckReport) -> Table {
     fact("queues", report.queues.join(", "));
     for (name, value) in &report.attributes {
         let is_unset = value == "[]" || value == "{}" || (value.is_empty() && name != "output");
-        if SHOWN.contains(&name.as_str()) && !is_unset {
+        let is_shown = name.starts_with("grants.") || SHOWN.contains(&name.as_str());
+        if is_shown && !is_unset {
             fact(name, value.clone());
         }
     }
@@ -318,5 +310,19 @@ mod tests {
             "BAD   orders\n      \"orders.wasm\" is no component [plugin-refused]\n\
              \u{20}     queues  orders, more\n      fuel    10 G\n"
         );
+    }
+
+    #[test]
+    fn a_report_shows_every_grant() {
+        let names = oncue_core::definition::PROCESS_ATTRIBUTES
+            .iter()
+            .map(|it| it.name);
+        for name in names.filter(|name| name.starts_with("grants.")) {
+            let report = CheckReport {
+                attributes: vec![(name.to_owned(), "x".to_owned())],
+                ..CheckReport::default()
+            };
+            assert!(!report_table(&report).is_empty(), "{name}");
+        }
     }
 }
