@@ -7,7 +7,8 @@ use std::path::Path;
 use bytes::Bytes;
 use oncue_core::amqp::{EXCHANGE, Properties, Publication, ROUTING_KEY, USER_ID};
 use oncue_core::definition::{
-    Change, Layered, Patch as _, ProcessPatch, QueueAttributes, QueuePatch, Raw, TriggerType,
+    Change, Layered, Patch as _, ProcessAttributes, ProcessPatch, QueueAttributes, QueuePatch, Raw,
+    TriggerType,
 };
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -30,6 +31,9 @@ const MIN_ATTEMPTS: u32 = 10;
 /// A very short retry delay, in milliseconds. A test uses it to retry failed messages without also
 /// delivering messages that the handler put with a delay.
 pub(super) const QUICK_RETRY: u64 = 1;
+
+/// The input queue of a test run if the manifest lists only output queues.
+const SEPARATE_INPUT: &str = "test-input";
 
 /// The validated input of one test run: messages, definitions and initial state.
 #[derive(Clone, Debug)]
@@ -71,16 +75,8 @@ impl Job {
     ) -> Result<Self, Vec<String>> {
         let mut faults = Vec::new();
         let served = &plugin.definitions.queues;
-        let no_trigger = Some(Change::Set(TriggerType::None));
-        let first = served.iter().find(|(_, patch)| patch.trigger != no_trigger);
-        let first = first.or(served.first()).map(|(name, _)| name.clone());
-        let Some(queue) = input.queue.clone().or(first) else {
-            return Err(vec![
-                "the plugin's manifest names no queue, so the input messages have no queue to go \
-                 to; add a queue to the manifest, or name one in the test's input"
-                    .to_owned(),
-            ]);
-        };
+        let default = || default_queue(served, &plugin.attributes);
+        let queue = input.queue.clone().unwrap_or_else(default);
         let base = served.iter().find(|(name, _)| *name == queue);
         let base = base.map(|(_, patch)| patch.clone()).unwrap_or_default();
         let mut job = Self {
@@ -267,6 +263,21 @@ impl Job {
     }
 }
 
+/// Returns the queue for input that names none.
+///
+/// A queue with `trigger = "none"` is chosen only if the handler cannot put to it. A test run
+/// triggers its input queue, so the handler would otherwise consume its own output.
+fn default_queue(served: &[(QueueName, QueuePatch)], process: &ProcessAttributes) -> QueueName {
+    let no_trigger = Some(Change::Set(TriggerType::None));
+    let is_output =
+        |name: &QueueName| process.grants.may_put(name) || process.output.as_ref() == Some(name);
+    let triggered = served.iter().find(|(_, patch)| patch.trigger != no_trigger);
+    match triggered.or_else(|| served.iter().find(|(name, _)| !is_output(name))) {
+        Some((name, _)) => name.clone(),
+        None => QueueName::new(SEPARATE_INPUT).expect("a valid queue name"),
+    }
+}
+
 /// Returns a patch that sets a process's fuel limit per message.
 pub(super) fn fuel_patch(fuel: u64) -> ProcessPatch {
     let fuel = i64::try_from(fuel.max(1)).unwrap_or(i64::MAX);
@@ -336,5 +347,29 @@ fn options(fields: &Fields) -> Result<PutOptions, Vec<String>> {
         Ok(options)
     } else {
         Err(faults)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_untriggered_output_queue_is_never_the_default_input() {
+        let raw = |json: &str| serde_json::from_str::<Raw>(json).expect("JSON");
+        for (process, trigger, wanted) in [
+            (r#"{"grants": {"put": ["out"]}}"#, "none", SEPARATE_INPUT),
+            (r#"{"output": "out"}"#, "none", SEPARATE_INPUT),
+            (r#"{"grants": {"put": ["out"]}}"#, "first", "out"),
+            ("{}", "none", "out"),
+        ] {
+            let process = ProcessAttributes::parse(&raw(process)).expect("valid");
+            let patch = QueuePatch::parse_flags(&[("trigger".to_owned(), trigger.to_owned())]);
+            let served = [(
+                QueueName::new("out").expect("a name"),
+                patch.expect("valid"),
+            )];
+            assert_eq!(default_queue(&served, &process).as_str(), wanted);
+        }
     }
 }

@@ -9,7 +9,8 @@ use std::ops::Range;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    Change, Fault, ProcessDefinition, ProcessPatch, QueueDefinition, QueuePatch, Raw, limits,
+    Change, Fault, ProcessDefinition, ProcessPatch, QueueDefinition, QueuePatch, Raw, TriggerType,
+    limits,
 };
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_manager::contract::plugin::{PluginRouting, consumed_outputs};
@@ -160,12 +161,24 @@ pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
         Some(format!("queue \"{queue}\": {warning}"))
     });
     let consumed = consumed_outputs(&definitions.process, &definitions.queues);
+    let is_untriggered = |(_, patch): &(QueueName, QueuePatch)| {
+        QueueDefinition::from_manifest(patch.clone())
+            .resolve()
+            .trigger
+            == TriggerType::None
+    };
+    let untriggered = definitions.queues.iter().all(is_untriggered).then(|| {
+        "no queue triggers the plugin, because every queue in its manifest has trigger = \"none\"; \
+         add a [queue.NAME] table for its input queue"
+            .to_owned()
+    });
     process
         .warnings()
         .into_iter()
         .map(|fault| fault.under(&[PROCESS]).to_string())
         .chain(steps)
         .chain(consumed.into_values())
+        .chain(untriggered)
         .collect()
 }
 
@@ -404,6 +417,15 @@ mod tests {
                 assert!(found.iter().all(|it| it.starts_with("queue \"out\"")));
             }
         }
+    }
+
+    #[test]
+    fn a_plugin_that_no_queue_triggers_gets_a_warning() {
+        let only_output = "[queue.out]\ntrigger = \"none\"\n";
+        let found = warnings(&check(only_output, &[]).definitions.expect("valid"));
+        assert_eq!(found.len(), 1);
+        assert!(found[0].starts_with("no queue triggers the plugin"));
+        assert!(warnings(&check("", &[]).definitions.expect("valid")).is_empty());
     }
 
     #[test]
