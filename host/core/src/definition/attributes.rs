@@ -2,6 +2,7 @@
 //! patch type, its parser and serializer, the merging of layers and the reference table.
 
 use super::fault::{Fault, Reader, nearest};
+use super::misplaced;
 use super::raw::{Raw, cut_text};
 
 /// A change to one attribute.
@@ -83,11 +84,11 @@ fn group<'a>(
 }
 
 fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str) -> String {
-    if let Some(part) = part_of_name(name, value, table) {
-        return format!(
-            "is not an attribute of {owner}; a name with a dot needs quotes, as in \"NAME.{}\"",
-            cut_text(part)
-        );
+    let hint = misplaced::group(name, value, owner)
+        .or_else(|| part_of_name(name, value, table).map(|part| quoting_hint(part, owner)))
+        .or_else(|| misplaced::attribute(name, value, table, owner));
+    if let Some(hint) = hint {
+        return format!("is not an attribute of {owner}; {hint}");
     }
     let names = table.iter().map(|info| info.name);
     let groups = names.clone().filter_map(|it| it.split_once('.'));
@@ -100,6 +101,20 @@ fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str
         |meant| format!("did you mean \"{meant}\"?"),
     );
     format!("is not an attribute of {owner}; {cure}")
+}
+
+/// Returns the hint for an unknown nested table, which may be `part` of a name with a dot.
+fn quoting_hint(part: &str, owner: &str) -> String {
+    let quoted = format!("\"NAME.{}\"", cut_text(part));
+    // A manifest's `[process]` table has no name, so quotes cannot be the fix there.
+    if owner == "a process" {
+        format!(
+            "write the attributes directly in the process's table (in a definitions file, quote a \
+             process name that has a dot, as in {quoted})"
+        )
+    } else {
+        format!("a name with a dot needs quotes, as in {quoted}")
+    }
 }
 
 /// Detects a queue or process name that contains a dot but was written without quotes in TOML.

@@ -16,6 +16,7 @@ mod fault;
 mod kind;
 mod layered;
 pub mod limits;
+mod misplaced;
 mod origin;
 mod parts;
 mod pattern;

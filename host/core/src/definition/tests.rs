@@ -33,6 +33,33 @@ fn check_process(json: &str, wanted: &[&str]) {
 }
 
 #[test]
+fn a_misplaced_attribute_is_directed_to_its_table() {
+    for (json, hint) in [
+        (r#"{"memory": 1}"#, "set \"memory\" on the process"),
+        (
+            r#"{"limits": {"memory": 1}}"#,
+            "set \"memory\" on the process",
+        ),
+        (
+            r#"{"grants": {"put": []}}"#,
+            "set \"grants.put\" on the process",
+        ),
+        (r#"{"output": {"max-tasks": 2}}"#, "needs quotes"),
+    ] {
+        let text = list_faults(&QueuePatch::parse(&raw(json)).expect_err("refused"));
+        assert!(text.contains(hint), "{text}");
+    }
+    for (json, hint) in [
+        (r#"{"backout-threshold": 1}"#, "on the queue"),
+        (r#"{"put": []}"#, "did you mean \"grants.put\"?"),
+        (r#"{"limits": {"memory": 1}}"#, "directly in the process's"),
+    ] {
+        let text = list_faults(&ProcessPatch::parse(&raw(json)).expect_err("refused"));
+        assert!(text.contains(hint), "{text}");
+    }
+}
+
+#[test]
 fn every_fault_is_named_at_once() {
     check_queue(
         r#"{"trigger": "dept", "trigger-depth": 0, "default-priority": 10, "colour": "red",

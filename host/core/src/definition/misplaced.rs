@@ -1,0 +1,62 @@
+//! Suggests the right place for a valid attribute that was written in the wrong table.
+
+use super::attributes::AttributeInfo;
+use super::raw::Raw;
+use super::{PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
+
+/// Returns a hint if `name` is a nested table that belongs to the other kind of definition, such as
+/// `grants` under a queue.
+pub(super) fn group(name: &str, value: &Raw, owner: &str) -> Option<String> {
+    let (other, place) = counterpart(owner)?;
+    let meant = keys(value).find_map(|key| find(other, &format!("{name}.{key}")))?;
+    Some(format!("set \"{meant}\" {place}"))
+}
+
+/// Returns a hint if `name` belongs in one of the nested tables of `table`, or if `name` or one of
+/// the keys in `value` belongs to the other kind of definition.
+pub(super) fn attribute(
+    name: &str,
+    value: &Raw,
+    table: &'static [AttributeInfo],
+    owner: &str,
+) -> Option<String> {
+    let (other, place) = counterpart(owner)?;
+    if let Some(meant) = find(table, name) {
+        return Some(format!("did you mean \"{meant}\"?"));
+    }
+    let meant = find(other, name).or_else(|| keys(value).find_map(|key| find(other, key)))?;
+    Some(format!("set \"{meant}\" {place}"))
+}
+
+/// Returns the attributes of the kind of definition that shares a manifest with `owner`, and a
+/// description of where they are written.
+fn counterpart(owner: &str) -> Option<(&'static [AttributeInfo], &'static str)> {
+    match owner {
+        "a queue" => Some((
+            PROCESS_ATTRIBUTES,
+            "on the process ([process] in a manifest)",
+        )),
+        "a process" => Some((
+            QUEUE_ATTRIBUTES,
+            "on the queue ([queue.NAME] in a manifest)",
+        )),
+        _ => None,
+    }
+}
+
+/// Returns the full name of the attribute `name`, which may lack the name of its nested table.
+fn find(table: &'static [AttributeInfo], name: &str) -> Option<&'static str> {
+    let names = || table.iter().map(|info| info.name);
+    let is_member = |full: &&str| full.split_once('.').is_some_and(|(_, last)| last == name);
+    names()
+        .find(|full| *full == name)
+        .or_else(|| names().find(is_member))
+}
+
+fn keys(value: &Raw) -> impl Iterator<Item = &str> {
+    let entries: &[(String, Raw)] = match value {
+        Raw::Table(entries) => entries,
+        _ => &[],
+    };
+    entries.iter().map(|(key, _)| key.as_str())
+}
