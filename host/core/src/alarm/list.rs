@@ -50,8 +50,8 @@ alarms! {
         "drain the queue or raise max-depth; puts are being refused";
     /// An error that needs an operator prevents tasks from starting.
     HeldByError = "held-by-error",
-        "to see why no task can start, run oncue explain {name}; then set the queue's process \
-         attribute to a defined process, or install or fix the plugin that provides the process";
+        "to see why no task can start, run oncue explain {name}; then fix the cause that it \
+         reports, such as an undefined process, a missing or refused plugin, or a missing secret";
     /// Failed messages are parked (held on their queue without being delivered), because no backout
     /// or dead-letter queue could accept them.
     ParkedMessage = "parked-message",
