@@ -171,7 +171,7 @@ impl Matrix {
         self.fails("returns-failure no price", "rejected", "no price");
         assert_eq!(self.answer("leaves-task done"), "done");
         self.fails("leaves-failure unseen", "trapped", "unseen");
-        self.fails("yields once", "trapped", "goes nowhere");
+        self.fails("yields once", "trapped", "return values are not used");
         self.fails("hangs on", "trapped", "nothing is left");
     }
 

@@ -226,11 +226,16 @@ fn print_diagnostics(screen: &Screen, task: &TaskRecord) -> Result<(), Failure> 
         screen.headline(&format!("log{cut}"))?;
         screen.text(&task.cost.log_tail)?;
     }
-    if let Some(backtrace) = &task.backtrace {
+    if let Some(backtrace) = unlogged(task.backtrace.as_deref(), &task.cost.log_tail) {
         screen.headline("backtrace")?;
         screen.text(backtrace)?;
     }
     Ok(())
+}
+
+/// Returns the backtrace unless the log already contains it, as it does for a JavaScript exception.
+fn unlogged<'a>(backtrace: Option<&'a str>, log: &str) -> Option<&'a str> {
+    backtrace.filter(|backtrace| !log.contains(backtrace.trim()))
 }
 
 /// Returns the results of `oncue run` as JSON.
@@ -402,4 +407,16 @@ pub(super) fn suite_json(plugin: &str, reports: &[CaseReport]) -> Value {
         "failed": reports.iter().filter(|report| !report.passed()).count(),
         "cases": reports.iter().map(case).collect::<Vec<_>>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stack_that_is_in_the_log_is_not_repeated() {
+        let stack = "Uncaught Error: no\n    at f (handler.js:1)\n";
+        assert_eq!(unlogged(Some(stack), &format!("hello\n{stack}")), None);
+        assert_eq!(unlogged(Some(stack), "hello\n"), Some(stack));
+    }
 }

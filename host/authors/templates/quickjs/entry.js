@@ -68,8 +68,8 @@ function finish(returned) {
     if (answer !== undefined && answer !== null) {
       const kind = answer[Symbol.toStringTag] ?? typeof answer;
       throw new Error(
-        `handle returned a value (${kind}), which goes nowhere; ` +
-          "return nothing to commit, put a result, throw a failure",
+        `handle returned a value (${kind}), but return values are not used; ` +
+          "call put() to send a result, return nothing to commit, or throw to fail",
       );
     }
     isDone = true;

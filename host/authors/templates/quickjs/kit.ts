@@ -180,10 +180,12 @@ function stringify(value: unknown): string {
   const refuse = (what: unknown): never => {
     throw new TypeError(`JSON cannot hold ${what}`);
   };
+  // The top-level value has the empty key.
+  const at = (key: string) => (key === "" ? "" : ` (at "${key}")`);
   const checked = function (this: Record<string, unknown>, key: string, part: unknown) {
     if (typeof part === "bigint") return rawJSON(String(part));
-    if (part === null && this[key] instanceof Date) refuse(`an invalid date (at "${key}")`);
-    if (typeof part === "number" && !Number.isFinite(part)) refuse(`${part} (at "${key}")`);
+    if (part === null && this[key] instanceof Date) refuse(`an invalid date${at(key)}`);
+    if (typeof part === "number" && !Number.isFinite(part)) refuse(`${part}${at(key)}`);
     if (typeof part === "object" && part !== null) {
       const kind: unknown = Object.getPrototypeOf(part);
       if (kind !== Object.prototype && kind !== Array.prototype) checkContents(part, refuse);

@@ -11,7 +11,8 @@ const QUOTED = 60;
 
 function refuse(value, name, wanted) {
   const shown = show(value).slice(0, QUOTED);
-  throw new TypeError(`${name} must be ${wanted}, not ${shown} (${typeof value})`);
+  const type = value === undefined || value === null ? "" : ` (${typeof value})`;
+  throw new TypeError(`${name} must be ${wanted}, not ${shown}${type}`);
 }
 
 const integer = (least, most) => (value, name) =>

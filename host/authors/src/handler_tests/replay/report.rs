@@ -10,7 +10,7 @@ use oncue_manager::contract::task::{TaskCost, TaskId};
 use oncue_runtime::plugin::SinglePlugin;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
-use oncue_terminal::render::text::cut_line;
+use oncue_terminal::render::text::{cut_line, detail_text};
 use serde::Serialize;
 
 use crate::args::replay::Verdict;
@@ -212,7 +212,7 @@ impl End {
         let outcome = self.outcome.map_or("stopped", Outcome::as_str);
         match self.detail.as_str() {
             "" => outcome.to_owned(),
-            detail => format!("{outcome}: {detail}"),
+            detail => format!("{outcome}: {}", detail_text(detail)),
         }
     }
 }
@@ -241,4 +241,19 @@ fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
         );
     }
     notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn standard_error_is_labelled_as_in_task_show() {
+        let end = End {
+            digest: String::new(),
+            outcome: None,
+            detail: format!("exited{}oh", oncue_core::cause::LAST_WORDS),
+        };
+        assert_eq!(end.sentence(), "stopped: exited; stderr: oh");
+    }
 }

@@ -47,8 +47,8 @@ def _accept(answer: object) -> None:
         raise Err(answer)
     if answer is not None and not (isinstance(answer, Ok) and answer.value is None):
         raise TypeError(
-            f"handle returned a value ({type(answer).__name__}), which goes nowhere; "
-            "return None to commit, put a result, raise a failure"
+            f"handle returned a value ({type(answer).__name__}), but return values are not used; "
+            "call put() to send a result, return None to commit, or raise to fail"
         )
 
 
