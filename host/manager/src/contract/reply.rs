@@ -7,9 +7,10 @@
 //! value. Another queue manager can, but it cannot guess a tag.
 //!
 //! A reply without the property is accepted, because it was put with permission for
-//! `oncue.replies`, or by a manager of an older release.
+//! `oncue.replies`, or by a manager of an older release. It must be newer than the request, because
+//! an earlier request may have had the same correlation id.
 
-use oncue_core::message::Header;
+use oncue_core::message::{Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 
@@ -47,9 +48,14 @@ pub(crate) fn set_request(properties: &mut Vec<(String, String)>, request: Optio
 }
 
 /// Returns whether `reply`, whose correlation id already matches, is a valid reply to the request
-/// with this `tag`. The tag is [`UNTAGGED`] if an older release put the request.
-pub(crate) fn answers(reply: &Header, tag: &str) -> bool {
-    request_of(reply).is_none_or(|named| named == tag)
+/// with this id and `tag`. The tag is [`UNTAGGED`] if an older release put the request.
+pub(crate) fn answers(reply: &Header, request: MessageId, tag: &str) -> bool {
+    match request_of(reply) {
+        Some(named) => named == tag,
+        // Unlike put times, a store's ids keep their order across restarts and clock changes. The
+        // ids of different stores have no order.
+        None => reply.id.origin != request.origin || reply.id.sequence > request.sequence,
+    }
 }
 
 /// Marks a message put by an external application, so that a reply to it cannot be mistaken for the

@@ -154,6 +154,32 @@ fn two_requests_with_one_correlation_id_do_not_take_each_others_reply() {
 }
 
 #[test]
+fn a_reply_that_is_older_than_a_request_does_not_answer_it() {
+    let mut rig = with_handlers();
+    let mut first = Asker::new(&mut rig, "ask", "quotes", correlated("order-21"));
+    for _ in 0..2 {
+        rig.put_with(REPLIES, "charged", correlated("order-21"));
+    }
+    assert_eq!(first.reply(&mut rig), "charged");
+    rig.end(&first.task, CallEnd::Ok);
+    assert_eq!(rig.depth(REPLIES), 1, "the duplicate stays");
+
+    let mut second = Asker::new(&mut rig, "ask2", "quotes", correlated("order-21"));
+    rig.put_with(REPLIES, "refunded", correlated("order-21"));
+    assert_eq!(second.reply(&mut rig), "refunded");
+    rig.end(&second.task, crate::values::trapped());
+
+    // The retry starts after the reply was put, but its request is the first attempt's.
+    rig.advance(60_000);
+    let task = rig.task_of("ask2");
+    rig.got(&task);
+    let again = request("quotes", "ask2", correlated("order-21"));
+    let reply = rig.drive(task.request(again, 60_000)).unwrap();
+    assert_eq!(text(&task, &reply), "refunded");
+    assert_eq!(rig.depth("quotes"), 2);
+}
+
+#[test]
 fn a_reply_descends_through_a_forward_and_a_channel_and_a_forged_one_does_not() {
     let (mut paris, mut berlin) = (Site::new("paris"), Site::new("berlin"));
     for (site, peer) in [(&mut paris, "berlin"), (&mut berlin, "paris")] {

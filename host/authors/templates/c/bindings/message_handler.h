@@ -622,6 +622,9 @@ extern bool oncue_handler_queues_put(message_handler_string_t *queue, oncue_hand
 // Sends a request and waits up to `wait` milliseconds (at most 60 000) for the reply. The
 // request's reply-to is the queue manager's own reply queue. The reply is the message there
 // whose correlation id equals the request's correlation id or, if it has none, the request's id.
+// A message that was put before the request is never its reply. If requests share a correlation
+// id, a late reply from an AMQP or HTTP client to one of them can be taken for the reply to
+// another. To avoid that, set no correlation id, or one that is unique to the request.
 //
 // The request is put immediately, outside the unit of work, so it remains if the unit fails. A
 // retry of the handler finds the first attempt's request and reply, provided that it makes its

@@ -49,6 +49,8 @@ const SEARCH_PAGE: usize = 64;
 struct Awaited<'a> {
     queue: &'a Arc<QueueState>,
     target: &'a QueueName,
+    /// The request's id. In a retry, it is the id of the first attempt's request.
+    request: MessageId,
     /// The request's value of [`reply::REQUEST`].
     tag: String,
     correlation: String,
@@ -136,6 +138,7 @@ impl LiveSession {
         let awaited = Awaited {
             queue: &reply_state,
             target: &target,
+            request: id,
             tag,
             correlation: asked.unwrap_or_else(|| id.to_string()),
         };
@@ -331,7 +334,8 @@ impl LiveSession {
                 end => break end,
             };
             for message in page {
-                match reply.is_none() && reply::answers(&message.header, &awaited.tag) {
+                let answers = reply::answers(&message.header, awaited.request, &awaited.tag);
+                match reply.is_none() && answers {
                     true => reply = Some(message),
                     false => others.push((queue.name.clone(), message.header.id.sequence)),
                 }
