@@ -110,12 +110,13 @@ fn is_shown(name: &str) -> bool {
 }
 
 /// Returns a correlation id as text. [`Publication::of`] restores the bytes of an id that is not
-/// UTF-8, so a handler's reply matches its request.
+/// UTF-8, so a handler's reply matches its request. An id that could be mistaken for the encoded
+/// form of another id is encoded too.
 #[must_use]
 pub fn correlation_text(id: &[u8]) -> String {
     match str::from_utf8(id) {
-        Ok(text) => text.to_owned(),
-        Err(_) => id.iter().fold(BINARY.to_owned(), |mut text, byte| {
+        Ok(text) if matches!(correlation_bytes(text), Cow::Borrowed(_)) => text.to_owned(),
+        _ => id.iter().fold(BINARY.to_owned(), |mut text, byte| {
             let _ = write!(text, "{byte:02x}");
             text
         }),

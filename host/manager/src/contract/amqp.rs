@@ -56,12 +56,13 @@ pub fn for_consumer(header: &Header, queue: &QueueName) -> Publication {
 /// default applies.
 ///
 /// # Errors
-/// `invalid-message` if the expiration, or a header that sets an option, has an invalid value.
+/// `invalid-message` if the expiration, or a header that sets an option, has an invalid value,
+/// or if the correlation id is too long in its encoded form.
 pub fn options_of(publication: Publication) -> Result<PutOptions, ApiError> {
     let properties = publication.properties();
-    let correlation_id = properties.correlation_id.map(correlation_text);
+    let correlation_id = properties.correlation_id.filter(|id| !id.is_empty());
     let mut options = PutOptions {
-        correlation_id: correlation_id.filter(|id| (1..=MAX_TEXT).contains(&id.len())),
+        correlation_id: correlation_id.map(correlation).transpose()?,
         reply_to: text(properties.reply_to).and_then(QueueName::from_amqp_address),
         priority: properties.priority.map(|it| it.min(MAX_PRIORITY)),
         persistent: match properties.delivery_mode {
@@ -83,6 +84,20 @@ pub fn options_of(publication: Publication) -> Result<PutOptions, ApiError> {
 
 fn text(bytes: Option<&[u8]>) -> Option<&str> {
     str::from_utf8(bytes?).ok().filter(|text| !text.is_empty())
+}
+
+fn correlation(id: &[u8]) -> Result<String, ApiError> {
+    let encoded = correlation_text(id);
+    if encoded.len() <= MAX_TEXT {
+        return Ok(encoded);
+    }
+    let text = format!(
+        "the binary correlation id of {bytes} bytes takes {length} bytes as text, but at most \
+         {MAX_TEXT} are allowed; use a shorter id, or plain UTF-8 text",
+        bytes = id.len(),
+        length = encoded.len()
+    );
+    Err(ApiError::new(Code::InvalidMessage, text))
 }
 
 fn expiration(digits: &[u8]) -> Result<Millis, ApiError> {

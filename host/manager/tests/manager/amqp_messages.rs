@@ -1,6 +1,8 @@
 //! A message keeps its exchange, routing key and AMQP properties wherever it goes.
 
-use oncue_core::amqp::{FieldTable, FieldValue, Properties, Publication, TableRef};
+use oncue_core::amqp::{
+    FieldTable, FieldValue, Properties, Publication, TableRef, correlation_bytes,
+};
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header};
@@ -108,6 +110,29 @@ fn properties_and_special_headers_become_options() {
         };
         assert_eq!(options(&properties).unwrap_err().code, Code::InvalidMessage);
     }
+}
+
+#[test]
+fn a_correlation_id_keeps_its_bytes_or_is_refused() {
+    let stored = |id: &[u8]| {
+        let properties = Properties {
+            correlation_id: Some(id),
+            ..Properties::default()
+        };
+        options(&properties).map(|it| it.correlation_id.unwrap())
+    };
+    let escaped = stored(b"amqp-hex:ff").unwrap();
+    let ids: [&[u8]; 4] = [
+        &[0xfe; 123],
+        &[b'a'; 255],
+        b"amqp-hex:ff",
+        escaped.as_bytes(),
+    ];
+    for id in ids {
+        assert_eq!(&*correlation_bytes(&stored(id).unwrap()), id);
+    }
+    assert_eq!(stored(b"amqp-hex:plain").unwrap(), "amqp-hex:plain");
+    assert_eq!(stored(&[0xfe; 124]).unwrap_err().code, Code::InvalidMessage);
 }
 
 #[test]
