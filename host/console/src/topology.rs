@@ -6,7 +6,7 @@
 
 use oncue_api_types::{BindingRule, RouteStep};
 use oncue_core::definition::Raw;
-use oncue_core::exchange::ExchangeName;
+use oncue_core::exchange::{Argument, ExchangeName};
 
 use super::format;
 use super::params::address;
@@ -93,6 +93,13 @@ pub(super) fn condition(rule: &BindingRule) -> String {
     let key = Some(rule.key.clone()).filter(|key| !key.is_empty());
     let arguments = rule.arguments.iter().map(|(name, value)| match value {
         Raw::Null => format!("{name}=*"),
+        Raw::List(items) => {
+            let bytes = items.iter().filter_map(|item| match item {
+                Raw::Integer(byte) => u8::try_from(*byte).ok(),
+                _ => None,
+            });
+            format!("{name}={}", Argument::Encoded(bytes.collect()))
+        }
         value => format!("{name}={value}"),
     });
     let parts = Vec::from_iter(key.into_iter().chain(arguments));

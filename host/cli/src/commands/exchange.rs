@@ -6,7 +6,7 @@ use oncue_api_types::client::{
 };
 use oncue_api_types::{argument_of_text, binding_to_raw};
 use oncue_core::escape::encode_url_part;
-use oncue_core::exchange::{Arguments, Binding, Destination, ExchangeName};
+use oncue_core::exchange::{Argument, Arguments, Binding, Destination, ExchangeName};
 use oncue_core::names::QueueName;
 use oncue_terminal::cells;
 use oncue_terminal::exit::{Exit, Failure};
@@ -92,7 +92,13 @@ fn destination(rule: &BindingRule) -> String {
 fn condition(rule: &BindingRule) -> String {
     let key = Some(rule.key.clone()).filter(|key| !key.is_empty());
     let arguments = rule.arguments.iter();
-    let arguments = arguments.map(|(name, value)| format!("{name}={value}"));
+    let arguments =
+        arguments.map(
+            |(name, value)| match serde_json::from_value::<Vec<u8>>(value.clone()) {
+                Ok(bytes) => format!("{name}={}", Argument::Encoded(bytes)),
+                Err(_) => format!("{name}={value}"),
+            },
+        );
     Vec::from_iter(key.into_iter().chain(arguments)).join(" ")
 }
 
@@ -346,4 +352,21 @@ pub(super) fn publish(context: &Context, args: &PublishArgs) -> Result<(), Failu
         ),
     };
     done(context, &answer, &sentence)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encoded_argument_is_shown_as_its_value() {
+        let arguments = json!({
+            "d": [0, 68, 1, 0, 0, 0, 15],
+            "n": 5,
+            "t": [0, 84, 0, 0, 0, 0, 0, 0, 0, 9],
+        });
+        let rule = json!({ "exchange": "x", "queue": "q", "key": "", "arguments": arguments });
+        let rule: BindingRule = serde_json::from_value(rule).unwrap();
+        assert_eq!(condition(&rule), "d=decimal(1.5) n=5 t=timestamp(9)");
+    }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::amqp::{FieldTable, FieldValue};
+use crate::amqp::{FieldTable, FieldValue, TableRef};
 use crate::definition::Raw;
 
 /// The argument that selects how the other arguments are compared.
@@ -110,7 +110,16 @@ impl fmt::Display for Argument {
             Self::Integer(value) => write!(formatter, "{value}"),
             Self::Float(bits) => write!(formatter, "{}", f64::from_bits(*bits)),
             Self::Text(text) => write!(formatter, "{text:?}"),
-            Self::Encoded(bytes) => write!(formatter, "({} encoded bytes)", bytes.len()),
+            Self::Encoded(bytes) => {
+                let value = TableRef::new(bytes).ok().and_then(|table| table.get(""));
+                match (value.as_ref().and_then(FieldValue::text), value) {
+                    (Some(text), Some(FieldValue::Decimal { .. })) => {
+                        write!(formatter, "decimal({text})")
+                    }
+                    (_, Some(FieldValue::Timestamp(it))) => write!(formatter, "timestamp({it})"),
+                    _ => write!(formatter, "({} encoded bytes)", bytes.len()),
+                }
+            }
         }
     }
 }
