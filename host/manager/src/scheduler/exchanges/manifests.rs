@@ -19,6 +19,9 @@ use crate::scheduler::alarms::Subject;
 use crate::scheduler::context::Context;
 use crate::scheduler::staged::Staged;
 
+/// The maximum number of missing exchanges and bindings that an alarm describes.
+const MAX_LISTED: usize = 5;
+
 /// Adds a manifest's exchanges and bindings to the write that defines its queues.
 pub(crate) fn with_manifest_routing(
     cx: &Context,
@@ -115,9 +118,10 @@ fn bindings_of<'a>(table: &'a ExchangeTable, creator: &Creator) -> Vec<&'a Bindi
     own.map(|(binding, _)| binding).collect()
 }
 
-/// Describes the first exchange or binding of a manifest that is not in effect.
+/// Describes the exchanges and bindings of a manifest that are not in effect.
 fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) -> Option<String> {
     let table = shared.exchanges.read();
+    let mut problems = Vec::new();
     for (name, attributes) in &routing.exchanges {
         let wanted = attributes.definition.kind;
         let fact = match table.get(name).map(|it| it.entry.definition.kind) {
@@ -125,13 +129,32 @@ fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) 
             Some(kind) => format!("it is a {kind} exchange"),
             None => "it is not defined".to_owned(),
         };
-        return Some(format!(
+        problems.push(format!(
             "lists the {wanted} exchange \"{name}\", but {fact}"
         ));
     }
-    let mut bindings = routing.bindings.iter();
-    let missing = bindings.find(|it| table.binding(it).is_none())?;
-    let cause = match table.get(&missing.source) {
+    let bindings = routing.bindings.iter();
+    let missing = Vec::from_iter(bindings.filter(|it| table.binding(it).is_none()));
+    let total = problems.len() + missing.len();
+    problems.extend(missing.into_iter().take(MAX_LISTED).map(|binding| {
+        let cause = why_missing(shared, &table, plugin, binding);
+        format!("gets no messages from {binding}: {cause}")
+    }));
+    problems.truncate(MAX_LISTED);
+    if total > MAX_LISTED {
+        let more = total - MAX_LISTED;
+        problems.push(format!("lacks {more} more of its exchanges and bindings"));
+    }
+    (total > 0).then(|| problems.join(". It also "))
+}
+
+fn why_missing(
+    shared: &ManagerState,
+    table: &ExchangeTable,
+    plugin: &PluginName,
+    binding: &Binding,
+) -> String {
+    match table.get(&binding.source) {
         None => "the exchange is not defined".to_owned(),
         Some(it) if !it.entry.admits(plugin) => {
             "the plugin is not among the exchange's subscribers; add the plugin to the \
@@ -140,11 +163,10 @@ fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) 
         }
         Some(_) => {
             let creator = Creator::Manifest(plugin.clone());
-            match shared.plan_binding(&mut Plan::new(&table), missing, &creator) {
+            match shared.plan_binding(&mut Plan::new(table), binding, &creator) {
                 Ok(_) => "the binding was removed".to_owned(),
                 Err(error) => error.message,
             }
         }
-    };
-    Some(format!("gets no messages from {missing}: {cause}"))
+    }
 }

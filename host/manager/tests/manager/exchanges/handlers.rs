@@ -108,6 +108,22 @@ fn a_manifest_subscribes_only_while_the_exchange_admits_its_plugin() {
 }
 
 #[test]
+fn the_alarm_names_several_missing_bindings_and_counts_the_rest() {
+    let rig = &mut Rig::new();
+    let mut plugin = update("billing", ready("billing", "1"), &[], &[("in", &[])]);
+    let routing = &mut plugin.definitions.as_mut().unwrap().routing;
+    for number in 1..=7 {
+        let key = format!("key-{number}");
+        routing.bindings.push(binding("orders", "in", &key));
+    }
+    rig.update(plugin).unwrap();
+    let alarm = format!("{:?}", rig.alarm("binding-missing").unwrap());
+    for part in ["key-1", "key-5", "2 more"] {
+        assert!(alarm.contains(part), "{alarm}");
+    }
+}
+
+#[test]
 fn a_handlers_lost_publish_counts_only_if_it_commits() {
     for (end, is_committed) in [(trapped(), false), (CallEnd::Ok, true)] {
         let rig = &mut Rig::new();
