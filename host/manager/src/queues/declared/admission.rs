@@ -72,10 +72,16 @@ impl ManagerState {
             return Admission::Missing;
         }
         if !fits_share(declared, put) {
-            return Admission::OverShare;
+            return match self.pass_as_repeat(queue, declared, put) {
+                true => Admission::Accept,
+                false => Admission::OverShare,
+            };
         }
         let declaration = &declared.declaration;
         if !self.has_room(queue, declared, put, reservations) {
+            if self.pass_as_repeat(queue, declared, put) {
+                return Admission::Accept;
+            }
             let mut letters = Vec::new();
             if declaration.arguments.overflow == Some(Overflow::RejectPublishDlx) {
                 let source = (queue, declared);
@@ -123,7 +129,9 @@ impl ManagerState {
             }
             put.max_depth = Some(0);
         }
-        if !self.has_room(queue, declared, put, reservations) && put.key.is_none() {
+        if !self.has_room(queue, declared, put, reservations)
+            && !self.pass_as_repeat(queue, declared, put)
+        {
             return Err(at_length_limit(queue));
         }
         put.header.priority = queue.capped_priority(put.header.priority);
@@ -177,6 +185,22 @@ impl ManagerState {
         Ok(())
     }
 
+    /// Returns whether a put for which the queue has no room may be a retry, which must get its
+    /// original result. If so, `max_depth = 0` lets it match its key but never create a message.
+    #[cold]
+    fn pass_as_repeat(&self, queue: &QueueState, declared: &DeclaredQueue, put: &mut Put) -> bool {
+        let Some(key) = put.key.as_ref().map(|it| it.key.as_str()) else {
+            return false;
+        };
+        // A reservation ends after its commit, so this order of the checks misses no put.
+        let is_repeat = (declared.limit.as_ref()).is_some_and(|it| it.has_reserved(key))
+            || !matches!(self.store.key(&queue.name, key, self.now()), Ok(None));
+        if is_repeat {
+            put.max_depth = Some(0);
+        }
+        is_repeat
+    }
+
     fn has_room(
         &self,
         queue: &QueueState,
@@ -191,8 +215,7 @@ impl ManagerState {
         if arguments.max_length_bytes.is_some() {
             limit.note_size(size);
         }
-        !arguments.rejects_publishes()
-            || self.reserve(queue, (limit, arguments), size, reservations)
+        !arguments.rejects_publishes() || self.reserve(queue, (limit, arguments), put, reservations)
     }
 
     /// Sets whether a message that reaches a declared queue at `arrival` is persistent, and when it

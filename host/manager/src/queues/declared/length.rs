@@ -1,4 +1,8 @@
 //! Enforces `x-max-length` and `x-max-length-bytes`, which count only ready messages.
+//!
+//! The store does not count the bytes of ready messages, so the gauge has only bounds for them.
+//! Messages are dropped by the lower bound and admitted by the upper bound. If the bounds disagree
+//! about the limit, the ready messages of a short queue are read and measured.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,8 +13,9 @@ use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_store::{Select, Take};
-use parking_lot::Mutex;
+use oncue_core::unit_of_work::Put;
+use oncue_store::{Browse, Select, Take};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::losses::Loss;
 use super::tally::Tally;
@@ -23,6 +28,9 @@ const DELIVERY_GRACE: Millis = 250;
 
 /// The maximum number of redriven messages that one queue remembers.
 const MAX_REDRIVEN: usize = 100_000;
+
+/// The maximum number of ready messages that are read to measure them. It bounds the cost of a put.
+const MAX_MEASURED: usize = 256;
 
 /// The state of one queue's length limit.
 #[derive(Debug)]
@@ -41,8 +49,16 @@ struct Gauge {
     depth: i64,
     /// The size of all bodies, whether their messages are ready or not.
     bytes: i64,
-    /// The size of the largest body that was admitted.
+    /// The size of the largest body that has arrived since the gauge was created.
     largest: u64,
+    /// An upper bound for the total size of the older bodies, whose individual sizes are unknown.
+    recovered: u64,
+    /// The total size of all reservations so far. It wraps around.
+    admitted: u64,
+    /// How often messages in flight were removed or returned. It wraps around.
+    settled: u64,
+    /// The number of reservations for each idempotency key.
+    keys: BTreeMap<String, usize>,
     /// The admitted messages whose publishers do not have the result of the commit yet.
     reserved: Length,
     /// The part of `reserved` that the store has already counted.
@@ -63,28 +79,39 @@ fn unsigned(count: i64) -> u64 {
 }
 
 impl Gauge {
-    /// Returns the length of the ready messages. The store does not count their bytes, so the size
-    /// of a message that is neither ready nor held by a consumer is estimated. The estimate is
-    /// high, so that the limit errs towards keeping messages.
-    fn ready(&self, unacked: Length) -> Length {
-        let (depth, bytes) = (unsigned(self.depth), unsigned(self.bytes));
-        let (messages, not_ready) = (unsigned(self.ready), unsigned(self.depth - self.ready));
-        let size = self.largest.max(bytes.div_ceil(depth.max(1)));
-        let others = not_ready.saturating_sub(unacked.messages);
-        let held = others.saturating_mul(size).saturating_add(unacked.bytes);
-        let bytes = bytes.saturating_sub(held);
+    /// Returns the number of messages that are neither ready nor held by a consumer.
+    fn others(&self, unacked: Length) -> u64 {
+        unsigned(self.depth - self.ready).saturating_sub(unacked.messages)
+    }
+
+    /// Returns an upper bound for the length of the ready messages.
+    fn at_most(&self, unacked: Length) -> Length {
+        let messages = unsigned(self.ready);
+        let bytes = match messages {
+            0 => 0,
+            _ => unsigned(self.bytes).saturating_sub(unacked.bytes),
+        };
         Length { messages, bytes }
     }
 
-    /// Returns the length of the ready messages, and the credit that still excuses an excess.
-    fn measure(&mut self, arguments: &Arguments, demand: Demand, now: Timestamp) -> (Length, u64) {
-        let ready = self.ready(demand.unacked);
+    /// Returns a lower bound for the length of the ready messages.
+    fn at_least(&self, unacked: Length) -> Length {
+        let (mut ready, others) = (self.at_most(unacked), self.others(unacked));
+        if others > 0 {
+            let held = others.saturating_mul(self.largest);
+            ready.bytes = (ready.bytes).saturating_sub(held.saturating_add(self.recovered));
+        }
+        ready
+    }
+
+    /// Returns the part of the consumers' `credit` that still excuses an excess.
+    fn excuse(&mut self, arguments: &Arguments, ready: Length, credit: u64, now: Timestamp) -> u64 {
         if arguments.excess(ready, 0) == 0 {
             self.over_since = None;
-            return (ready, demand.credit);
+            return credit;
         }
         let is_in_time = now.since(*self.over_since.get_or_insert(now)) < DELIVERY_GRACE;
-        (ready, if is_in_time { demand.credit } else { 0 })
+        if is_in_time { credit } else { 0 }
     }
 
     /// Returns whether a message of `size` bytes stays within the limit. `pending` is the length of
@@ -92,11 +119,11 @@ impl Gauge {
     fn fits(
         &mut self,
         arguments: &Arguments,
-        (demand, now): (Demand, Timestamp),
+        (ready, credit, now): (Length, u64, Timestamp),
         pending: Length,
         size: u64,
     ) -> bool {
-        let (ready, credit) = self.measure(arguments, demand, now);
+        let credit = self.excuse(arguments, ready, credit, now);
         let (reserved, arrived) = (self.reserved, self.arrived);
         let expected = Length {
             messages: ready.messages + pending.messages + reserved.messages - arrived.messages,
@@ -104,6 +131,11 @@ impl Gauge {
         };
         let fits_alone = arguments.excess(Length::default().with(size), 0) == 0;
         fits_alone && arguments.excess(expected.with(size), credit) == 0
+    }
+
+    /// Returns the total size of the reservations that are no longer on their way to the store.
+    fn landed(&self) -> u64 {
+        (self.admitted).wrapping_sub(self.reserved.bytes - self.arrived.bytes)
     }
 
     fn cap_arrived(&mut self) {
@@ -118,6 +150,7 @@ impl Limit {
             ready: counts.counted(0),
             depth: counts.depth(),
             bytes: counts.bytes,
+            recovered: unsigned(counts.bytes),
             ..Gauge::default()
         };
         Arc::new(Self {
@@ -133,6 +166,14 @@ impl Limit {
         gauge.ready += ready;
         gauge.depth += depth;
         gauge.bytes += delta.bytes;
+        if delta.in_unit < 0 || delta.leased < 0 {
+            gauge.settled = gauge.settled.wrapping_add(1);
+        }
+        gauge.recovered = gauge.recovered.min(unsigned(gauge.bytes));
+        // A message that the store moves here, for example by a backout, was never admitted.
+        if unsigned(delta.bytes) > gauge.largest.saturating_mul(unsigned(depth).max(1)) {
+            gauge.largest = unsigned(delta.bytes);
+        }
         gauge.arrived.messages += unsigned(ready.max(depth));
         gauge.arrived.bytes += unsigned(delta.bytes);
         gauge.cap_arrived();
@@ -156,6 +197,11 @@ impl Limit {
         redriven.insert(message);
     }
 
+    /// Returns whether a put with this idempotency key is being committed.
+    pub(super) fn has_reserved(&self, key: &str) -> bool {
+        self.gauge.lock().keys.contains_key(key)
+    }
+
     pub(super) fn note_size(&self, size: u64) {
         let mut gauge = self.gauge.lock();
         gauge.largest = gauge.largest.max(size);
@@ -166,7 +212,7 @@ impl Limit {
 /// Drop it then, whether the commit succeeded or not.
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
-    places: Vec<(Arc<Limit>, u64)>,
+    places: Vec<(Arc<Limit>, u64, Option<String>)>,
     /// The bytes that full queues have passed on as dead letters of the current message.
     pub(super) passed_on: u64,
     /// The number of dead letters that the unit of work has for each queue.
@@ -193,10 +239,18 @@ impl Drop for Reservations {
             messages: length.messages.saturating_sub(1),
             bytes: length.bytes.saturating_sub(size),
         };
-        for (limit, size) in &self.places {
+        for (limit, size, key) in &self.places {
             let mut gauge = limit.gauge.lock();
             gauge.reserved = without(gauge.reserved, *size);
             gauge.arrived = without(gauge.arrived, *size);
+            if let Some(key) = key
+                && let Some(count) = gauge.keys.get_mut(key)
+            {
+                *count -= 1;
+                if *count == 0 {
+                    gauge.keys.remove(key);
+                }
+            }
         }
     }
 }
@@ -213,21 +267,76 @@ impl ManagerState {
         }
     }
 
-    /// Reserves room for a message of `size` bytes. Returns false if it would exceed the limit.
+    /// Reads a queue's unexpired ready messages and returns their length. Returns `None` if the
+    /// queue has too many of them, or if the read fails.
+    #[cold]
+    fn measure(&self, queue: &QueueState, ready: Length) -> Option<Length> {
+        if ready.messages > MAX_MEASURED as u64 {
+            return None;
+        }
+        let page = self.store.browse(&Browse {
+            queue: queue.name.clone(),
+            cursor: None,
+            max: MAX_MEASURED,
+            now: self.now(),
+            ready_only: true,
+        });
+        let page = page.ok().filter(|it| it.next.is_none())?;
+        let sizes = page.messages.iter().map(|it| it.message.header.size);
+        Some(sizes.fold(Length::default(), Length::with))
+    }
+
+    /// Returns the locked gauge if a message of `size` bytes fits behind `pending`.
+    fn find_room<'a>(
+        &self,
+        queue: &QueueState,
+        (limit, arguments): (&'a Limit, &Arguments),
+        pending: Length,
+        size: u64,
+    ) -> Option<MutexGuard<'a, Gauge>> {
+        let (Demand { unacked, credit }, now) = (self.demand(queue), self.now());
+        let mut gauge = limit.gauge.lock();
+        let ready = gauge.at_most(unacked);
+        if gauge.fits(arguments, (ready, credit, now), pending, size) {
+            return Some(gauge);
+        }
+        if arguments.max_length_bytes.is_none() || gauge.others(unacked) == 0 {
+            return None;
+        }
+        let landed = gauge.landed();
+        drop(gauge);
+        let measured = self.measure(queue, ready)?;
+        let mut gauge = limit.gauge.lock();
+        // The measurement may have missed the puts that were committed in the meantime.
+        let missed = unsigned(gauge.landed().wrapping_sub(landed).cast_signed());
+        let ready = Length {
+            messages: unsigned(gauge.ready),
+            bytes: measured.bytes.saturating_add(missed),
+        };
+        let fits = gauge.fits(arguments, (ready, credit, now), pending, size);
+        fits.then_some(gauge)
+    }
+
+    /// Reserves room for a put. Returns false if it could exceed the limit.
     pub(super) fn reserve(
         &self,
         queue: &QueueState,
         (limit, arguments): (&Arc<Limit>, &Arguments),
-        size: u64,
+        put: &Put,
         reservations: &mut Reservations,
     ) -> bool {
-        let (demand, now) = (self.demand(queue), self.now());
-        let mut gauge = limit.gauge.lock();
-        if !gauge.fits(arguments, (demand, now), Length::default(), size) {
+        let size = put.header.size;
+        let room = self.find_room(queue, (limit.as_ref(), arguments), Length::default(), size);
+        let Some(mut gauge) = room else {
             return false;
-        }
+        };
         gauge.reserved = gauge.reserved.with(size);
-        reservations.places.push((Arc::clone(limit), size));
+        gauge.admitted = gauge.admitted.wrapping_add(size);
+        let key = put.key.as_ref().map(|it| it.key.clone());
+        if let Some(key) = &key {
+            *gauge.keys.entry(key.clone()).or_default() += 1;
+        }
+        reservations.places.push((Arc::clone(limit), size, key));
         true
     }
 
@@ -235,25 +344,61 @@ impl ManagerState {
     pub(super) fn would_fit(
         &self,
         queue: &QueueState,
-        (limit, arguments): (&Limit, &Arguments),
+        limit: (&Limit, &Arguments),
         pending: Length,
         size: u64,
     ) -> bool {
-        let (demand, now) = (self.demand(queue), self.now());
-        let mut gauge = limit.gauge.lock();
-        gauge.fits(arguments, (demand, now), pending, size)
+        self.find_room(queue, limit, pending, size).is_some()
     }
 
-    /// Returns the length of the ready messages of a `drop-head` queue, or `None` for any other.
+    /// Returns an upper bound for the length of the ready messages of a `drop-head` queue, or
+    /// `None` for any other queue.
     pub(super) fn droppable(&self, queue: &QueueState) -> Option<Length> {
         let declared = queue.declared.as_ref()?;
-        let limit = declared.limit.as_ref()?;
-        if declared.declaration.arguments.rejects_publishes() {
+        let (limit, arguments) = (declared.limit.as_ref()?, &declared.declaration.arguments);
+        if arguments.rejects_publishes() {
             return None;
         }
         let unacked = self.demand(queue).unacked;
         let gauge = limit.gauge.lock();
-        Some(gauge.ready(unacked))
+        let (ready, others) = (gauge.at_most(unacked), gauge.others(unacked));
+        drop(gauge);
+        if others == 0 || arguments.max_length_bytes.is_none() {
+            return Some(ready);
+        }
+        Some(self.measure(queue, ready).unwrap_or(ready))
+    }
+
+    /// Returns a length that a queue's ready messages have at least. `unacked` is ignored if
+    /// [`Gauge::settled`] has changed since it was counted, because it is then outdated.
+    fn certain_length(
+        &self,
+        queue: &QueueState,
+        (limit, arguments): (&Limit, &Arguments),
+        (mut unacked, settled): (Length, u64),
+    ) -> Length {
+        let gauge = limit.gauge.lock();
+        if gauge.settled != settled {
+            unacked = Length::default();
+        }
+        let (at_least, at_most) = (gauge.at_least(unacked), gauge.at_most(unacked));
+        drop(gauge);
+        if arguments.excess(at_most, 0) == 0 {
+            return at_least;
+        }
+        let at_least = self.without_damaged(queue, at_least);
+        // The gauge counts an expired message as ready until the scheduler has claimed it.
+        let may_have_expired = || self.store.next_due().is_some_and(|due| due <= self.now());
+        // Each read of a damaged message logs a warning.
+        let is_intact = || self.store.damaged_messages(&queue.name) == 0;
+        let is_in_doubt = match arguments.excess(at_least, 0) {
+            0 => arguments.max_length_bytes.is_some() && is_intact(),
+            _ => may_have_expired(),
+        };
+        if is_in_doubt {
+            return self.measure(queue, at_most).unwrap_or(at_least);
+        }
+        at_least
     }
 
     /// Subtracts a queue's damaged messages from its length. They cannot be discarded, so intact
@@ -280,17 +425,19 @@ impl ManagerState {
         };
         let mut redriven = limit.dropping.lock();
         // The store reports each take before it returns, so the next round sees the new length.
-        let mut claimed = Length::default();
+        let (mut claimed, mut settled) = (Length::default(), 0);
         let (owner, mut is_served) = (self.new_owner(), false);
         while !queue.is_deleting() && !queue.is_gone() {
+            let latest = limit.gauge.lock().settled;
+            if std::mem::replace(&mut settled, latest) != latest {
+                claimed = Length::default();
+            }
             let (mut demand, now) = (self.demand(queue), self.now());
             demand.unacked.messages += claimed.messages;
             demand.unacked.bytes += claimed.bytes;
-            let (ready, credit) = limit.gauge.lock().measure(arguments, demand, now);
-            let ready = match arguments.excess(ready, 0) {
-                0 => ready,
-                _ => self.without_damaged(queue, ready),
-            };
+            let held = (demand.unacked, settled);
+            let ready = self.certain_length(queue, (limit.as_ref(), arguments), held);
+            let credit = (limit.gauge.lock()).excuse(arguments, ready, demand.credit, now);
             let excess = arguments.excess(ready, credit);
             if excess == 0 || self.declared.is_backlog_full(DeathReason::MaxLength) {
                 return arguments.excess(ready, 0) > 0;

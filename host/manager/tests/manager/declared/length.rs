@@ -1,0 +1,131 @@
+//! Length limits on queues with messages that are not ready, and on puts with idempotency keys.
+
+use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::exchange::ExchangeName;
+use oncue_core::unit_of_work::Unit;
+use oncue_manager::ManagerConfig;
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::routing::{Publish, Published};
+
+use super::{TO_DEFAULT, bind_to_fanout, dead_letters_to, declare, discarded};
+use crate::rig::Rig;
+use crate::values::request;
+
+fn delayed() -> PutOptions {
+    PutOptions {
+        delay: Some(3_600_000),
+        ..PutOptions::default()
+    }
+}
+
+fn keyed(key: &str) -> PutOptions {
+    PutOptions {
+        idempotency_key: Some(key.to_owned()),
+        ..PutOptions::default()
+    }
+}
+
+fn put(rig: &mut Rig, size: usize, options: PutOptions) -> Result<Vec<String>, Code> {
+    let puts = vec![request("q", &"x".repeat(size), options)];
+    rig.put_all(puts).map_err(|it| it.code)
+}
+
+fn rejecting_above(bytes: i64) -> Rig {
+    let mut rig = Rig::new();
+    let limit = ("x-max-length-bytes", Integer(bytes));
+    declare(
+        &mut rig,
+        "q",
+        &[limit, ("x-overflow", Text("reject-publish"))],
+    );
+    rig
+}
+
+/// Restarts a queue with a limit of 1,000 bytes, 900 delayed bytes and `count` ready messages.
+fn restarted_with(count: usize, size: usize) -> Rig {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-max-length-bytes", Integer(1_000))]);
+    put(&mut rig, 900, delayed()).unwrap();
+    for _ in 0..count {
+        put(&mut rig, size, PutOptions::default()).unwrap();
+    }
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.advance(2_000);
+    rig
+}
+
+#[test]
+fn only_ready_bytes_cause_a_drop_after_a_restart() {
+    let mut rig = restarted_with(8, 100);
+    put(&mut rig, 200, PutOptions::default()).unwrap();
+    rig.advance(2_000);
+    assert_eq!((rig.depth("q"), discarded(&mut rig, "q")), (10, (0, 0)));
+    put(&mut rig, 1, PutOptions::default()).unwrap();
+    rig.advance(2_000);
+    assert_eq!((rig.depth("q"), discarded(&mut rig, "q")), (10, (0, 1)));
+}
+
+#[test]
+fn a_queue_that_is_too_long_to_measure_drops_nothing_in_doubt() {
+    let mut rig = restarted_with(300, 3);
+    put(&mut rig, 3, PutOptions::default()).unwrap();
+    rig.advance(2_000);
+    assert_eq!(rig.depth("q"), 302);
+}
+
+#[test]
+fn delayed_messages_neither_add_nor_take_room() {
+    let mut rig = rejecting_above(1_000);
+    for size in [900, 1, 1, 1] {
+        put(&mut rig, size, delayed()).unwrap();
+    }
+    for _ in 0..2 {
+        put(&mut rig, 500, PutOptions::default()).unwrap();
+    }
+    assert_eq!(
+        put(&mut rig, 1, PutOptions::default()),
+        Err(Code::QueueFull)
+    );
+}
+
+#[test]
+fn a_key_lets_only_a_retry_past_the_byte_limit() {
+    let mut rig = rejecting_above(100);
+    let first = put(&mut rig, 80, keyed("a")).unwrap();
+    assert_eq!(put(&mut rig, 80, keyed("b")), Err(Code::QueueFull));
+    assert_eq!(put(&mut rig, 80, keyed("a")), Ok(first));
+    assert_eq!(rig.depth("q"), 1);
+}
+
+#[test]
+fn a_retried_publish_is_not_dead_lettered_by_the_queue_that_it_filled() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "dead", &[]);
+    let limit = ("x-max-length", Integer(1));
+    let overflow = ("x-overflow", Text("reject-publish-dlx"));
+    declare(
+        &mut rig,
+        "q",
+        &[limit, overflow, TO_DEFAULT, dead_letters_to("dead")],
+    );
+    bind_to_fanout(&mut rig, "q");
+    let publish = || Publish {
+        exchange: ExchangeName::new("amq.fanout").unwrap(),
+        key: String::new(),
+        body: vec![0_u8].into(),
+        options: keyed("a"),
+    };
+    let handle = rig.handle.clone();
+    // The first retry arrives before the original is committed.
+    for publishes in [vec![publish(), publish()], vec![publish()]] {
+        let commit = (handle.exchanges()).commit_publishing(Unit::default(), publishes, None);
+        let results = rig.ask(commit).unwrap();
+        assert!(
+            results
+                .iter()
+                .all(|it| matches!(it, Published::Routed { .. }))
+        );
+    }
+    assert_eq!((rig.depth("q"), rig.depth("dead")), (1, 0));
+}
