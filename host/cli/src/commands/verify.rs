@@ -21,6 +21,12 @@ use crate::args::verify::{RepairArgs, VerifyArgs};
 const REPAIR: &str =
     "restore a backup, or salvage the readable data with: oncue repair --accept-loss";
 
+/// Qualifies the store's advice for a queue without a definition. The store cannot tell whether a
+/// client declared the queue, and a defined queue refuses most of a client's arguments.
+const LOST_DECLARATION: &str = "do not define a queue that an AMQP client declares with arguments \
+    or auto-delete; resume, drain and delete it, so that the client can declare it again. Before \
+    you change a recovered-N queue, check the other queues for outdated definitions";
+
 pub(super) fn verify(context: &Context, cli: &Cli, args: &VerifyArgs) -> Result<(), Failure> {
     let config = settings(cli, &args.data)?;
     refuse_other_host(context, &config, "verify", Effect::Keeps)?;
@@ -113,6 +119,9 @@ fn check(context: &Context, store: &Path) -> Result<Verdict, Failure> {
     let verdict = EmbeddedStore::verify(store, &options_for(store));
     context.screen.end_progress();
     let mut verdict = verdict.map_err(refused)?;
+    if (verdict.remarks.iter()).any(|it| it.contains("has no definition")) {
+        verdict.remarks.push(LOST_DECLARATION.to_owned());
+    }
     let warnings = store_ids::loss_check_warnings(data_dir_of(store));
     verdict.remarks.extend(warnings);
     Ok(verdict)
