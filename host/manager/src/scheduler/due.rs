@@ -145,7 +145,9 @@ impl DueMessages {
             DueWhat::Lease if canary("lease-end-not-charged") => free,
             DueWhat::Expiry => {
                 let kept = self.keep_expired(&cx.catalog, &queue, &message);
-                if let Some(disposition) = kept.or_else(|| restored.keep(&queue, &message)) {
+                let kept = kept.or_else(|| restored.keep(&queue, &message));
+                let kept = kept.or_else(|| cx.shared.keep_if_expiry_outdated(&queue, &message));
+                if let Some(disposition) = kept {
                     cx.shared.settled(&queue, [sequence]);
                     return Settle {
                         queue,

@@ -43,7 +43,7 @@ impl Manager {
         in_flight: &[Mark],
     ) -> Result<(), ApiError> {
         self.shared.consumers.recover(recovered.first_sequence);
-        self.declared.read_rows(recovered)?;
+        self.declared.read_rows(&self.shared, recovered)?;
         let in_flight = &with_full_names(in_flight, recovered.counts.iter().map(|it| &it.0));
         self.recover(recovered)?;
         let stale_bindings = recover_exchanges(&self.shared, recovered)?;
@@ -154,7 +154,9 @@ impl Manager {
             } else {
                 tracing::error!(%queue,
                     "the queue's definition is missing from the store, so the queue is paused; \
-                     define the queue again, then resume it");
+                     define the queue again, then resume it. If an AMQP client declares the queue \
+                     with arguments or auto-delete, instead resume, drain and delete it, so that \
+                     the client can declare it again");
                 row.paused = true;
             }
             self.recover_queue(queue, row, None, counts);
@@ -176,7 +178,7 @@ impl Manager {
         self.cx.catalog.queues.share(&mut entry);
         entry.paused = row.paused;
         entry.counts = counts.into();
-        let declared = self.declared.recover(&name, &counts);
+        let declared = self.declared.recover(&self.shared, &name, &counts);
         let attributes = Arc::clone(&entry.attributes);
         let queue_state = QueueState::declared_as(name, attributes, &counts, declared);
         if row.paused {

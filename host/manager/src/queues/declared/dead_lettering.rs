@@ -60,12 +60,8 @@ impl ManagerState {
         let Some(declared) = queue.declared.as_deref() else {
             return Ok(());
         };
-        if declared
-            .declaration
-            .arguments
-            .dead_letter_exchange
-            .is_none()
-        {
+        let arguments = &declared.declaration.arguments;
+        if arguments.dead_letter_exchange.is_none() && !declared.may_be_outdated {
             reservations.note_discard(&queue.name, reason, false);
             return Ok(());
         }
@@ -80,6 +76,11 @@ impl ManagerState {
         if let Some(queue) = reservations.switching.take() {
             reservations.tallies.truncate(counted);
             return Err(crate::queues::homes::moving(&queue));
+        }
+        if letters.is_empty() && declared.may_be_outdated {
+            reservations.tallies.truncate(counted);
+            let kept = self.keep_discarded(&queue.name, message, reason, reservations);
+            unit.puts.push(kept);
         }
         unit.puts.extend(letters);
         Ok(())

@@ -9,6 +9,7 @@ mod dead_letter_limits;
 mod dead_lettering;
 mod length;
 mod losses;
+mod outdated;
 mod redrive;
 mod restored;
 mod share;
@@ -84,6 +85,8 @@ pub(crate) struct DeclaredQueue {
     /// those that consumers held when the queue was found empty. The list is empty if a repair
     /// may have left the queue with an outdated declaration.
     pub(crate) deletable: OnceLock<Vec<Sequence>>,
+    /// Whether a repair may have revived the declaration of an earlier queue of the same name.
+    pub(crate) may_be_outdated: bool,
     /// When a client last used the queue, for `x-expires`.
     last_used: AtomicU64,
     /// Whether messages have been put with a time to live of at most [`SHORT_TTL`].
@@ -112,6 +115,7 @@ impl DeclaredQueue {
             is_deleting: AtomicBool::new(false),
             deletion_cause: OnceLock::new(),
             deletable: OnceLock::new(),
+            may_be_outdated: false,
             last_used: AtomicU64::new(0),
             has_short_ttl: AtomicBool::new(has_short_ttl),
             account: None,
@@ -238,6 +242,9 @@ pub(crate) struct DeclaredQueues {
     pub(crate) spills: AtomicBool,
     /// Whether `x-expires` no longer applies, because a shutdown was requested.
     pub(crate) is_expiry_suspended: AtomicBool,
+    /// Whether a repair has left a queue without a definition. The repair may have lost a queue's
+    /// deletion, so any stored definition may belong to an earlier queue of the same name.
+    pub(crate) may_be_outdated: AtomicBool,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
     pub(crate) subscriber_rights: SubscriberRights,
@@ -340,9 +347,10 @@ impl ManagerState {
     }
 
     /// Begins to delete a queue that is no longer used. If it has messages, `cause` is logged,
-    /// except for the kinds of queue that RPC clients abandon routinely.
+    /// except for the kinds of queue that RPC clients abandon routinely. A queue whose declaration
+    /// may be outdated is kept.
     pub(crate) fn delete_unused(&self, queue: &Arc<QueueState>, cause: &'static str) {
-        let Some(declared) = &queue.declared else {
+        let Some(declared) = queue.declared.as_ref().filter(|it| !it.may_be_outdated) else {
             return;
         };
         let declaration = &declared.declaration;

@@ -106,9 +106,6 @@ pub(crate) struct DeclaredTable {
     is_used: bool,
     /// The stored declarations whose queues have not been recovered yet.
     recovered: BTreeMap<QueueName, DeclaredRow>,
-    /// Whether a repair has left a queue without a definition. The repair may have lost a queue's
-    /// deletion, so a stored declaration may belong to an earlier queue of the same name.
-    may_be_outdated: bool,
     /// The number of declared queues of each token.
     by_token: BTreeMap<String, usize>,
     /// When each queue with `x-expires` is next checked, by queue and by time.
@@ -129,26 +126,47 @@ impl DeclaredTable {
     }
 
     /// Reads the stored declarations. This must happen before their queues are recovered.
-    pub(super) fn read_rows(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
+    pub(super) fn read_rows(
+        &mut self,
+        shared: &ManagerState,
+        recovered: &Recovered,
+    ) -> Result<(), ApiError> {
         for (queue, name, bytes) in host_rows(recovered, ROW_PREFIX) {
             let row = read(RecordKind::Host, name, bytes)?;
             self.recovered.insert(queue, row);
         }
         let mut queues = recovered.counts.iter().map(|(queue, _)| queue.as_str());
-        self.may_be_outdated = queues.any(|queue| {
+        let may_be_outdated = queues.any(|queue| {
             queue.starts_with("recovered-") && find(recovered, RecordKind::Queue, queue).is_none()
         });
+        if may_be_outdated {
+            shared
+                .declared
+                .may_be_outdated
+                .store(true, Ordering::Relaxed);
+            tracing::error!(
+                "a repair may have left queues with outdated definitions, so x-expires, \
+                 auto-delete and length limits that drop messages are suspended, and other \
+                 dropped messages go to oncue.dead-letter; check the definitions with \"oncue \
+                 export\", then define or delete each recovered-N queue, and restart the host"
+            );
+        }
         Ok(())
     }
 
     /// Returns the state of a recovered queue's declaration, if it has one.
     pub(super) fn recover(
         &mut self,
+        shared: &ManagerState,
         queue: &QueueName,
         counts: &Counts,
     ) -> Option<Box<DeclaredQueue>> {
         let row = self.recovered.remove(queue)?;
-        Some(DeclaredQueue::new(row.declaration, row.token, None, counts))
+        let mut declared = DeclaredQueue::new(row.declaration, row.token, None, counts);
+        if shared.declared.may_be_outdated.load(Ordering::Relaxed) {
+            declared.mark_outdated();
+        }
+        Some(declared)
     }
 
     /// Returns the changes that delete the declarations whose queues were lost in a repair. A queue
@@ -165,7 +183,7 @@ impl DeclaredTable {
             self.install(shared, queue, shared.now());
             if !declaration.durable {
                 let messages = queue.depth();
-                if messages > 0 && self.may_be_outdated {
+                if messages > 0 && declared.may_be_outdated {
                     declared.deletable.get_or_init(Vec::new);
                     tracing::error!(queue = %queue.name, messages,
                         "deleting a non-durable queue and moving its messages to \

@@ -77,7 +77,9 @@ fn letters(
     let has_lost_copy = std::mem::take(&mut reservations.has_lost_copy);
     // A message that came straight back would fail again in a tight loop.
     let comes_back = unit.puts.iter().any(|put| put.queue == queue.name);
-    if routed.is_err() || unit.puts.is_empty() || comes_back || has_lost_copy {
+    // The handler's own dead letter keeps the message's id and the cause of the failure.
+    let is_kept = declared.may_be_outdated && unit.puts.iter().all(|it| it.queue.is_dead_letter());
+    if routed.is_err() || unit.puts.is_empty() || is_kept || comes_back || has_lost_copy {
         return None;
     }
     *room = room.checked_sub(unit.puts.iter().map(|put| put.header.size).sum())?;

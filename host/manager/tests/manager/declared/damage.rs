@@ -108,6 +108,47 @@ fn a_search_for_a_damaged_message_does_not_report_it_as_absent() {
     }
 }
 
+/// Closes the store, and leaves it as a repair does that has lost the deletion of a queue.
+fn stop_as_repaired(rig: &mut Rig, store: &EmbeddedStore, home: &Path) {
+    rig.define("recovered-9", &[("trigger", "none")]);
+    store.flush_all().expect("flushed");
+    store.close();
+    // A repair leaves the earlier of two queues with one name without a definition.
+    let tables = LsmTables::open(&home.join("tables"), 0).expect("tables");
+    let rows = tables.scan(Space::Meta, &[], &[0xff]);
+    let keys = rows.map(|row| row.expect("readable").0);
+    let keys = keys.filter(|key| key.ends_with(b"recovered-9"));
+    let removals: Vec<_> = keys.map(|key| (key, None)).collect();
+    tables.ingest(Space::Meta, &removals).expect("deleted");
+}
+
+#[test]
+fn possibly_outdated_limits_and_lifetimes_destroy_no_message() {
+    let home = tempfile::tempdir().expect("a directory");
+    {
+        let (mut rig, store) = start(home.path());
+        declare(&mut rig, "short", &[("x-max-length", Integer(1))]);
+        declare(&mut rig, "unused", &[("x-expires", Integer(2_000))]);
+        declare(&mut rig, "ttl", &[("x-message-ttl", Integer(2_000))]);
+        rig.define("defined", &[("default-expiry", "2s")]);
+        stop_as_repaired(&mut rig, &store, home.path());
+    }
+    let (mut rig, _store) = start(home.path());
+    for queue in ["short", "short", "unused", "ttl", "defined"] {
+        rig.put(queue, queue);
+    }
+    for _ in 0..6 {
+        rig.advance(1_000);
+    }
+    // The store commits in order, so the expiries are durable once this put is.
+    rig.put("short", "short");
+    assert_eq!(rig.bodies("short").len(), 3);
+    assert_eq!(rig.bodies("unused"), ["unused"]);
+    let mut kept = rig.bodies("oncue.dead-letter");
+    kept.sort();
+    assert_eq!(kept, ["defined", "ttl"]);
+}
+
 #[test]
 fn a_declaration_that_a_repair_may_have_revived_deletes_no_message() {
     let home = tempfile::tempdir().expect("a directory");
@@ -116,16 +157,7 @@ fn a_declaration_that_a_repair_may_have_revived_deletes_no_message() {
         let (mut rig, store) = start(home.path());
         create(&mut rig, new_queue("q", exclusive(), &connection)).expect("declared");
         rig.put("q", "a");
-        rig.define("recovered-9", &[("trigger", "none")]);
-        store.flush_all().expect("flushed");
-        store.close();
-        // A repair leaves the earlier of two queues with one name without a definition.
-        let tables = LsmTables::open(&home.path().join("tables"), 0).expect("tables");
-        let rows = tables.scan(Space::Meta, &[], &[0xff]);
-        let keys = rows.map(|row| row.expect("readable").0);
-        let keys = keys.filter(|key| key.ends_with(b"recovered-9"));
-        let removals: Vec<_> = keys.map(|key| (key, None)).collect();
-        tables.ingest(Space::Meta, &removals).expect("deleted");
+        stop_as_repaired(&mut rig, &store, home.path());
     }
     let (mut rig, _store) = start(home.path());
     delete(&mut rig, "q", DeleteIf::default()).expect("the deletion ends");

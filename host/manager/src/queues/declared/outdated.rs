@@ -1,0 +1,92 @@
+//! Keeps a definition that a repair may have revived from destroying messages.
+//!
+//! A repair can lose both the deletion of a queue and the definition of its successor. The store
+//! does not record which queue that was, so every recovered definition is in doubt for the run.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use oncue_core::declared::DeathReason;
+use oncue_core::message::{DeadLetter, DeadLetterReason, Header, Message};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::{Disposition, Put};
+
+use super::tally::Tally;
+use super::{DeclaredQueue, Reservations};
+use crate::queues::ManagerState;
+
+impl DeclaredQueue {
+    /// Marks the declaration as possibly outdated. A length limit that drops messages is lifted.
+    /// A limit that rejects stays, because the publisher is notified.
+    pub(crate) fn mark_outdated(&mut self) {
+        self.may_be_outdated = true;
+        if !self.declaration.arguments.rejects_publishes() {
+            self.limit = None;
+        }
+    }
+}
+
+impl ManagerState {
+    fn outdated_record(&self, queue: &QueueName, reason: DeathReason) -> Box<DeadLetter> {
+        let detail = format!(
+            "queue \"{queue}\" would have dropped the message ({cause}), but a repair may have \
+             left the queue with an outdated definition; check the definition, then redrive or \
+             discard the message",
+            cause = reason.as_str()
+        );
+        let kind = DeadLetterReason::Undeliverable;
+        let mut record = DeadLetter::of_channel(kind, queue.clone(), detail, self.now());
+        record.expired = reason == DeathReason::Expired;
+        record
+    }
+
+    /// Returns the put to the manager's dead-letter queue that replaces a discarded message.
+    #[cold]
+    pub(super) fn keep_discarded(
+        &self,
+        queue: &QueueName,
+        (header, body): (&Header, &Bytes),
+        reason: DeathReason,
+        reservations: &mut Reservations,
+    ) -> Put {
+        reservations.note_discard(queue, reason, true);
+        reservations.tallies.push(Tally::Undeliverable);
+        Put {
+            queue: QueueName::dead_letter(),
+            header: Header {
+                id: self.store.next_id(),
+                expires: None,
+                persistent: true,
+                ..header.clone()
+            },
+            body: body.clone(),
+            due: None,
+            dead_letter: Some(self.outdated_record(queue, reason)),
+            key: None,
+            max_depth: None,
+        }
+    }
+
+    /// Returns the move that keeps an expired message of a defined queue, if the queue's
+    /// `default-expiry` may be outdated.
+    pub(crate) fn keep_if_expiry_outdated(
+        &self,
+        queue: &QueueName,
+        message: &Message,
+    ) -> Option<Disposition> {
+        if !self.declared.may_be_outdated.load(Ordering::Relaxed)
+            || message.dead_letter.is_some()
+            || queue.is_reserved()
+        {
+            return None;
+        }
+        self.queue_state(queue)?.attributes.load().default_expiry?;
+        self.metrics
+            .dead_letters(DeadLetterReason::Undeliverable, 1);
+        Some(Disposition::Move {
+            to: QueueName::dead_letter(),
+            record: Some(self.outdated_record(queue, DeathReason::Expired)),
+            attempts: message.attempts,
+        })
+    }
+}
