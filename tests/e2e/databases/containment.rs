@@ -59,12 +59,17 @@ fn it_cannot_commit_early(scene: &Scene) {
 
 fn it_cannot_commit_after_a_swallowed_error(scene: &Scene) {
     let deferred = "CREATE TABLE late (id integer UNIQUE INITIALLY DEFERRED)";
+    let oversized = format!("SELECT '{}'", "x".repeat(70_000));
     for (last, cause) in [
         ("SELECT 1 / 0", "division by zero"),
         ("ROLLBACK TO misspelt", "does not exist"),
         ("INSERT INTO late VALUES (1), (1)", "late_id_key"),
         ("SELECT generate_series(1, 101)", "max-rows"),
         ("SET transaction_read_only = on", "read-only"),
+        ("SELECT 1; SELECT 2", "several statements"),
+        ("COPY notes FROM STDIN", "COPY is not supported"),
+        ("ROLLBACK", "ROLLBACK is refused"),
+        (oversized.as_str(), "max-bytes"),
     ] {
         let steps = json!([deferred, "INSERT INTO notes VALUES (1)", last]);
         let letter = scene.attempt(steps).unwrap_err();
@@ -269,11 +274,16 @@ fn each_call_of_a_batch_has_its_own_savepoint() {
 fn a_worker_runs_sql_through_its_host_and_needs_no_password() {
     let scene = Scene::start("batch = 10\nruns-on = [\"worker\"]", &[]);
     let _worker = Worker::start(&scene.host.url, "w", &[]);
-    let report = scene.run(json!(["SELECT 1.50, ARRAY[true]", "COMMIT"]));
+    let report = scene.run(json!([
+        "SELECT 1.50, ARRAY[true]",
+        "@begin",
+        "COMMIT",
+        "@rollback"
+    ]));
     assert_eq!(
         report[0]["rows"],
         json!([["numeric:1.50", ["boolean:true"]]])
     );
-    assert_eq!(errors(&report), ["ok", "refused"]);
+    assert_eq!(errors(&report), ["ok", "ok", "refused", "ok"]);
     only_the_failed_calls_are_undone(&scene);
 }

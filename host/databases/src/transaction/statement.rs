@@ -42,7 +42,23 @@ fn may_round_floats(statement: &str) -> bool {
 }
 
 impl OpenTransaction {
+    /// Performs a handler's action. A failure aborts the transaction even if the server never saw
+    /// the statement, so that the handler's other statements cannot commit without it.
     pub(super) async fn perform(&mut self, action: SqlAction) -> Result<Rows, Failure> {
+        // These fail only without a matching `begin`, which is just a warning in PostgreSQL.
+        let ends_nested = matches!(action, SqlAction::Commit | SqlAction::Rollback);
+        match self.dispatch(action).await {
+            Err(Failure::Handler(error)) if !ends_nested && self.aborted_by.is_none() => {
+                // The rest of a batch recovers by rolling back to this call's savepoint.
+                self.for_call()?;
+                self.aborted_by = Some(error.to_string());
+                Err(error.into())
+            }
+            result => result,
+        }
+    }
+
+    async fn dispatch(&mut self, action: SqlAction) -> Result<Rows, Failure> {
         match action {
             SqlAction::Begin => self.set_savepoint(Owner::Nested)?,
             SqlAction::Commit => self.release(&Owner::Nested)?,
@@ -83,9 +99,8 @@ impl OpenTransaction {
         Ok(connection.command(&self.savepoints.set(owner))?)
     }
 
-    /// Returns the position of a savepoint. An unknown name aborts the transaction, as it does in
-    /// PostgreSQL, because the statements that the handler wanted to undo must not commit.
-    fn position(&mut self, owner: &Owner) -> Result<usize, Failure> {
+    /// Returns the position of a savepoint, or an error if it does not exist.
+    fn position(&self, owner: &Owner) -> Result<usize, Failure> {
         if let Some(position) = self.savepoints.find(owner) {
             return Ok(position);
         }
@@ -94,13 +109,7 @@ impl OpenTransaction {
                 call begin first";
             return Err(SqlError::Refused(text.to_owned()).into());
         };
-        let error = server_error("3B001", format!("savepoint \"{name}\" does not exist"));
-        if self.aborted_by.is_none() {
-            // The rest of a batch recovers by rolling back to this call's savepoint.
-            self.for_call()?;
-            self.aborted_by = Some(error.to_string());
-        }
-        Err(error.into())
+        Err(server_error("3B001", format!("savepoint \"{name}\" does not exist")).into())
     }
 
     fn release(&mut self, owner: &Owner) -> Result<(), Failure> {
