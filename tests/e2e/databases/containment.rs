@@ -120,6 +120,8 @@ fn it_leaves_nothing_on_the_connection(scene: &Scene) {
         "SET IntervalStyle = 'sql_standard'",
         "SET extra_float_digits = 0",
         "SELECT set_config('extra_float_digits', '-9', true), pi()",
+        "SELECT set_config('extra_float' || '_digits', '0', true), pi()",
+        "INSERT INTO notes VALUES (9) RETURNING set_config('extra_float' || '_digits', '0', true)",
     ] {
         assert_eq!(scene.try_step(json!(sql))["error"], "refused", "{sql}");
     }

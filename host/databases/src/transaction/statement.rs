@@ -8,7 +8,7 @@ use oncue_core::quantity::format_bytes;
 use oncue_core::sql::{Rows, SqlAction, SqlError, Value};
 
 use super::{Failure, OpenTransaction, host_timeout, server_error};
-use crate::connection::{Connection, HOST_TIMEOUT};
+use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
 use crate::guard::{self, Statement};
 use crate::reply::{Reply, Violation};
@@ -28,17 +28,29 @@ const CANCEL_DELAY: Duration = Duration::from_millis(500);
 /// A statement that always fails.
 const ABORT: &str = "SELECT 'oncue refused the result of the previous statement'::integer";
 
-/// The query that returns a row if the server rounds floating-point results. The server does not
-/// report changes of this setting, so the query follows each statement that may change it.
-const ROUNDS_FLOATS: &str =
-    "SELECT WHERE pg_catalog.current_setting('extra_float_digits')::integer < 1";
+/// The statement that reveals whether the server rounds floating-point results. Any function can
+/// change this setting and the server does not report it, so the statement follows each one that
+/// may return rows. Unlike a query, it needs no planning.
+const FLOAT_DIGITS: &str = "SHOW extra_float_digits";
 
-/// Returns whether a statement names `extra_float_digits` or may reset it.
-fn may_round_floats(statement: &str) -> bool {
-    ["extra_float_digits", "reset"].iter().any(|word| {
-        let mut windows = statement.as_bytes().windows(word.len());
-        windows.any(|it| it.eq_ignore_ascii_case(word.as_bytes()))
-    })
+/// The size of the result of [`FLOAT_DIGITS`], which must not count against the handler's limit.
+const FLOAT_DIGITS_BYTES: usize = 41;
+
+/// Returns `false` only for a statement that certainly returns no rows.
+fn may_return_rows(statement: &str) -> bool {
+    let text = statement.trim_start().as_bytes();
+    let starts_with = |word: &str| {
+        let start = text.get(..word.len());
+        start.is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    let mut windows = text.windows(b"returning".len());
+    !["insert", "update", "delete"].into_iter().any(starts_with)
+        || windows.any(|it| it.eq_ignore_ascii_case(b"returning"))
+}
+
+fn rounds_floats(setting: Option<&Rows>) -> Result<bool, Fault> {
+    let digits = text(setting, 0)?.and_then(|it| it.parse::<i32>().ok());
+    Ok(digits.ok_or(Fault::Unexpected)? < 1)
 }
 
 impl OpenTransaction {
@@ -140,13 +152,13 @@ impl OpenTransaction {
         let earlier = connection.queued();
         let stop_after = i32::try_from(attributes.max_rows).map_or(0, |it| it.saturating_add(1));
         connection.query(statement, &parameters, stop_after)?;
-        let is_checked = may_round_floats(statement);
+        let is_checked = may_return_rows(statement);
         if is_checked {
-            connection.query(ROUNDS_FLOATS, &[], 0)?;
+            connection.query(FLOAT_DIGITS, &[], 0)?;
         }
-        let mut reply = self.exchange(earlier).await?;
-        let rounding = reply.results.pop_if(|_| is_checked);
-        if rounding.is_some_and(|it| !it.rows.is_empty()) {
+        let host_bytes = if is_checked { FLOAT_DIGITS_BYTES } else { 0 };
+        let mut reply = self.exchange(earlier, host_bytes).await?;
+        if is_checked && rounds_floats(reply.results.pop().as_ref())? {
             self.abort_on_server().await?;
             return Err(self.refuse_result(Violation::Format));
         }
@@ -154,12 +166,16 @@ impl OpenTransaction {
     }
 
     /// Sends the queued statements within the handler's limits, and returns the reply if all of
-    /// them succeed. The first `earlier` statements are the host's own.
-    async fn exchange(&mut self, earlier: usize) -> Result<Reply, Failure> {
+    /// them succeed. The first `earlier` statements are the host's own, and the host's results
+    /// take `host_bytes`.
+    async fn exchange(&mut self, earlier: usize, host_bytes: usize) -> Result<Reply, Failure> {
         let attributes = self.lease.pool.attributes.clone();
         let max_bytes = usize::try_from(attributes.max_bytes).unwrap_or(usize::MAX);
         let connection = self.lease.connection()?;
-        let mut reply = Reply::new(attributes.max_rows as usize, max_bytes);
+        let mut reply = Reply::new(
+            attributes.max_rows as usize,
+            max_bytes.saturating_add(host_bytes),
+        );
         let limit = Duration::from_millis(attributes.statement_timeout) + CANCEL_DELAY;
         match connection.send_cancellable(&mut reply, limit).await {
             Err(Fault::Timeout(limit)) => return Err(self.give_up(limit).await),

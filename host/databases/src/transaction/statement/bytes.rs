@@ -49,7 +49,7 @@ impl OpenTransaction {
         let connection = self.for_call()?;
         let earlier = connection.queued();
         connection.describe(statement)?;
-        let types = self.exchange(earlier).await?.parameter_types;
+        let types = self.exchange(earlier, 0).await?.parameter_types;
         let mut binary = BTreeMap::from([(BYTEA, true), (BYTEA_ARRAY, true)]);
         let mut json = BTreeMap::from(JSON_TYPES.map(|id| (id, true)));
         for (at, &expected) in types.iter().enumerate().take(values.len()) {
@@ -77,7 +77,7 @@ impl OpenTransaction {
         }
         let connection = self.for_call()?;
         connection.query(query, &[parameter(type_oid)], 0)?;
-        let reply = self.exchange(0).await?;
+        let reply = self.exchange(0, 0).await?;
         let passes = *field(reply.results.last(), 0)? == Scalar::Boolean(true);
         known.insert(type_oid, passes);
         Ok(passes)
