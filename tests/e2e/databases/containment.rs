@@ -202,6 +202,16 @@ fn it_cannot_lift_the_time_limit(scene: &Scene) {
     assert_eq!(errors(&report), ["ok", "ok", "57014", "ok"]);
     let held = "DECLARE unread CURSOR WITH HOLD FOR SELECT pg_sleep(600)";
     assert_eq!(errors(&scene.run(json!([held]))), ["ok"]);
+    scene.server.psql(
+        "SET ROLE app; CREATE TABLE slow (id integer);
+         CREATE FUNCTION linger() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+             PERFORM pg_sleep(5); RETURN NULL; END$$;
+         CREATE CONSTRAINT TRIGGER lingering AFTER INSERT ON slow INITIALLY DEFERRED
+             FOR EACH ROW EXECUTE FUNCTION linger()",
+    );
+    let deferred = json!([lift, "INSERT INTO slow VALUES (1)"]);
+    let letter = scene.attempt(deferred).unwrap_err();
+    assert!(letter.to_string().contains("57014"), "{letter}");
     let stubborn = "DO $$BEGIN LOOP BEGIN PERFORM pg_sleep(600);
         EXCEPTION WHEN query_canceled THEN END; END LOOP; END$$";
     let letter = scene.attempt(json!([lift, stubborn])).unwrap_err();

@@ -67,15 +67,20 @@ pub(crate) async fn begin(pool: &Arc<Pool>, begin: &Begin) -> Result<Begun, Faul
 
 /// Queues the time limits, in milliseconds, and the other settings of a transaction.
 fn queue_settings(connection: &mut Connection, statement: u64, idle: u64) -> Result<(), Fault> {
-    for (name, limit) in [
-        ("statement_timeout", statement),
-        ("idle_in_transaction_session_timeout", idle),
-    ] {
-        // The server's settings are 32-bit numbers, and 0 would turn a limit off.
-        let limit = limit.clamp(1, i32::MAX as u64);
-        connection.command(&format!("SET LOCAL {name} = {limit}"))?;
-    }
+    queue_limit(connection, "statement_timeout", statement)?;
+    queue_limit(connection, "idle_in_transaction_session_timeout", idle)?;
     FORMATS.iter().try_for_each(|it| connection.command(it))
+}
+
+/// Queues the setting of one time limit, in milliseconds.
+pub(super) fn queue_limit(
+    connection: &mut Connection,
+    name: &str,
+    limit: u64,
+) -> Result<(), Fault> {
+    // The server's settings are 32-bit numbers, and 0 would turn a limit off.
+    let limit = limit.clamp(1, i32::MAX as u64);
+    connection.command(&format!("SET LOCAL {name} = {limit}"))
 }
 
 type Claimed = (String, Vec<InboxKey>);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use oncue_core::sql::{Rows, SqlError};
 use oncue_manager::contract::database::Completion;
 
+use super::begin::queue_limit;
 use super::{Failure, OpenTransaction, host_timeout};
 use crate::connection::{Connection, Facts, text};
 use crate::fault::{self, Fault};
@@ -25,7 +26,7 @@ impl OpenTransaction {
         let timeout = host_timeout(&self.lease.pool.attributes);
         let pool = Arc::clone(&self.lease.pool);
         let connection = self.lease.connection()?;
-        end_handlers_work(connection)?;
+        end_handlers_work(connection, pool.attributes.statement_timeout)?;
         let inbox_step = connection.queued();
         if !completion.rows.is_empty() {
             let table = self.inbox.as_deref().ok_or(Fault::Unexpected)?;
@@ -92,7 +93,9 @@ impl OpenTransaction {
 }
 
 /// Queues the statements after which no code of the handler runs.
-fn end_handlers_work(connection: &mut Connection) -> Result<(), Fault> {
+fn end_handlers_work(connection: &mut Connection, statement_timeout: u64) -> Result<(), Fault> {
+    // The handler may have lifted the limit, and the host never cancels the statements of a commit.
+    queue_limit(connection, "statement_timeout", statement_timeout)?;
     // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
     connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
     // `COMMIT` would run the query of a `WITH HOLD` cursor, without a time limit and after the
