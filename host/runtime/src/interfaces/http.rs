@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HeaderMap};
-use http::uri::{PathAndQuery, Scheme, Uri};
+use http::uri::{Authority, PathAndQuery, Scheme, Uri};
 use http::{Method, Request, Response};
 use hyper::body::{Body, Frame, SizeHint};
 use oncue_manager::tasks::TaskSession;
@@ -181,7 +181,7 @@ impl RequestFilter {
             return Err(Error::HttpRequestUriInvalid);
         }
         let https = uri.scheme() == Some(&Scheme::HTTPS);
-        let (host, port) = (authority.host(), authority.port_u16());
+        let (host, port) = (authority.host(), explicit_port(authority)?);
         let session = self.session.as_ref();
         let granted = session.is_some_and(|session| {
             let grants = &session.spec().attributes.grants;
@@ -309,6 +309,19 @@ impl WasiHttpHooks for RequestFilter {
     }
 }
 
+/// Returns the port that a URL names, if any. `Authority::port_u16` is not enough, because it also
+/// returns `None` for an invalid port, and the request would then go to the default port.
+fn explicit_port(authority: &Authority) -> Result<Option<u16>> {
+    let rest = authority.as_str().strip_prefix(authority.host());
+    if matches!(rest, Some("" | ":")) {
+        return Ok(None);
+    }
+    let digits = rest.and_then(|it| it.strip_prefix(':'));
+    let digits = digits.filter(|it| it.bytes().all(|byte| byte.is_ascii_digit()));
+    let port = digits.and_then(|it| it.parse().ok());
+    port.map(Some).ok_or(Error::HttpRequestUriInvalid)
+}
+
 fn tls_error(error: &std::io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }
@@ -328,8 +341,9 @@ fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// Rejects a response whose headers or declared content length exceed the limits.
-fn check_size(headers: &HeaderMap) -> Result<()> {
+/// Rejects a response whose headers or declared content length exceed the limits. Without a body,
+/// as after `HEAD` or with status 304, the length describes content that is not sent.
+fn check_size(headers: &HeaderMap, has_body: bool) -> Result<()> {
     let size = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
         name.as_str().len() + value.as_bytes().len()
     };
@@ -339,7 +353,9 @@ fn check_size(headers: &HeaderMap) -> Result<()> {
         return Err(Error::HttpResponseHeaderSectionSize(bytes));
     }
     match content_length(headers) {
-        Some(length) if length > MAX_BODY => Err(Error::HttpResponseBodySize(Some(length))),
+        Some(length) if has_body && length > MAX_BODY => {
+            Err(Error::HttpResponseBodySize(Some(length)))
+        }
         _ => Ok(()),
     }
 }
@@ -441,13 +457,14 @@ mod tests {
     fn an_answer_that_says_it_is_too_large_is_refused() {
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_LENGTH, MAX_BODY.into());
-        assert!(check_size(&headers).is_ok());
+        assert!(check_size(&headers, true).is_ok());
         headers.insert(CONTENT_LENGTH, (MAX_BODY + 1).into());
-        assert!(check_size(&headers).is_err());
+        assert!(check_size(&headers, true).is_err());
+        assert!(check_size(&headers, false).is_ok());
         headers.remove(CONTENT_LENGTH);
         let long = "x".repeat(MAX_RESPONSE_HEADERS);
         headers.insert("x", long.parse().expect("a value"));
-        assert!(check_size(&headers).is_err());
+        assert!(check_size(&headers, false).is_err());
     }
 
     #[test]
@@ -463,5 +480,14 @@ mod tests {
             Error::HttpRequestUriInvalid
         ));
         assert!(matches!(refused("/path"), Error::HttpRequestUriInvalid));
+        for uri in ["http://a.b:99999/", "http://a.b:8o80/", "http://[::1]:+80/"] {
+            assert!(
+                matches!(refused(uri), Error::HttpRequestUriInvalid),
+                "{uri}"
+            );
+        }
+        for uri in ["http://a.b:/", "http://[::1]/", "http://[::1]:8080/"] {
+            assert!(matches!(refused(uri), Error::HttpRequestDenied), "{uri}");
+        }
     }
 }

@@ -59,7 +59,11 @@ impl Client {
         });
         let (connection, mut response) = self.exchange(&route, request, times).await?;
         remove_overridden_length(response.headers_mut());
-        check_size(response.headers())?;
+        let has_body = !response.body().is_end_stream();
+        check_size(response.headers(), has_body)?;
+        if has_body {
+            check_transfer_coding(response.headers())?;
+        }
         let busy = Busy {
             connection,
             idle_time: pool::idle_time(response.headers()),
@@ -149,6 +153,22 @@ fn remove_overridden_length(headers: &mut HeaderMap) {
     }
 }
 
+/// Rejects a body that would reach the guest still encoded. hyper decodes only a final `chunked`,
+/// and the guest never sees `Transfer-Encoding`.
+fn check_transfer_coding(headers: &HeaderMap) -> Result<()> {
+    let values = headers.get_all(TRANSFER_ENCODING).into_iter();
+    let unsupported = values
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
+        .map(<[u8]>::trim_ascii)
+        .skip_while(|coding| coding.is_empty() || coding.eq_ignore_ascii_case(b"identity"))
+        .find(|coding| !coding.eq_ignore_ascii_case(b"chunked"));
+    let Some(coding) = unsupported else {
+        return Ok(());
+    };
+    let coding = String::from_utf8_lossy(coding).into_owned();
+    Err(Error::HttpResponseTransferCoding(Some(coding)))
+}
+
 /// An HTTP connection on which a response is being received.
 struct Busy {
     connection: Connection,
@@ -212,6 +232,24 @@ impl Body for TimedBody {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_transfer_coding_that_is_not_decoded_is_refused() {
+        assert!(check_transfer_coding(&HeaderMap::new()).is_ok());
+        for (codings, is_refused) in [
+            ("Chunked", false),
+            ("identity", false),
+            ("gzip", true),
+            ("gzip, chunked", true),
+            ("chunked, identity", true),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(TRANSFER_ENCODING, codings.parse().expect("a value"));
+            let checked = check_transfer_coding(&headers);
+            let refused = matches!(checked, Err(Error::HttpResponseTransferCoding(_)));
+            assert_eq!(refused, is_refused, "{codings}");
+        }
+    }
 
     #[test]
     fn only_a_chunked_response_loses_its_content_length() {
