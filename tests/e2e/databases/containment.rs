@@ -286,16 +286,11 @@ fn each_call_of_a_batch_has_its_own_savepoint() {
 fn a_worker_runs_sql_through_its_host_and_needs_no_password() {
     let scene = Scene::start("batch = 10\nruns-on = [\"worker\"]", &[]);
     let _worker = Worker::start(&scene.host.url, "w", &[]);
-    let report = scene.run(json!([
-        "SELECT 1.50, ARRAY[true]",
-        "@begin",
-        "COMMIT",
-        "@rollback"
-    ]));
+    let report = scene.run(json!(["SELECT 1.50, ARRAY[true]", "COMMIT"]));
     assert_eq!(
         report[0]["rows"],
         json!([["numeric:1.50", ["boolean:true"]]])
     );
-    assert_eq!(errors(&report), ["ok", "ok", "refused", "ok"]);
+    assert_eq!(errors(&report), ["ok", "refused"]);
     only_the_failed_calls_are_undone(&scene);
 }

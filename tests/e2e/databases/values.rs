@@ -117,11 +117,11 @@ fn bytes_take_the_expected_type(scene: &Scene) {
     for (report, (_, _, expected)) in scene.run(steps.collect()).iter().zip(&cases) {
         assert_eq!(report["rows"], json!([[expected]]), "{report}");
     }
-    let report = scene.run(json!([
-        step("text", &json!("bytes:[255]")),
-        step("integer", &json!("bytes:[0, 0, 0, 1]")),
-    ]));
-    assert_eq!(errors(&report), ["refused"; 2]);
+    for (kind, value) in [("text", "bytes:[255]"), ("integer", "bytes:[0, 0, 0, 1]")] {
+        let step = step(kind, &json!(value));
+        let report = scene.run(json!(["@begin", step, "SELECT 1", "@rollback", "SELECT 1"]));
+        assert_eq!(errors(&report), ["ok", "refused", "25P02", "ok", "ok"]);
+    }
 }
 
 fn results_and_errors_are_described(scene: &Scene) {

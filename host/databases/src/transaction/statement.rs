@@ -53,14 +53,26 @@ fn rounds_floats(setting: Option<&Rows>) -> Result<bool, Fault> {
     Ok(digits.ok_or(Fault::Unexpected)? < 1)
 }
 
+/// Returns `false` for the actions that would not fail in PostgreSQL and whose refusal loses no
+/// work: a bare `BEGIN` or `COMMIT`, and the end of a nested transaction that was never begun.
+fn aborts_on_failure(action: &SqlAction) -> bool {
+    match action {
+        SqlAction::Begin => true,
+        SqlAction::Commit | SqlAction::Rollback => false,
+        SqlAction::Query { statement, .. } => {
+            let word = statement.trim().trim_end_matches(';');
+            !word.eq_ignore_ascii_case("BEGIN") && !word.eq_ignore_ascii_case("COMMIT")
+        }
+    }
+}
+
 impl OpenTransaction {
     /// Performs a handler's action. A failure aborts the transaction even if the server never saw
     /// the statement, so that the handler's other statements cannot commit without it.
     pub(super) async fn perform(&mut self, action: SqlAction) -> Result<Rows, Failure> {
-        // These fail only without a matching `begin`, which is just a warning in PostgreSQL.
-        let ends_nested = matches!(action, SqlAction::Commit | SqlAction::Rollback);
+        let aborts = aborts_on_failure(&action);
         match self.dispatch(action).await {
-            Err(Failure::Handler(error)) if !ends_nested && self.aborted_by.is_none() => {
+            Err(Failure::Handler(error)) if aborts && self.aborted_by.is_none() => {
                 // The rest of a batch recovers by rolling back to this call's savepoint.
                 self.for_call()?;
                 self.aborted_by = Some(error.to_string());
