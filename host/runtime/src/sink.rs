@@ -123,6 +123,7 @@ impl Log {
                 detail: plain(detail),
                 backtrace: backtrace.map(plain),
             },
+            CallEnd::HostFailed(reason) => CallEnd::HostFailed(plain(reason)),
             end => end,
         }
     }

@@ -141,7 +141,7 @@ impl FailedUnit {
 
 /// The minimum length in bytes of a value that is masked inside other text. Shorter values would
 /// match too often.
-pub(crate) const MIN_HIDDEN: usize = 8;
+const MIN_HIDDEN: usize = 8;
 
 #[cfg(test)]
 mod tests {

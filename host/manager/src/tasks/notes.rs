@@ -3,12 +3,13 @@
 //! default value or a misleading error.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
 
 use crate::contract::task::{Refusal, TaskSpec};
-use crate::observe::masking::{MIN_HIDDEN, Secrets};
+use crate::observe::masking::Secrets;
 
 /// The maximum number of distinct refused operations in one task record.
 const MAX_REFUSALS: usize = 32;
@@ -60,19 +61,20 @@ impl Notes {
         self.secrets.get().map_or(&[], Vec::as_slice)
     }
 
+    /// Returns `text` with the task's secrets masked. The sandbox masks only its own reports, so a
+    /// reason or log line that the manager builds from the text of a handler or its database must
+    /// pass through here, before it is truncated.
+    pub(super) fn masked(&self, text: impl Display) -> String {
+        let mut text = text.to_string();
+        Secrets::new(self.secrets()).mask_text(&mut text);
+        text
+    }
+
     pub(super) fn refused(&self, what: &str, times: u64) {
-        let mut plain = std::borrow::Cow::Borrowed(what);
-        for (name, text) in self.secrets.get().into_iter().flatten() {
-            if text.len() >= MIN_HIDDEN && plain.contains(text.as_str()) {
-                plain = plain
-                    .replace(text.as_str(), &format!("[secret {name}]"))
-                    .into();
-            }
-        }
-        let what = &*plain;
+        let what = self.masked(what);
         let mut refusals = self.refusals.lock();
-        if refusals.len() < MAX_REFUSALS || refusals.contains_key(what) {
-            let count = refusals.entry(what.to_owned()).or_default();
+        if refusals.len() < MAX_REFUSALS || refusals.contains_key(&what) {
+            let count = refusals.entry(what).or_default();
             *count = count.saturating_add(times);
         }
     }
@@ -105,8 +107,7 @@ impl Notes {
         }
         }));
         for name in &noticed.unset {
-            let mut name = name.clone();
-            Secrets::new(self.secrets()).mask_text(&mut name);
+            let name = self.masked(name);
             notes.push(format!(
                 "configuration \"{name}\" was requested by the handler but is not set; add it to \
                  [process.config], or to grants.secrets"

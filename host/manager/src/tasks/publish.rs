@@ -72,7 +72,7 @@ impl Task {
                 let mut unit = self.unit.lock();
                 unit.puts.truncate(puts);
                 unit.output_bytes = bytes;
-                return Err(without_queue(error, &routed.publish.exchange));
+                return Err(without_queue(self, error, &routed.publish.exchange));
             }
             copies += 1;
         }
@@ -133,7 +133,7 @@ fn copy_for(queue: &QueueName, publish: &Publish) -> PutRequest {
 /// Rewords a bound queue's refusal, because a grant to publish does not allow a handler to learn
 /// the names, depths or limits of the exchange's queues.
 #[cold]
-fn without_queue(mut error: PutError, exchange: &ExchangeName) -> PortError {
+fn without_queue(task: &Task, mut error: PutError, exchange: &ExchangeName) -> PortError {
     let (code, text) = match &mut error {
         PutError::Port(PortError::Full(text)) => (Code::QueueFull, text),
         PutError::Port(PortError::TooLarge(text)) => (Code::TooLarge, text),
@@ -149,7 +149,10 @@ fn without_queue(mut error: PutError, exchange: &ExchangeName) -> PortError {
         PutError::Store(_) | PutError::Port(_) => return error.into(),
     };
     if let Some((problem, fix)) = refusal_of_copy(exchange, code) {
-        tracing::debug!(%exchange, cause = text.as_str(), "a handler's publish was refused");
+        tracing::debug!(
+            %exchange, cause = task.notes.masked(text.as_str()).as_str(),
+            "a handler's publish was refused"
+        );
         *text = format!("{problem}; {fix} [{code}]");
     }
     error.into()

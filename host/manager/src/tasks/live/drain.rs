@@ -110,7 +110,7 @@ impl<'a, H: Handler> Drain<'a, H> {
             Ok(false) => return self.handle_empty_fetch().await,
             Err(error) => {
                 let mut progress = session.progress.lock();
-                progress.fail(None, Outcome::Released, error.to_string(), None);
+                progress.fail(None, Outcome::Released, session.notes.masked(&error), None);
                 return Next::End;
             }
         }
@@ -324,7 +324,7 @@ impl<'a, H: Handler> Drain<'a, H> {
             CommitError::Conflict(what) => {
                 progress.conflicts += 1;
                 tracing::debug!(
-                    task = %session.spec.id, %what,
+                    task = %session.spec.id, what = %session.notes.masked(&what),
                     "retrying the unit of work, because key-value state that it read was changed \
                      before it could commit"
                 );
@@ -339,7 +339,7 @@ impl<'a, H: Handler> Drain<'a, H> {
                 Next::Again
             }
             error => {
-                progress.fail(None, Outcome::Released, error.to_string(), None);
+                progress.fail(None, Outcome::Released, session.notes.masked(&error), None);
                 Next::End
             }
         }

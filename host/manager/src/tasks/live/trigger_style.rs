@@ -124,7 +124,7 @@ pub(super) async fn end(session: &LiveSession, mut report: CallReport) {
         session
             .progress
             .lock()
-            .fail(None, outcome, error.to_string(), None);
+            .fail(None, outcome, session.notes.masked(&error), None);
     }
 }
 

@@ -62,6 +62,31 @@ fn a_deferred_constraint_counts_against_its_own_message_of_a_batch() {
 }
 
 #[test]
+fn a_secret_in_a_database_error_is_masked_in_the_failure_reason() {
+    // Each secret is a part of the simulated database's error message.
+    for (body, secret) in [
+        ("a;nonsense", "syntax error"),
+        ("orphan", "deferred constraint"),
+        ("a;deadlock", "deadlock detected"),
+    ] {
+        let mut bank = Bank::serving(&[], ONE_ATTEMPT);
+        bank.put(&[body]);
+        let task = bank.rig.next_task();
+        task.hide(vec![("key".to_owned(), secret.to_owned())]);
+        let reason = if body == "a;deadlock" {
+            let error = block_on(query(&task, "deadlock")).unwrap_err();
+            error.to_string()
+        } else {
+            bank.run_alone(&task);
+            bank.rig.settle();
+            bank.dead_letter().1
+        };
+        assert!(reason.contains("[secret key]"), "{reason}");
+        assert!(!reason.contains(secret), "{reason}");
+    }
+}
+
+#[test]
 fn deadlocks_and_lost_connections_count_only_beyond_a_bound() {
     for statement in ["a;deadlock", "a;disconnect"] {
         let mut bank = Bank::serving(&[], &[("backout-threshold", "1"), ("backoff.max", "1s")]);

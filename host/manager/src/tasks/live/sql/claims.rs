@@ -129,7 +129,7 @@ impl LiveSession {
                 match inbox.open.transaction.claim(keys.clone()).await {
                     Ok(completed) => completed,
                     Err(why) => {
-                        transactions.broken = Some(why.to_string());
+                        transactions.broken = Some(self.notes.masked(&why));
                         return Err(sql.transient(self, &why));
                     }
                 }

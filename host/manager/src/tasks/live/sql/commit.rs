@@ -309,6 +309,7 @@ impl LiveSession {
     fn commit_error(&self, sql: &SqlWork, name: &DatabaseName, why: &DatabaseError) -> PortError {
         match why {
             DatabaseError::Statement(error) => {
+                let error = self.notes.masked(error);
                 PortError::Other(format!("database \"{name}\" refused the commit: {error}"))
             }
             why => sql.transient(self, why),

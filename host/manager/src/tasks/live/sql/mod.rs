@@ -104,6 +104,7 @@ impl SqlWork {
     /// lost connection. It counts as a failed attempt only if such failures keep recurring for the
     /// same message.
     fn transient(&self, task: &Task, why: &DatabaseError) -> PortError {
+        let why = task.notes.masked(why);
         let input = task.unit.lock().input;
         if input.is_none_or(|message| task.shared.databases.excuse(message)) {
             return self.interrupted(why);
@@ -149,12 +150,12 @@ impl LiveSession {
             Ok(rows) => Ok(Ok(rows)),
             Err(DatabaseError::Statement(error)) => {
                 if !was_aborted && open.transaction.is_aborted() {
-                    transactions.last_error = format!("{:.500}", error.to_string());
+                    transactions.last_error = format!("{:.500}", self.notes.masked(&error));
                 }
                 Ok(Err(error))
             }
             Err(why) => {
-                transactions.broken = Some(why.to_string());
+                transactions.broken = Some(self.notes.masked(&why));
                 Err(sql.transient(self, &why))
             }
         }

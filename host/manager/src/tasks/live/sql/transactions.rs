@@ -57,7 +57,7 @@ pub(super) struct Transactions {
     pub(super) calls: Vec<SuccessfulCall>,
     /// The failure that prevents these transactions from committing, if there was one.
     pub(super) broken: Option<String>,
-    /// The error of the statement that last aborted a transaction.
+    /// The error of the statement that last aborted a transaction, with secrets masked.
     pub(super) last_error: String,
 }
 
