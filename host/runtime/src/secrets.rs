@@ -1,9 +1,9 @@
 //! Reads secrets from files or the environment, for handlers whose process is granted them by name.
 //! Their values never appear in a definition, record or log.
 //!
-//! A handler's output is redacted before it is stored: exact occurrences of any value of at least
-//! eight bytes are replaced. This does not stop a handler from leaking a secret on purpose, for
-//! example by putting it to a queue.
+//! A handler's output is redacted before it is stored: any value of at least eight bytes is
+//! replaced, verbatim and in JSON-escaped form. This does not stop a handler from leaking a secret
+//! on purpose, for example by putting it to a queue.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -208,22 +208,37 @@ fn usable(name: &str, mut value: String) -> Result<String, SecretError> {
     Err(SecretError(format!("secret \"{name}\" {fact}")))
 }
 
-/// The names and values of the secrets given to one task, sorted by descending value length.
+/// The secrets given to one task.
 #[derive(Default)]
-pub(crate) struct TaskSecrets(Vec<(String, String)>);
+pub(crate) struct TaskSecrets {
+    /// Pairs of name and value, sorted by descending value length.
+    values: Vec<(String, String)>,
+    /// Pairs of a name and a text to redact, sorted by descending text length.
+    hidden: Vec<(String, String)>,
+}
 
 impl std::fmt::Debug for TaskSecrets {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let names = self.0.iter().map(|(name, _)| name);
+        let names = self.values.iter().map(|(name, _)| name);
         formatter.debug_list().entries(names).finish()
     }
 }
 
 impl TaskSecrets {
     pub(crate) fn new(mut values: Vec<(String, String)>) -> Self {
-        // Redact the longest value first, because it may contain a shorter one.
         values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
-        Self(values)
+        let mut hidden = Vec::new();
+        for (name, value) in values.iter().filter(|(_, it)| it.len() >= MIN_HIDDEN) {
+            let quoted = serde_json::Value::from(value.as_str()).to_string();
+            let escaped = &quoted[1..quoted.len() - 1];
+            if escaped != value {
+                hidden.push((name.clone(), escaped.to_owned()));
+            }
+            hidden.push((name.clone(), value.clone()));
+        }
+        // Redact the longest text first, because it may contain a shorter one.
+        hidden.sort_by_key(|(_, text)| std::cmp::Reverse(text.len()));
+        Self { values, hidden }
     }
 
     /// Creates placeholder values for a replay, which must not read real secrets.
@@ -234,18 +249,19 @@ impl TaskSecrets {
 
     /// Returns the value of the secret called `name`.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        let found = self.0.iter().find(|(its, _)| its == name);
+        let found = self.values.iter().find(|(its, _)| its == name);
         found.map(|(_, value)| value.as_str())
     }
 
     /// Returns the name and value of every secret.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
-        let all = self.0.iter();
+        let all = self.values.iter();
         all.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     fn hidden(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.all().filter(|(_, value)| value.len() >= MIN_HIDDEN)
+        let hidden = self.hidden.iter();
+        hidden.map(|(name, text)| (name.as_str(), text.as_str()))
     }
 
     /// Replaces each secret value in `text` with `[secret NAME]`.
@@ -282,12 +298,11 @@ mod tests {
     use super::*;
 
     fn given(values: &[(&str, &str)]) -> TaskSecrets {
-        let mut all: Vec<_> = values
+        let all = values
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
-        all.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
-        TaskSecrets(all)
+        TaskSecrets::new(all)
     }
 
     #[test]
@@ -371,6 +386,16 @@ mod tests {
         check("swordfish-2swordfish", "[secret b][secret a]");
         check("abc", "abc");
         check("", "");
+    }
+
+    #[test]
+    fn the_json_escaped_form_of_a_value_is_redacted() {
+        let given = given(&[("a", "open\"sesame\n2")]);
+        let json = r#"{"k":"open\"sesame\n2"}"#.to_owned();
+        assert_eq!(given.redact(json), r#"{"k":"[secret a]"}"#);
+        assert_eq!(given.redact("open\"sesame\n2".to_owned()), "[secret a]");
+        assert_eq!(given.redact_tail(r"same\n2 end".to_owned()), " end");
+        assert_eq!(given.all().count(), 1);
     }
 
     #[test]
