@@ -86,6 +86,8 @@ const MAX_COMPARED_NAMES: usize = 10_000;
 pub struct ManagerState {
     /// The message store.
     pub store: Arc<dyn Store>,
+    /// The same object as `store`.
+    body_sizes: Arc<declared::BodySizes>,
     /// Tracks whether this host still owns the shared store. `None` if the store is local.
     tenure: Option<tenure::OwnerTerm>,
     /// The machine's clocks.
@@ -202,8 +204,10 @@ impl ManagerState {
     /// Creates the shared state. The caller must register it as the store's change sink.
     #[must_use]
     pub(crate) fn new(parts: StateParts) -> Arc<Self> {
+        let body_sizes = declared::BodySizes::new(parts.store);
         Arc::new(Self {
-            store: parts.store,
+            store: body_sizes.clone(),
+            body_sizes,
             tenure: parts.member.map(tenure::OwnerTerm::new),
             clock: parts.clock,
             time: SteadyTime::default(),
@@ -293,6 +297,7 @@ impl ManagerState {
     /// Registers a queue's state. This must happen before the queue's first message is committed.
     pub fn add_queue_state(&self, queue_state: Arc<QueueState>) {
         let name = queue_state.name.clone();
+        self.body_sizes.watch(&queue_state);
         self.queues.write().insert(name, queue_state);
     }
 
@@ -301,6 +306,7 @@ impl ManagerState {
     pub fn remove_queue_state(&self, queue: &QueueName) {
         let removed = self.queues.write().remove(queue);
         self.failing.forget(queue);
+        self.body_sizes.forget(queue);
         if let Some(queue_state) = removed {
             queue_state.gone.store(true, Ordering::SeqCst);
             self.moved_puts.forget(queue);

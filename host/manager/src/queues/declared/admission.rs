@@ -161,17 +161,16 @@ impl ManagerState {
         }
         let (arguments, size) = (&declared.declaration.arguments, put.header.size);
         // `max-depth` enforces a limit on the number of messages.
-        if let (Some(limit), Some(max)) = (&declared.limit, arguments.max_length_bytes) {
-            limit.note_size(size);
-            if arguments.rejects_publishes() {
-                if size > max {
-                    return Err(above_byte_limit(queue, size, max));
-                }
-                let own = earlier.iter().filter(|it| it.queue == queue.name);
-                let pending = own.fold(Length::default(), |sum, it| sum.with(it.header.size));
-                if !self.would_fit(queue, (limit.as_ref(), arguments), pending, size) {
-                    return Err(at_length_limit(queue));
-                }
+        if let (Some(limit), Some(max)) = (&declared.limit, arguments.max_length_bytes)
+            && arguments.rejects_publishes()
+        {
+            if size > max {
+                return Err(above_byte_limit(queue, size, max));
+            }
+            let own = earlier.iter().filter(|it| it.queue == queue.name);
+            let pending = own.fold(Length::default(), |sum, it| sum.with(it.header.size));
+            if !self.would_fit(queue, (limit.as_ref(), arguments), pending, size) {
+                return Err(at_length_limit(queue));
             }
         }
         // A forwarded or transferred message is ordered like one that was published to this queue.
@@ -211,10 +210,7 @@ impl ManagerState {
         let Some(limit) = &declared.limit else {
             return true;
         };
-        let (arguments, size) = (&declared.declaration.arguments, put.header.size);
-        if arguments.max_length_bytes.is_some() {
-            limit.note_size(size);
-        }
+        let arguments = &declared.declaration.arguments;
         !arguments.rejects_publishes() || self.reserve(queue, (limit, arguments), put, reservations)
     }
 

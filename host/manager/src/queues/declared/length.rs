@@ -49,7 +49,8 @@ struct Gauge {
     depth: i64,
     /// The size of all bodies, whether their messages are ready or not.
     bytes: i64,
-    /// The size of the largest body that has arrived since the gauge was created.
+    /// The size of the largest body that has arrived since the gauge was created. It is kept only
+    /// for `drop-head` queues, by [`super::BodySizes`].
     largest: u64,
     /// An upper bound for the total size of the older bodies, whose individual sizes are unknown.
     recovered: u64,
@@ -170,10 +171,6 @@ impl Limit {
             gauge.settled = gauge.settled.wrapping_add(1);
         }
         gauge.recovered = gauge.recovered.min(unsigned(gauge.bytes));
-        // A message that the store moves here, for example by a backout, was never admitted.
-        if unsigned(delta.bytes) > gauge.largest.saturating_mul(unsigned(depth).max(1)) {
-            gauge.largest = unsigned(delta.bytes);
-        }
         gauge.arrived.messages += unsigned(ready.max(depth));
         gauge.arrived.bytes += unsigned(delta.bytes);
         gauge.cap_arrived();
@@ -202,6 +199,7 @@ impl Limit {
         self.gauge.lock().keys.contains_key(key)
     }
 
+    /// Records the size of a body that is about to be committed to the queue.
     pub(super) fn note_size(&self, size: u64) {
         let mut gauge = self.gauge.lock();
         gauge.largest = gauge.largest.max(size);

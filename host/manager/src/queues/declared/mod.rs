@@ -5,6 +5,7 @@
 //! or deleting a queue, is left to the scheduler.
 
 mod admission;
+mod body_sizes;
 mod dead_letter_limits;
 mod dead_lettering;
 mod length;
@@ -32,6 +33,7 @@ use oncue_store::{Due, DueWhat};
 use parking_lot::Mutex;
 
 pub(crate) use admission::{Admission, show_own_expiry, stored_priority};
+pub(crate) use body_sizes::BodySizes;
 use length::Limit;
 pub(crate) use length::Reservations;
 pub(crate) use losses::Loss;

@@ -32,9 +32,6 @@ impl RedriveRoom {
         let (Some(declared), Some(ready)) = (&queue.declared, shared.droppable(queue)) else {
             return true;
         };
-        if let Some(limit) = &declared.limit {
-            limit.note_size(header.size);
-        }
         let length = self.lengths.entry(queue.name.clone()).or_insert(ready);
         // Publishers may have added messages since the redrive began.
         length.messages = length.messages.max(ready.messages);

@@ -3,14 +3,17 @@
 use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::exchange::ExchangeName;
-use oncue_core::unit_of_work::Unit;
+use oncue_core::message::{Attempts, Sequence};
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::routing::{Publish, Published};
+use oncue_store::{Select, Store, Take};
 
 use super::{TO_DEFAULT, bind_to_fanout, dead_letters_to, declare, discarded};
 use crate::rig::Rig;
-use crate::values::request;
+use crate::values::{name, request};
 
 fn delayed() -> PutOptions {
     PutOptions {
@@ -128,4 +131,65 @@ fn a_retried_publish_is_not_dead_lettered_by_the_queue_that_it_filled() {
         );
     }
     assert_eq!((rig.depth("q"), rig.depth("dead")), (1, 0));
+}
+
+const HOLDER: OwnerId = OwnerId(u64::MAX);
+
+/// Takes the message with the correlation id `large`, as a handler would.
+fn hold_large(rig: &Rig, queue: &str) -> Sequence {
+    let taken = rig.memory.take(&Take {
+        queue: name(queue),
+        owner: HOLDER,
+        select: Select::Correlation("large".to_owned()),
+        max: 1,
+        fifo: false,
+        skip_suspects: false,
+        now: Timestamp(1_000_000),
+    });
+    taken.unwrap()[0].header.id.sequence
+}
+
+#[test]
+fn a_body_that_was_moved_in_among_small_ones_causes_no_drop_while_it_is_held() {
+    let mut rig = Rig::new();
+    rig.define("source", &[]);
+    declare(&mut rig, "q", &[("x-max-length-bytes", Integer(1_000))]);
+    bind_to_fanout(&mut rig, "q");
+    let large = PutOptions {
+        correlation_id: Some("large".to_owned()),
+        ..PutOptions::default()
+    };
+    rig.put_with("source", &"x".repeat(500), large);
+    put(&mut rig, 100, PutOptions::default()).unwrap();
+    let unit = Unit {
+        owner: Some(HOLDER),
+        settles: vec![Settle {
+            queue: name("source"),
+            sequence: hold_large(&rig, "source"),
+            disposition: Disposition::Move {
+                to: name("q"),
+                record: None,
+                attempts: Attempts::default(),
+            },
+        }],
+        ..Unit::default()
+    };
+    let small = (0..5).map(|_| Publish {
+        exchange: ExchangeName::new("amq.fanout").unwrap(),
+        key: String::new(),
+        body: vec![0_u8].into(),
+        options: PutOptions::default(),
+    });
+    let handle = rig.handle.clone();
+    let commit = (handle.exchanges()).commit_publishing(unit, small.collect(), None);
+    rig.ask(commit).unwrap();
+    hold_large(&rig, "q");
+    for _ in 0..8 {
+        put(&mut rig, 100, PutOptions::default()).unwrap();
+    }
+    rig.advance(2_000);
+    assert_eq!((rig.depth("q"), discarded(&mut rig, "q")), (15, (0, 0)));
+    put(&mut rig, 100, PutOptions::default()).unwrap();
+    rig.advance(2_000);
+    assert_eq!(discarded(&mut rig, "q"), (0, 1));
 }

@@ -1,0 +1,114 @@
+//! Reports the size of every body that is committed to a `drop-head` queue with a byte limit.
+//!
+//! The limit needs an upper bound for these sizes, but the store reports only the net change of a
+//! commit, and messages such as backouts and imports skip admission. The sizes are therefore read
+//! from each unit of work on its way to the store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Disposition, Settle, Unit};
+use oncue_store::wrapper::Wrapper;
+use oncue_store::{Browse, Commit, Store};
+use parking_lot::RwLock;
+
+use super::length::Limit;
+use crate::queues::QueueState;
+
+/// A store that shows the sizes of arriving bodies to the limits of their queues.
+pub(crate) struct BodySizes {
+    store: Arc<dyn Store>,
+    limits: RwLock<BTreeMap<QueueName, Arc<Limit>>>,
+    /// Whether `limits` has entries, so that a host without such queues never locks it.
+    is_used: AtomicBool,
+}
+
+impl BodySizes {
+    pub(crate) fn new(store: Arc<dyn Store>) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            limits: RwLock::default(),
+            is_used: AtomicBool::new(false),
+        })
+    }
+
+    /// Starts to report sizes to a queue's limit, if it drops messages by their size.
+    pub(crate) fn watch(&self, queue: &QueueState) {
+        if let Some(declared) = &queue.declared
+            && let Some(limit) = &declared.limit
+            && declared.declaration.arguments.max_length_bytes.is_some()
+            && !declared.declaration.arguments.rejects_publishes()
+        {
+            let mut limits = self.limits.write();
+            limits.insert(queue.name.clone(), Arc::clone(limit));
+            self.is_used.store(true, Ordering::Release);
+        }
+    }
+
+    pub(crate) fn forget(&self, queue: &QueueName) {
+        let mut limits = self.limits.write();
+        limits.remove(queue);
+        self.is_used.store(!limits.is_empty(), Ordering::Release);
+    }
+
+    #[inline(never)]
+    fn note_arrivals(&self, unit: &Unit) {
+        let limits = self.limits.read();
+        for put in &unit.puts {
+            if let Some(limit) = limits.get(&put.queue) {
+                limit.note_size(put.header.size);
+            }
+        }
+        drop(limits);
+        for settle in &unit.settles {
+            let Disposition::Move { to, .. } = &settle.disposition else {
+                continue;
+            };
+            let limit = self.limits.read().get(to).cloned();
+            if let Some(limit) = limit {
+                // With an unknown size, only an exact length may cause a drop.
+                limit.note_size(self.size_of(settle).unwrap_or(u64::MAX));
+            }
+        }
+    }
+
+    /// Returns the size of a settled message's body, or `None` if the message cannot be read.
+    #[cold]
+    fn size_of(&self, settle: &Settle) -> Option<u64> {
+        let with_origin = |origin: u32| {
+            let sequence = settle.sequence;
+            let id = MessageId { origin, sequence };
+            let found = self.store.find(&settle.queue, id).ok()??;
+            Some(found.message.header.size)
+        };
+        with_origin(self.store.next_id().origin).or_else(|| {
+            // A restored message keeps the origin of its first store, as do those in front of it.
+            let oldest = Browse {
+                queue: settle.queue.clone(),
+                cursor: None,
+                max: 1,
+                now: Timestamp(0),
+                ready_only: false,
+            };
+            let page = self.store.browse(&oldest).ok()?;
+            with_origin(page.messages.first()?.message.header.id.origin)
+        })
+    }
+}
+
+impl Wrapper for BodySizes {
+    fn inner(&self) -> &dyn Store {
+        &*self.store
+    }
+
+    fn on_commit(&self, unit: Unit) -> Commit {
+        if self.is_used.load(Ordering::Acquire) {
+            self.note_arrivals(&unit);
+        }
+        self.store.commit(unit)
+    }
+}
