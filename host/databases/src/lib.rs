@@ -5,6 +5,7 @@
 //! | `pool`, `connector` | the connections of one database; logging in and checking a server |
 //! | `client_keys` | which secrets are the private key of a client certificate |
 //! | `transaction` | the transaction of one unit of work |
+//! | `aborts` | which actions abort a transaction, and which recover it |
 //! | `guard`, `savepoints` | which statements are sent; the savepoints that a handler may name |
 //! | `inbox`, `maintenance` | the inbox table's SQL; lookups, checks and pruning |
 //! | `recent_commits`, `plain_commits` | detection of commits that the database has lost |
@@ -19,6 +20,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aborts;
 mod client_keys;
 mod connection;
 mod connector;
@@ -51,6 +53,7 @@ use oncue_manager::contract::database::{
 use oncue_postgres::{ConnectError, Endpoint};
 use parking_lot::RwLock;
 
+pub use self::aborts::{aborts_on_failure, is_rollback};
 use self::client_keys::ClientKeys;
 use self::fault::Fault;
 use self::pool::Pool;

@@ -8,6 +8,7 @@ use oncue_core::quantity::format_bytes;
 use oncue_core::sql::{Rows, SqlAction, SqlError, Value};
 
 use super::{Failure, OpenTransaction, host_timeout, server_error};
+use crate::aborts::aborts_on_failure;
 use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
 use crate::guard::{self, Statement};
@@ -51,19 +52,6 @@ fn may_return_rows(statement: &str) -> bool {
 fn rounds_floats(setting: Option<&Rows>) -> Result<bool, Fault> {
     let digits = text(setting, 0)?.and_then(|it| it.parse::<i32>().ok());
     Ok(digits.ok_or(Fault::Unexpected)? < 1)
-}
-
-/// Returns `false` for the actions that would not fail in PostgreSQL and whose refusal loses no
-/// work: a bare `BEGIN` or `COMMIT`, and the end of a nested transaction that was never begun.
-fn aborts_on_failure(action: &SqlAction) -> bool {
-    match action {
-        SqlAction::Begin => true,
-        SqlAction::Commit | SqlAction::Rollback => false,
-        SqlAction::Query { statement, .. } => {
-            let word = statement.trim().trim_end_matches(';');
-            !word.eq_ignore_ascii_case("BEGIN") && !word.eq_ignore_ascii_case("COMMIT")
-        }
-    }
 }
 
 impl OpenTransaction {

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use oncue_core::definition::DatabaseAttributes;
 use oncue_core::definition::limits::MAX_TASK_DEADLINE;
 use oncue_core::names::DatabaseName;
-use oncue_core::sql::{Rows, SqlAction, SqlError};
+use oncue_core::sql::{Rows, ServerError, SqlAction, SqlError};
+use oncue_databases::{aborts_on_failure, is_rollback};
 use oncue_manager::contract::database::{
     Begin, Begun, CallSavepoint, Completion, DatabaseError, DatabaseFuture, Databases, InboxKey,
     Lookup, PoolStatus, Transaction,
@@ -175,16 +176,32 @@ impl Unit {
             outside.sql.report(problem.clone());
             Err(SqlError::Other(problem))
         } else {
-            outside.play_sql(&name, &action)
+            match outside.play_sql(&name, &action) {
+                // A recording may be edited, or played in another order than it was made.
+                Ok(_) if self.is_aborted && !is_rollback(&action) => Err(aborted()),
+                result => result,
+            }
         };
         match &result {
             // Only a rollback to a savepoint succeeds in an aborted transaction.
             Ok(_) => self.is_aborted = false,
             Err(SqlError::Server(_) | SqlError::TooLarge(_)) => self.is_aborted = true,
+            Err(SqlError::Refused(_)) => self.is_aborted |= aborts_on_failure(&action),
             Err(_) => {}
         }
         result.map_err(DatabaseError::Statement)
     }
+}
+
+/// Returns the error of a statement in an aborted transaction.
+fn aborted() -> SqlError {
+    let message = "the transaction is aborted and accepts only a rollback to a savepoint, because \
+        an earlier statement failed";
+    SqlError::Server(Box::new(ServerError {
+        sqlstate: "25P02".to_owned(),
+        message: message.to_owned(),
+        ..ServerError::default()
+    }))
 }
 
 impl Transaction for Unit {
@@ -227,5 +244,55 @@ impl Transaction for Unit {
 impl Drop for Unit {
     fn drop(&mut self) {
         self.change(CallSavepoint::RollBack);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use serde_json::json;
+
+    use super::super::Sources;
+    use super::super::masking::Masks;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_recorded_refusal_aborts_the_transaction_until_a_rollback() {
+        // Each step has a statement, its error, and whether the transaction is then aborted.
+        let steps = [
+            ("COMMIT", "refused", false),
+            ("SAVEPOINT a", "", false),
+            ("COPY notes FROM STDIN", "refused", true),
+            ("SELECT 1", "25P02", true),
+            ("ROLLBACK TO a", "", false),
+            ("SELECT 2", "", false),
+        ];
+        let exchanges = steps.map(|(statement, error, _)| {
+            let error = (error == "refused").then(|| json!({"refused": "refused"}));
+            json!({"database": "main", "statement": statement, "error": error})
+        });
+        let recorded = serde_json::from_value(json!({"sql": exchanges})).expect("a recording");
+        let sources = Sources::new(Some(recorded), PathBuf::new());
+        let mut unit = Unit {
+            database: "main".parse().expect("a name"),
+            outside: Arc::new(Outside::new(sources, Masks::default())),
+            inbox: Inbox::default(),
+            real: None,
+            is_aborted: false,
+        };
+        for (statement, error, is_aborted) in steps {
+            let action = SqlAction::Query {
+                statement: statement.to_owned(),
+                parameters: Vec::new(),
+            };
+            let got = match unit.perform(action).await {
+                Ok(_) => String::new(),
+                Err(DatabaseError::Statement(SqlError::Server(error))) => error.sqlstate,
+                Err(DatabaseError::Statement(SqlError::Refused(text))) => text,
+                Err(other) => other.to_string(),
+            };
+            assert_eq!((&*got, unit.is_aborted), (error, is_aborted), "{statement}");
+        }
     }
 }
