@@ -61,6 +61,32 @@ fn a_client_certificate_is_presented_only_for_its_processes_and_origins() {
 }
 
 #[test]
+fn an_invalid_tls_file_does_not_block_the_withdrawal_of_a_certificate() {
+    let home = Dirs::new();
+    let bank = Server::start(&authority(home.path()));
+    let origins = [https(&bank)];
+    deploy(&home, CLIENT, "payer", &origins);
+    let scope = format!("processes = ['payer']\norigins = ['{}']", origins[0]);
+    assign_certificate(&home, &scope);
+    let host = start(&home, &TLS_FLAGS, &[]);
+    for (file, warning) in [
+        ("ca.pem", "ca.pem\" contains no PEM certificate"),
+        ("certs.toml", "is invalid at line 1"),
+        ("client.pem", "client.pem\" contains no PEM certificate"),
+    ] {
+        fs::write(home.path().join(file), "broken").unwrap();
+        until("a warning about each broken file", || {
+            assert_eq!(get(&host, "payer", &origins[0]), "200 10 identified");
+            host.log().replace('\\', "").contains(warning)
+        });
+    }
+    fs::remove_file(home.path().join("client.key")).unwrap();
+    until("the deleted key to be withdrawn", || {
+        get(&host, "payer", &origins[0]) == "200 9 anonymous"
+    });
+}
+
+#[test]
 fn connections_are_reused_within_a_process_and_no_request_is_sent_twice() {
     let home = Dirs::new();
     let tls = authority(home.path());

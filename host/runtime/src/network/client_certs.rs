@@ -8,8 +8,10 @@ use oncue_core::definition::{SocketGrant, WebOrigin};
 use oncue_core::names::ProcessName;
 use oncue_core::text::{position, read_text};
 use serde::Deserialize;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::NetworkError;
 use super::tls::{Server, read_certificates, read_pem_file};
@@ -38,16 +40,23 @@ struct Entry {
     socket_hosts: Vec<String>,
 }
 
-/// A client certificate with its key, and the processes and servers that it is for.
-#[derive(PartialEq)]
-pub(super) struct ClientCertificate {
-    pub(super) path: PathBuf,
-    pub(super) chain: Vec<CertificateDer<'static>>,
-    pub(super) key: PrivateKeyDer<'static>,
+/// A valid entry of the file, with resolved paths.
+#[derive(Clone, PartialEq)]
+pub(super) struct Assignment {
+    pub(super) cert: PathBuf,
+    key: PathBuf,
     scope: Scope,
 }
 
+/// A client certificate with its key, and the processes and servers that it is for.
 #[derive(PartialEq)]
+pub(super) struct ClientCertificate {
+    pub(super) assignment: Assignment,
+    pub(super) chain: Vec<CertificateDer<'static>>,
+    pub(super) key: PrivateKeyDer<'static>,
+}
+
+#[derive(Clone, PartialEq)]
 struct Scope {
     processes: Vec<ProcessName>,
     origins: Vec<WebOrigin>,
@@ -59,7 +68,7 @@ struct Scope {
 impl ClientCertificate {
     /// Returns whether the operator assigned this certificate to the process and the server.
     pub(super) fn is_for(&self, process: &ProcessName, server: Server<'_>) -> bool {
-        let scope = &self.scope;
+        let scope = &self.assignment.scope;
         scope.processes.contains(process)
             && match server {
                 Server::Origin(host, port) => {
@@ -93,41 +102,90 @@ pub(crate) fn key_files(path: &Path) -> Result<Vec<PathBuf>, NetworkError> {
     Ok(entries.map(|entry| folder.join(entry.key)).collect())
 }
 
-/// Reads the file, and the certificates and keys that it names.
-///
-/// In a reload, a deleted file withdraws its certificates instead of being an error.
-pub(super) fn read(path: &Path, is_reload: bool) -> Result<Vec<ClientCertificate>, NetworkError> {
-    let is_withdrawn = |error: &NetworkError| match error {
-        NetworkError::Unreadable { source, .. } => {
-            is_reload && source.kind() == ErrorKind::NotFound
-        }
-        _ => false,
-    };
+/// Returns the valid entries of the file, and adds every error to `problems`. A deleted file has no
+/// entries. If the file cannot be parsed, the `previous` entries are returned.
+pub(super) fn read(
+    path: &Path,
+    previous: &[Assignment],
+    problems: &mut Vec<NetworkError>,
+) -> Vec<Assignment> {
     let document = match parse(path) {
-        Err(error) if is_withdrawn(&error) => return Ok(Vec::new()),
-        parsed => parsed?,
+        Ok(document) => document,
+        Err(error) => {
+            let kept: &[Assignment] = if is_deleted(&error) { &[] } else { previous };
+            problems.push(error);
+            return kept.to_vec();
+        }
     };
     let folder = path.parent().unwrap_or(Path::new(""));
-    let load = |(entry, number): (Entry, usize)| -> Result<ClientCertificate, NetworkError> {
-        let scope = scope(&entry).map_err(|problem| {
-            invalid(
-                path,
-                format!("is invalid at certificate {number}: {problem}"),
-            )
-        })?;
-        let cert = folder.join(&entry.cert);
-        Ok(ClientCertificate {
-            chain: read_certificates(SETTING, &cert)?,
-            key: read_key(&folder.join(&entry.key))?,
-            path: cert,
-            scope,
-        })
-    };
-    let entries = document.certificate.into_iter();
-    let loaded = entries.zip(1..).map(load);
-    loaded
-        .filter(|it| !it.as_ref().is_err_and(is_withdrawn))
-        .collect()
+    let mut assignments = Vec::new();
+    for (entry, number) in document.certificate.iter().zip(1_usize..) {
+        match scope(entry) {
+            Ok(scope) => assignments.push(Assignment {
+                cert: folder.join(&entry.cert),
+                key: folder.join(&entry.key),
+                scope,
+            }),
+            // The previous scope is not kept, because the edit may have been meant to narrow it.
+            Err(problem) => {
+                let problem = format!("is invalid at certificate {number}: {problem}");
+                problems.push(invalid(path, problem));
+            }
+        }
+    }
+    assignments
+}
+
+impl Assignment {
+    /// Reads the certificate and its key, and adds every error to `problems`. Deleting either file
+    /// withdraws the certificate. After any other error, its `previous` version is returned.
+    pub(super) fn load<'a>(
+        &self,
+        mut previous: impl Iterator<Item = &'a ClientCertificate>,
+        problems: &mut Vec<NetworkError>,
+    ) -> Option<ClientCertificate> {
+        let previous =
+            previous.find(|it| it.assignment.cert == self.cert && it.assignment.key == self.key);
+        let errors = match (read_certificates(SETTING, &self.cert), read_key(&self.key)) {
+            (Ok(chain), Ok(key)) => {
+                let is_known = previous.is_some_and(|it| it.chain == chain && it.key == key);
+                match (!is_known).then(|| self.check_pair(&chain, &key)) {
+                    Some(Err(error)) => vec![error],
+                    _ => return Some(self.with(chain, key)),
+                }
+            }
+            (chain, key) => chain.err().into_iter().chain(key.err()).collect(),
+        };
+        let kept = previous.filter(|_| !errors.iter().any(is_deleted));
+        problems.extend(errors);
+        kept.map(|it| self.with(it.chain.clone(), it.key.clone_key()))
+    }
+
+    fn check_pair(
+        &self,
+        chain: &[CertificateDer<'static>],
+        key: &PrivateKeyDer<'static>,
+    ) -> Result<(), NetworkError> {
+        CertifiedKey::from_der(chain.to_vec(), key.clone_key(), &ring::default_provider())
+            .map(drop)
+            .map_err(|error| invalid(&self.cert, format!("cannot be used with its key: {error}")))
+    }
+
+    fn with(
+        &self,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> ClientCertificate {
+        ClientCertificate {
+            assignment: self.clone(),
+            chain,
+            key,
+        }
+    }
+}
+
+fn is_deleted(error: &NetworkError) -> bool {
+    matches!(error, NetworkError::Unreadable { source, .. } if source.kind() == ErrorKind::NotFound)
 }
 
 fn scope(entry: &Entry) -> Result<Scope, String> {
@@ -179,7 +237,7 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, NetworkError> {
     })
 }
 
-pub(super) fn invalid(path: &Path, problem: String) -> NetworkError {
+fn invalid(path: &Path, problem: String) -> NetworkError {
     NetworkError::Invalid {
         setting: SETTING,
         path: path.to_owned(),
@@ -211,7 +269,11 @@ mod tests {
         ] {
             let text = format!("[[certificate]]\ncert = 'c.pem'\nkey = 'k.pem'\n{rest}");
             std::fs::write(&path, text).expect("written");
-            let error = read(&path, false).map(drop).expect_err(rest).to_string();
+            let mut problems = Vec::new();
+            for assignment in read(&path, &[], &mut problems) {
+                assert!(assignment.load(std::iter::empty(), &mut problems).is_none());
+            }
+            let error = problems.first().expect(rest).to_string();
             assert!(error.contains(words), "{error}");
         }
     }

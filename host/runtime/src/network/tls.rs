@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use oncue_core::names::ProcessName;
 use oncue_core::text::read_pem;
@@ -20,7 +20,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::NetworkError;
-use super::client_certs::{self, ClientCertificate};
+use super::client_certs::{self, Assignment, ClientCertificate};
 
 const CA_SETTING: &str = "handler-ca-file";
 
@@ -64,15 +64,39 @@ pub(crate) struct Tls {
 struct Loaded {
     configs: Arc<TlsConfigs>,
     read_at: Instant,
-    has_warned: bool,
+    /// The errors of the last read, which have been logged.
+    problems: Vec<String>,
+    list_modified: Option<SystemTime>,
+}
+
+/// The result of one read of the operator's files.
+struct Reading {
+    configs: Arc<TlsConfigs>,
+    problems: Vec<NetworkError>,
+    /// The modification time of the list of client certificates.
+    list_modified: Option<SystemTime>,
 }
 
 impl Loaded {
-    fn new(configs: Arc<TlsConfigs>) -> Self {
+    /// Logs the problems that `previous` did not have. After an edit of the list, all problems are
+    /// logged again, because they may have kept the edit from taking effect.
+    fn new(reading: Reading, previous: Option<&Self>) -> Self {
+        let previous = previous.filter(|it| it.list_modified == reading.list_modified);
+        let problems: Vec<String> = reading.problems.iter().map(ToString::to_string).collect();
+        for problem in &problems {
+            if !previous.is_some_and(|it| it.problems.contains(problem)) {
+                tracing::warn!(
+                    "a TLS file for handlers could not be reloaded; handlers keep using its \
+                     previous certificates, except those that are reported as no longer \
+                     presented: {problem}"
+                );
+            }
+        }
         Self {
-            configs,
+            configs: reading.configs,
             read_at: Instant::now(),
-            has_warned: false,
+            problems,
+            list_modified: reading.list_modified,
         }
     }
 }
@@ -86,13 +110,16 @@ impl Tls {
             ca_file,
             client_certs,
         };
-        let configs = paths.any().then(|| paths.load(None)).transpose()?;
-        let loaded = Mutex::new(configs.map(Loaded::new));
+        let mut reading = paths.any().then(|| paths.load(None)).transpose()?;
+        if let Some(problem) = reading.as_mut().and_then(|it| it.problems.drain(..).next()) {
+            return Err(problem);
+        }
+        let loaded = Mutex::new(reading.map(|it| Loaded::new(it, None)));
         Ok(Self { paths, loaded })
     }
 
-    /// Returns the current configurations. If a file has become invalid, the previous ones stay in
-    /// effect.
+    /// Returns the current configurations. If a file has become invalid, its previous contents stay
+    /// in effect, and the other files are still reloaded.
     pub(crate) async fn current(&self) -> io::Result<Arc<TlsConfigs>> {
         let mut loaded = self.loaded.lock().await;
         let is_fresh = |it: &&Loaded| !self.paths.any() || it.read_at.elapsed() < REREAD_TIME;
@@ -102,22 +129,9 @@ impl Tls {
         let previous = loaded.as_ref().map(|it| Arc::clone(&it.configs));
         let paths = self.paths.clone();
         let read = tokio::task::spawn_blocking(move || paths.load(previous.as_ref())).await;
-        match read.map_err(io::Error::other)? {
-            Ok(configs) => Ok(Arc::clone(&loaded.insert(Loaded::new(configs)).configs)),
-            Err(error) => {
-                let Some(kept) = loaded.as_mut() else {
-                    return Err(io::Error::other(error));
-                };
-                if !std::mem::replace(&mut kept.has_warned, true) {
-                    tracing::warn!(
-                        "the TLS certificates for handlers could not be reloaded, so \
-                         handlers keep using the previous certificates: {error}"
-                    );
-                }
-                kept.read_at = Instant::now();
-                Ok(Arc::clone(&kept.configs))
-            }
-        }
+        let reading = read.map_err(io::Error::other)?.map_err(io::Error::other)?;
+        let next = Loaded::new(reading, loaded.as_ref());
+        Ok(Arc::clone(&loaded.insert(next).configs))
     }
 }
 
@@ -132,63 +146,74 @@ impl Paths {
         self.ca_file.is_some() || self.client_certs.is_some()
     }
 
-    /// Reads the operator's certificate files and builds the TLS configurations. Returns `previous`
-    /// if the files have not changed.
-    fn load(&self, previous: Option<&Arc<TlsConfigs>>) -> Result<Arc<TlsConfigs>, NetworkError> {
-        let (mut authorities, mut certificates) = (Vec::new(), Vec::new());
+    /// Reads each of the operator's files independently, so that an invalid file cannot delay the
+    /// withdrawal or renewal of another. Reuses `previous` if nothing has changed.
+    fn load(&self, previous: Option<&Arc<TlsConfigs>>) -> Result<Reading, NetworkError> {
+        let mut problems = Vec::new();
+        let (mut authorities, mut assignments, mut list_modified) = (Vec::new(), Vec::new(), None);
         if let Some(path) = &self.ca_file {
-            authorities = read_certificates(CA_SETTING, path)?;
+            authorities = read_authorities(path).unwrap_or_else(|error| {
+                problems.push(error);
+                previous.map_or_else(Vec::new, |it| it.authorities.clone())
+            });
         }
         if let Some(path) = &self.client_certs {
-            certificates = client_certs::read(path, previous.is_some())?;
+            list_modified = path.metadata().and_then(|it| it.modified()).ok();
+            let known = previous.map(|it| it.assignments.as_slice());
+            assignments = client_certs::read(path, known.unwrap_or_default(), &mut problems);
         }
-        let generation = previous.map_or(0, |it| it.generation) + 1;
-        if let Some(previous) = previous
-            && previous.authorities == authorities
-            && previous.clients.iter().map(|it| &it.0).eq(&certificates)
-        {
-            return Ok(Arc::clone(previous));
-        }
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(self.roots(&authorities)?);
-        // Each certificate has its own configuration, and so its own cache of resumable sessions.
-        let mut clients = Vec::new();
-        for certificate in certificates {
-            let (chain, key) = (certificate.chain.clone(), certificate.key.clone_key());
-            let config = builder.clone().with_client_auth_cert(chain, key);
-            let config = config.map_err(|error| {
-                let problem = format!("cannot be used with its key: {error}");
-                client_certs::invalid(&certificate.path, problem)
-            })?;
-            clients.push((certificate, Arc::new(config)));
-        }
-        for (old, _) in previous.iter().flat_map(|it| &it.clients) {
-            if clients.iter().all(|(new, _)| new.path != old.path) {
-                tracing::warn!(certificate = %old.path.display(), "handlers no longer present a \
-                    client certificate, because its entry, its file or its key was removed");
+        let known = || {
+            previous
+                .into_iter()
+                .flat_map(|it| &it.clients)
+                .map(|it| &it.0)
+        };
+        let certificates: Vec<ClientCertificate> = assignments
+            .iter()
+            .filter_map(|it| it.load(known(), &mut problems))
+            .collect();
+        for old in known().map(|it| &it.assignment.cert) {
+            if certificates.iter().all(|new| new.assignment.cert != *old) {
+                tracing::warn!(certificate = %old.display(), "a client certificate is no longer \
+                    presented, because its entry is removed or invalid, or a file is deleted");
             }
         }
-        Ok(Arc::new(TlsConfigs {
-            generation,
-            authorities,
-            anonymous: Arc::new(builder.with_no_client_auth()),
-            clients,
-        }))
+        let unchanged = previous.filter(|it| {
+            it.authorities == authorities
+                && it.assignments == assignments
+                && known().eq(&certificates)
+        });
+        let configs = match unchanged {
+            Some(previous) => Arc::clone(previous),
+            None => {
+                let generation = previous.map_or(0, |it| it.generation) + 1;
+                Arc::new(TlsConfigs::new(
+                    generation,
+                    authorities,
+                    assignments,
+                    certificates,
+                )?)
+            }
+        };
+        Ok(Reading {
+            configs,
+            problems,
+            list_modified,
+        })
     }
+}
 
-    fn roots(&self, authorities: &[CertificateDer<'_>]) -> Result<RootCertStore, NetworkError> {
-        let mut roots = DEFAULT_ROOTS.clone();
-        for authority in authorities {
-            let added = roots.add(authority.clone());
-            added.map_err(|error| NetworkError::Invalid {
-                setting: CA_SETTING,
-                path: self.ca_file.clone().unwrap_or_default(),
-                problem: format!("contains an invalid certificate: {error}"),
-            })?;
-        }
-        Ok(roots)
+fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, NetworkError> {
+    let authorities = read_certificates(CA_SETTING, path)?;
+    for authority in &authorities {
+        let added = RootCertStore::empty().add(authority.clone());
+        added.map_err(|error| NetworkError::Invalid {
+            setting: CA_SETTING,
+            path: path.to_owned(),
+            problem: format!("contains an invalid certificate: {error}"),
+        })?;
     }
+    Ok(authorities)
 }
 
 /// The TLS client configurations for one version of the operator's files.
@@ -197,12 +222,41 @@ pub(crate) struct TlsConfigs {
     /// older certificates are not reused.
     pub(crate) generation: u64,
     authorities: Vec<CertificateDer<'static>>,
+    /// The entries of the list, including those whose certificates could not be loaded.
+    assignments: Vec<Assignment>,
     /// The configuration without a client certificate.
     pub(crate) anonymous: Arc<ClientConfig>,
     clients: Vec<(ClientCertificate, Arc<ClientConfig>)>,
 }
 
 impl TlsConfigs {
+    fn new(
+        generation: u64,
+        authorities: Vec<CertificateDer<'static>>,
+        assignments: Vec<Assignment>,
+        certificates: Vec<ClientCertificate>,
+    ) -> Result<Self, NetworkError> {
+        let mut roots = DEFAULT_ROOTS.clone();
+        roots.add_parsable_certificates(authorities.iter().cloned());
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots);
+        // Each certificate has its own configuration, and so its own cache of resumable sessions.
+        let mut clients = Vec::new();
+        for certificate in certificates {
+            let (chain, key) = (certificate.chain.clone(), certificate.key.clone_key());
+            let config = builder.clone().with_client_auth_cert(chain, key)?;
+            clients.push((certificate, Arc::new(config)));
+        }
+        Ok(Self {
+            generation,
+            authorities,
+            assignments,
+            anonymous: Arc::new(builder.with_no_client_auth()),
+            clients,
+        })
+    }
+
     /// Returns the TLS configuration for a connection from `process` to `server`. It uses the first
     /// client certificate that is assigned to both, or no client certificate if there is none.
     pub(crate) fn choose(&self, process: &ProcessName, server: Server<'_>) -> Arc<ClientConfig> {
