@@ -22,7 +22,8 @@ pub struct Trust {
 struct Known {
     roots: Arc<RootCertStore>,
     read_at: Instant,
-    has_warned: bool,
+    /// The error of the last reload, which has been logged.
+    problem: Option<String>,
 }
 
 impl From<Arc<RootCertStore>> for Trust {
@@ -30,7 +31,7 @@ impl From<Arc<RootCertStore>> for Trust {
         let known = Known {
             roots,
             read_at: Instant::now(),
-            has_warned: false,
+            problem: None,
         };
         Self {
             read: Arc::default(),
@@ -65,13 +66,13 @@ impl Trust {
         let reread = tokio::task::spawn_blocking(move || {
             let found = read();
             let mut known = known.lock();
-            let had_warned = std::mem::replace(&mut known.has_warned, found.is_err());
+            let logged = std::mem::replace(&mut known.problem, found.as_ref().err().cloned());
             match found {
                 Ok(found) if found.roots != known.roots.roots => {
                     tracing::info!("ca-file has changed and was reloaded");
                     known.roots = Arc::new(found);
                 }
-                Err(why) if !had_warned => {
+                Err(why) if logged.as_ref() != Some(&why) => {
                     tracing::warn!(
                         "could not reload ca-file, so the previous ca-file stays in use: {why}"
                     )
