@@ -15,6 +15,10 @@ use crate::client::Request;
 /// The marker printed before the condition that blocks the queue.
 const MARK: &str = "->";
 
+/// The maximum length of a value in the table, in characters. A longer value is printed below the
+/// table, because it would widen every row.
+const MAX_VALUE: usize = 80;
+
 /// Prints why a queue's trigger is or is not firing.
 pub(super) fn run(context: &Context, args: &ExplainArgs) -> Result<(), Failure> {
     let request = Request::get(&["queues", args.queue.as_str(), "explain"]);
@@ -23,6 +27,14 @@ pub(super) fn run(context: &Context, args: &ExplainArgs) -> Result<(), Failure> 
         context.screen.line("")?;
         context.screen.table(&conditions(&explanation), "")?;
         context.screen.line("")?;
+        for it in explanation
+            .conditions
+            .iter()
+            .filter(|it| is_long(&it.value))
+        {
+            context.screen.text(&format!("{}: {}", it.name, it.value))?;
+            context.screen.line("")?;
+        }
         if !explanation.consumers.is_empty() {
             context
                 .screen
@@ -31,6 +43,10 @@ pub(super) fn run(context: &Context, args: &ExplainArgs) -> Result<(), Failure> 
         }
         context.screen.text(&footer(&explanation))
     })
+}
+
+fn is_long(value: &str) -> bool {
+    value.chars().count() > MAX_VALUE
 }
 
 fn conditions(explanation: &Explanation) -> Table {
@@ -42,7 +58,12 @@ fn conditions(explanation: &Explanation) -> Table {
             (false, true) => (MARK, Tone::Bad, Cell::new("no").tone(Tone::Bad)),
             (false, false) => ("", Tone::Plain, Cell::new("no").tone(Tone::Warn)),
         };
-        let [mark, name, value] = [mark, &it.name, &it.value].map(|it| Cell::new(it).tone(tone));
+        let value = if is_long(&it.value) {
+            "see below"
+        } else {
+            it.value.as_str()
+        };
+        let [mark, name, value] = [mark, &it.name, value].map(|it| Cell::new(it).tone(tone));
         table.row(cells![mark, name, verdict, value, it.source]);
     }
     table
@@ -108,6 +129,15 @@ mod tests {
              ->  not paused      no  host paused  operator\n    \
              process there   no  none         manifest\n"
         );
+    }
+
+    #[test]
+    fn a_long_value_does_not_widen_the_table() {
+        let mut explanation = explanation();
+        explanation.conditions[1].value = "cause ".repeat(40);
+        let table = conditions(&explanation).render(None, false);
+        assert!(table.contains("see below"), "{table}");
+        assert!(table.lines().all(|line| line.len() < 80), "{table}");
     }
 
     #[test]
