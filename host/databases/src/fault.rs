@@ -27,7 +27,10 @@ pub(crate) enum Fault {
     Connect { server: String, error: ConnectError },
     #[error("PostgreSQL {0} is too old; use version {VERSION_MIN} or later")]
     TooOld(String),
-    #[error("the server is a standby or read-only; name the primary in the URL")]
+    #[error(
+        "the server is a standby or read-only; name the primary in the URL, or turn \
+         default_transaction_read_only off for the role and the database"
+    )]
     ReadOnly,
     #[error("the connection was lost: {0}")]
     Lost(#[from] io::Error),
