@@ -305,14 +305,16 @@ pub(crate) fn complete(
 }
 
 /// Queues the statement that reads the values of locked inbox rows in the order of `keys`, up to a
-/// limit on their total size.
+/// limit on their total size. The second column is the remaining retention, in milliseconds.
 pub(crate) fn read(
     connection: &mut Connection,
     table: &str,
     keys: &[InboxKey],
 ) -> Result<(), Fault> {
     let statement = format!(
-        "SELECT value FROM (SELECT number, value, sum(octet_length(value)) OVER
+        "SELECT value, (1000 * least(greatest(extract(epoch FROM keep_until)
+             - extract(epoch FROM clock_timestamp()), 0), 2147483647))::bigint
+         FROM (SELECT number, value, keep_until, sum(octet_length(value)) OVER
              (ORDER BY number ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier
              FROM unnest($1::text[], $2::text[], $3::bigint[])
              WITH ORDINALITY key (queue, message, put_time, number)

@@ -56,14 +56,19 @@ async fn read(lease: &mut Lease, keys: &[InboxKey]) -> Result<Lookup, Fault> {
     let [.., values, identity, _] = &results[..] else {
         return Err(Fault::Unexpected);
     };
-    let values = values.rows.iter().map(|row| match &row[..] {
-        [Value::Single(Scalar::Bytes(value))] => Ok(Some(value.clone())),
-        [Value::Single(Scalar::Null)] => Ok(None),
+    let rows = values.rows.iter().map(|row| match &row[..] {
+        [
+            Value::Single(Scalar::Bytes(value)),
+            Value::Single(Scalar::Integer(kept_for)),
+        ] => Ok((Some(value.clone()), kept_for.cast_unsigned())),
+        [Value::Single(Scalar::Null), _] => Ok((None, 0)),
         _ => Err(Fault::Unexpected),
     });
+    let (values, kept_for) = rows.collect::<Result<Vec<_>, Fault>>()?.into_iter().unzip();
     Ok(Lookup {
         inbox: text(Some(identity), 0)?.ok_or(Fault::Unexpected)?,
-        values: values.collect::<Result<_, _>>()?,
+        values,
+        kept_for,
     })
 }
 

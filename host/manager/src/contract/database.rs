@@ -134,6 +134,8 @@ pub struct Lookup {
     /// The value of each key, in order, or `None` if no transaction has completed the key. To bound
     /// its size, the list may end early, but it covers at least one key.
     pub values: Vec<Option<Bytes>>,
+    /// How much longer the row of each of `values` is kept, in milliseconds.
+    pub kept_for: Vec<Millis>,
 }
 
 /// A change to the savepoint that surrounds one handler call. These savepoints do not nest, and the

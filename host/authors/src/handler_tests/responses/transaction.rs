@@ -109,6 +109,7 @@ impl Databases for TestDatabases {
         Box::pin(ready(Ok(Lookup {
             inbox: INBOX.to_owned(),
             values: keys.iter().map(|key| inbox.get(key).cloned()).collect(),
+            kept_for: vec![0; keys.len()],
         })))
     }
 

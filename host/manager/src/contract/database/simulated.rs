@@ -19,7 +19,7 @@ use bytes::Bytes;
 use oncue_core::definition::DatabaseAttributes;
 use oncue_core::names::DatabaseName;
 use oncue_core::sql::{Rows, ServerError, SqlAction, SqlError};
-use oncue_core::time::Timestamp;
+use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -28,6 +28,9 @@ use super::{
     Lookup, Outage, PoolStatus, Transaction,
 };
 use crate::contract::clock::Clock;
+
+/// The remaining retention that a lookup reports for every inbox row.
+pub const ROWS_KEPT_FOR: Millis = 3_600_000;
 
 /// A way in which a commit goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -318,6 +321,7 @@ impl Databases for SimulatedDatabase {
                 Ok(Lookup {
                     inbox: format!("inbox-{}", server.generation),
                     values: Vec::from_iter(keys.iter().map(|key| server.inbox.get(key).cloned())),
+                    kept_for: vec![ROWS_KEPT_FOR; keys.len()],
                 })
             };
             client.request((&keys, 0), read).await

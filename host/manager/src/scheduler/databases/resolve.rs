@@ -12,6 +12,7 @@ use oncue_core::canary::canary;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
 use oncue_core::names::{DatabaseName, QueueName};
 use oncue_core::quantity::format_duration;
+use oncue_core::time::Millis;
 use oncue_core::unit_of_work::{Disposition, Settle, StateRead, Unit};
 use oncue_store::fail_point::{self, SQL_RESOLVE_ABORT};
 use oncue_store::{CommitError, StoreError};
@@ -20,7 +21,7 @@ use super::committed_puts::{InboxUsers, accepted, reapplied};
 use crate::contract::database::DatabaseError;
 use crate::observe::metrics::By;
 use crate::queues::databases::effects::{Cipher, Effects};
-use crate::queues::databases::intent::{Doubt, NAMESPACE, deletion, record_name};
+use crate::queues::databases::intent::{Doubt, Intent, NAMESPACE, deletion, record_name};
 use crate::queues::databases::{last_commits, unsettled};
 use crate::queues::{ManagerState, Settler};
 
@@ -36,7 +37,8 @@ pub(super) struct Round {
 }
 
 enum Verdict {
-    Committed(Effects),
+    /// The row's content, and the record with which a later loss of the row is detected.
+    Committed(Effects, Box<Intent>),
     RolledBack,
     /// The outcome can never be established. The text says why.
     Unknowable(String),
@@ -49,8 +51,8 @@ struct Settlement {
     message: Option<Message>,
     disposition: Option<Disposition>,
     is_recovered: bool,
-    /// Whether a task of this store committed the transaction.
-    is_own: bool,
+    /// The commit that the inbox row has proved, whichever copy of the store made it.
+    commit: Option<Box<Intent>>,
 }
 
 /// Looks up the inbox rows of the messages in `doubts`, and settles each message whose transaction
@@ -82,8 +84,9 @@ pub(super) async fn resolve(
         };
         fail_point::abort_at(SQL_RESOLVE_ABORT);
         round.unasked = doubts.split_off(lookup.values.len().min(doubts.len()));
-        for (doubt, value) in doubts.iter().zip(lookup.values) {
-            verdicts.push(judge(&shared, doubt, &lookup.inbox, value));
+        let rows = lookup.values.into_iter().zip(lookup.kept_for);
+        for (doubt, (value, kept_for)) in doubts.iter().zip(rows) {
+            verdicts.push(judge(&shared, doubt, &lookup.inbox, value, kept_for));
         }
     } else {
         let deleted = || Ok(Verdict::Unknowable("its definition was deleted".to_owned()));
@@ -125,13 +128,21 @@ fn judge(
     Doubt { intent, .. }: &Doubt,
     inbox: &str,
     value: Option<Bytes>,
+    kept_for: Millis,
 ) -> Result<Verdict, String> {
     if let Some(value) = value {
         let cipher = Cipher::of(shared).map_err(|error| error.to_string())?;
         let altered = "the message's row in the table oncue_inbox cannot be decrypted (the row was \
              altered, or was written by another queue manager)";
+        // After a restore, the row is older than the intent, and may have had another retention.
+        let commit = Intent {
+            inbox: inbox.to_owned(),
+            since: shared.now(),
+            keep_for: kept_for,
+            ..intent.clone()
+        };
         return Ok(match cipher.open(&intent.key, &value) {
-            Some(effects) => Verdict::Committed(effects),
+            Some(effects) => Verdict::Committed(effects, Box::new(commit)),
             None => Verdict::Unknowable(altered.to_owned()),
         });
     }
@@ -178,14 +189,13 @@ fn settlement(
         _ => None,
     };
     let message = found.map(|found| found.message);
-    let (mut is_recovered, mut is_own) = (false, false);
+    let (mut is_recovered, mut commit) = (false, None);
     let disposition = match verdict {
         _ if !is_open => None,
-        Verdict::Committed(effects) => {
-            is_own = (doubt.records).contains(&record_name(&effects.token, key.message));
-            if is_own {
-                unit.writes.push(last_commits::record(&doubt.intent));
-            }
+        Verdict::Committed(effects, proved) => {
+            let is_own = (doubt.records).contains(&record_name(&effects.token, key.message));
+            unit.writes.push(last_commits::record(&proved));
+            commit = Some(proved);
             // If the message is gone and another task committed the row, that task's puts are done.
             is_recovered = is_own || message.is_some();
             if is_recovered && !canary("recovery-drops-puts") {
@@ -218,7 +228,7 @@ fn settlement(
         message,
         disposition,
         is_recovered,
-        is_own,
+        commit,
     })
 }
 
@@ -248,8 +258,8 @@ fn give_up(
 /// Releases or accounts for a message after its settlement is durable.
 fn settled(shared: &ManagerState, doubt: &Doubt, settlement: &Settlement) {
     let (intent, key) = (&doubt.intent, &doubt.intent.key);
-    if settlement.is_own {
-        last_commits::notify_pools(shared, intent);
+    if let Some(commit) = &settlement.commit {
+        last_commits::notify_pools(shared, commit);
     }
     if let (Some(message), Some(disposition)) = (&settlement.message, &settlement.disposition) {
         let by = Settler::Task(intent.task, Default::default());

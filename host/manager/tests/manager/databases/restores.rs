@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::database::simulated::ROWS_KEPT_FOR;
 use oncue_manager::contract::port::PutOptions;
 use oncue_store::Store;
 use oncue_store::memory::MemoryStore;
@@ -75,6 +76,20 @@ fn a_restored_message_that_expires_becomes_a_dead_letter_that_brings_back_its_pu
     bank.rig.define("in", &[("trigger", "first")]);
     bank.pass(2);
     bank.assert_booked(&["a"]);
+}
+
+#[test]
+fn the_commit_of_a_restored_message_is_remembered_for_as_long_as_its_row_is_kept() {
+    let mut bank = restored(None);
+    bank.serve(&[], &[]);
+    bank.rig.define("in", &[("trigger", "first")]);
+    bank.pass(2);
+    bank.assert_booked(&["a"]);
+    let records = bank.store.state_keys("oncue/commits", None, 10).unwrap();
+    assert_eq!(records.len(), 1);
+    let stored = bank.store.state("oncue/commits", &records[0]).unwrap();
+    let record: serde_json::Value = serde_json::from_slice(&stored.unwrap().0).unwrap();
+    assert_eq!(record["keep-for"], ROWS_KEPT_FOR);
 }
 
 #[test]
