@@ -15,7 +15,7 @@ use oncue_manager::contract::database::InboxKey;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::connection::{Connection, HOST_TIMEOUT};
+use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
 use crate::inbox;
 
@@ -30,6 +30,12 @@ struct Commit {
     time: Instant,
     /// How long the row is certain to be kept.
     lifetime: Duration,
+}
+
+impl Commit {
+    fn is_kept(&self) -> bool {
+        self.time.elapsed() < self.lifetime
+    }
 }
 
 #[derive(Default)]
@@ -47,20 +53,24 @@ struct State {
 }
 
 impl State {
-    /// Switches to another inbox table, and logs the commits that can then no longer be checked.
-    /// This raises no alarm, because an operator may have replaced the table on purpose.
+    /// Switches to another inbox table, and reports the commits that can then no longer be checked
+    /// as possibly lost. `inbox` is empty if there is no table, or if the table has no identity.
     #[cold]
     fn replace_inbox(&mut self, database: &DatabaseName, inbox: &str) {
         inbox.clone_into(&mut self.inbox);
-        let commits = self.commits.drain(..);
+        let commits = self.commits.drain(..).filter(Commit::is_kept);
         let names = commits.map(|it| format!("{}/{}", it.key.queue, it.key.message));
         let messages = Vec::from_iter(names).join(" ");
-        if !messages.is_empty() {
-            tracing::warn!(%database, %messages, "the database has another inbox table than \
-                before, so the host cannot check that it still has the earlier transactions; \
-                unless the table or the URL was changed on purpose, the database may have been \
-                restored or recreated, so reconcile its data");
+        if messages.is_empty() {
+            return;
         }
+        let description = format!(
+            "database \"{database}\" may have lost transactions that it had committed, because it \
+             has another inbox table than before, or none; their messages were already removed \
+             and are not handled again, so check the data using the ids in the host's log"
+        );
+        tracing::error!(%database, %messages, "{description}");
+        self.loss = Some((description, Instant::now()));
     }
 }
 
@@ -133,9 +143,15 @@ impl RecentCommits {
         let Some((inbox, keys)) = self.expected(connection.facts.started.as_deref()) else {
             return Ok(());
         };
+        // A standby may lag, so it proves nothing.
+        let is_primary = connection.facts.started.is_some();
         let (_, Some((table, _))) = inbox::find(connection).await? else {
+            if is_primary {
+                self.compare_inbox(database, &inbox, "");
+            }
             return Ok(());
         };
+        connection.query(&format!("SELECT {}", inbox::identity(&table)), &[], 0)?;
         inbox::missing(connection, &table, &inbox, &keys)?;
         let results = match connection.run(HOST_TIMEOUT).await {
             // The URL may now lead to a table that the user cannot read.
@@ -145,6 +161,10 @@ impl RecentCommits {
             }
             results => results?,
         };
+        if is_primary {
+            let found = text(results.iter().nth_back(1), 0)?;
+            self.compare_inbox(database, &inbox, &found.unwrap_or_default());
+        }
         let rows = &results.last().ok_or(Fault::Unexpected)?.rows;
         let missing = rows.iter().filter_map(|row| match &row[..] {
             [Value::Single(Scalar::Integer(index))] => keys.get(usize::try_from(*index).ok()?),
@@ -154,6 +174,14 @@ impl RecentCommits {
         Ok(())
     }
 
+    /// Reports a replaced inbox table, unless another connection has done so during this check.
+    fn compare_inbox(&self, database: &DatabaseName, expected: &str, found: &str) {
+        let mut state = self.0.lock();
+        if found != expected && state.inbox == expected {
+            state.replace_inbox(database, found);
+        }
+    }
+
     /// Starts a check of a server, whose start time is `primary` unless it is a standby. Returns
     /// the rows that must exist, or `None` if there are none.
     fn expected(&self, primary: Option<&str>) -> Option<(String, Vec<InboxKey>)> {
@@ -161,7 +189,7 @@ impl RecentCommits {
         if let Some(primary) = primary {
             state.primary = Some(primary.to_owned());
         }
-        state.commits.retain(|it| it.time.elapsed() < it.lifetime);
+        state.commits.retain(Commit::is_kept);
         let keys = Vec::from_iter(state.commits.iter().map(|it| it.key.clone()));
         (!keys.is_empty()).then(|| (state.inbox.clone(), keys))
     }

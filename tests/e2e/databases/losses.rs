@@ -1,4 +1,4 @@
-//! Which events raise the alarm for lost at-least-once commits.
+//! Which events raise the alarm for lost commits.
 
 use std::process::Command;
 
@@ -68,4 +68,19 @@ fn a_logical_restore_into_the_same_database_is_a_possible_loss() {
     assert!(!reports_loss(&scene));
     tool("pg_restore", ["--clean", "--exit-on-error"]);
     until("the restore to be reported", || reports_loss(&scene));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_dropped_or_emptied_inbox_table_is_a_possible_loss() {
+    for sql in ["DROP TABLE oncue_inbox", "TRUNCATE oncue_inbox"] {
+        let scene = Scene::start("", &[]);
+        scene.run(json!(["INSERT INTO notes VALUES (1)"]));
+        scene.server.psql(sql);
+        succeed(&scene.host, &["database", "ping", "main"]);
+        until("the alarm", || {
+            let alarms = scene.host.get("/v1/alarms").json().to_string();
+            alarms.contains("may have lost transactions")
+        });
+    }
 }
