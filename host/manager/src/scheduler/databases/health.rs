@@ -34,6 +34,10 @@ const ROUND: usize = 256;
 /// How long a problem must last before it raises an alarm, in milliseconds.
 const ALARM_AFTER: Millis = 10_000;
 
+/// The cause that the alarm names while a lookup has neither succeeded nor failed.
+const NO_ANSWER: &str = "the lookup in the inbox table has not finished; the database may be \
+    unreachable, or waiting for a lock or a synchronous standby";
+
 enum Finished {
     Resolved(Round),
     Checked(Result<String, DatabaseError>),
@@ -66,6 +70,9 @@ pub(super) struct Health {
     /// The messages in doubt whose inbox rows have not yet been looked up. No task starts until
     /// they have been, so that a message that must be retried keeps its place in the queue.
     unasked: VecDeque<Doubt>,
+    /// Since when such messages have waited without any answer. A lookup can take much longer to
+    /// fail than the alarm may wait.
+    unanswered_since: Option<Timestamp>,
     /// The messages whose transaction outcome cannot be settled yet, for a reason other than a
     /// database outage.
     stuck: VecDeque<Doubt>,
@@ -92,6 +99,7 @@ pub(super) struct Health {
 impl Health {
     pub(super) fn add(&mut self, doubt: Doubt, now: Timestamp) {
         self.unasked.push_back(doubt);
+        self.unanswered_since.get_or_insert(now);
         self.uses_inbox(now);
     }
 
@@ -132,6 +140,9 @@ impl Health {
         let outage = Problem::overdue(self.outage.as_ref(), now);
         let in_doubt = shared.databases.counts(name).in_doubt;
         let cause = outage.or_else(|| Problem::overdue(self.hindrance.as_ref(), now));
+        let is_late = (self.unanswered_since).is_some_and(|it| now.since(it) >= ALARM_AFTER);
+        let delay = self.outage.as_ref().map_or(NO_ANSWER, |it| it.why.as_str());
+        let cause = cause.or(is_late.then_some(delay));
         let messages = number_of(in_doubt, "message");
         let doubts = (cause.filter(|_| in_doubt > 0))
             .map(|why| format!("database \"{name}\" has {messages} in doubt: {why}"));
@@ -255,10 +266,14 @@ impl Health {
             false => &mut self.stuck,
         };
         (round.unasked.into_iter().rev()).for_each(|doubt| from.push_front(doubt));
+        let since = self.unanswered_since.filter(|_| was_first).unwrap_or(now);
+        if was_first && round.failure.is_none() {
+            self.unanswered_since = (!self.unasked.is_empty()).then_some(now);
+        }
         for (doubt, why) in round.stuck {
             self.stuck.push_back(doubt);
             self.stuck_retry_at = now.after(STUCK_PAUSE);
-            Problem::note(&mut self.hindrance, why, now);
+            Problem::note(&mut self.hindrance, why, since);
         }
         if self.stuck.is_empty() {
             self.hindrance = None;

@@ -59,6 +59,21 @@ fn a_commit_that_is_still_on_its_way_is_waited_for() {
 }
 
 #[test]
+fn a_lookup_that_does_not_finish_raises_the_alarm() {
+    let mut bank = Bank::serving(&[], &[]);
+    bank.put(&["a"]);
+    bank.database.fail_commit(CommitFault::Late);
+    bank.pass(5);
+    assert!(bank.rig.alarm("messages-in-doubt").is_none());
+    bank.pass(8);
+    assert!(bank.rig.alarm("messages-in-doubt").is_some());
+    assert_eq!(bank.database.deliver_late(), 1);
+    bank.pass(4);
+    bank.assert_booked(&["a"]);
+    assert!(bank.rig.alarm("messages-in-doubt").is_none());
+}
+
+#[test]
 fn commits_that_keep_losing_their_connection_count_in_the_end() {
     let mut bank = Bank::serving(&[], &[("backout-threshold", "1"), ("backoff.max", "1s")]);
     bank.put(&["a"]);
