@@ -84,23 +84,21 @@ fn group<'a>(
 }
 
 fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str) -> String {
-    let hint = misplaced::group(name, value, owner)
-        .or_else(|| part_of_name(name, value, table).map(|part| quoting_hint(part, owner)))
-        .or_else(|| misplaced::attribute(name, value, table, owner));
-    if let Some(hint) = hint {
-        return format!("is not an attribute of {owner}; {hint}");
-    }
     let names = table.iter().map(|info| info.name);
     let groups = names.clone().filter_map(|it| it.split_once('.'));
     let groups = groups
         .map(|(group, _)| group)
         .filter(|_| !name.contains('.'));
-    let meant = nearest(name, names.chain(groups));
-    let cure = meant.map_or_else(
-        || "remove it".to_owned(),
-        |meant| format!("did you mean \"{meant}\"?"),
-    );
-    format!("is not an attribute of {owner}; {cure}")
+    let suggest = |meant: &str| format!("did you mean \"{meant}\"?");
+    // A misspelled table explains its keys better than another table that has the same keys.
+    let meant_group = nearest(name, groups.clone()).filter(|_| matches!(value, Raw::Table(_)));
+    let hint = misplaced::group(name, value, owner)
+        .or_else(|| part_of_name(name, value, table).map(|part| quoting_hint(part, owner)))
+        .or_else(|| meant_group.map(suggest))
+        .or_else(|| misplaced::attribute(name, value, table, owner))
+        .or_else(|| nearest(name, names.chain(groups)).map(suggest))
+        .unwrap_or_else(|| "remove it".to_owned());
+    format!("is not an attribute of {owner}; {hint}")
 }
 
 /// Returns the hint for an unknown nested table, which may be `part` of a name with a dot.
