@@ -62,7 +62,7 @@ fn doomed_queues(context: &Context, id: u64) -> Result<Vec<String>, Failure> {
         let name = only_own.get(queue.name.as_str())?;
         let declaration = queue.declaration.as_ref()?;
         // A plugin counts as a consumer, so it keeps an auto-delete queue.
-        let has_plugin = queue.attributes["process"].is_string();
+        let has_plugin = (queue.attributes["process"].as_str()).is_some_and(|it| !it.is_empty());
         let (kind, hint) = if declaration.exclusive {
             ("exclusive", "")
         } else if declaration.auto_delete && !has_plugin {
