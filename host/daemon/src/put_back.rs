@@ -41,8 +41,8 @@ pub(crate) fn warning(data: &Path) -> Option<String> {
     (!is_expected).then(|| {
         format!(
             "\"{file}\" cannot be read ({error}), so an older copy of the data directory would \
-             not be recognised; if this is such a copy, run oncue repair --accept-loss. A host \
-             rewrites the file when it starts",
+             not be recognised; a host rewrites the file when it starts, so if this is such a \
+             copy, first run oncue repair --accept-loss",
             file = path.display()
         )
     })
