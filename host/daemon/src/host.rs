@@ -50,6 +50,9 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
              every channel waits for \"oncue channel reset\""
         );
     }
+    if let Some(warning) = put_back::copy_elsewhere_warning(&home.data) {
+        tracing::warn!("{warning}");
+    }
     put_back::record(&home.data);
     store_ids::record(&home.data, store.next_id().origin);
     Ok(Arc::new(store))

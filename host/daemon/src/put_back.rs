@@ -2,8 +2,8 @@
 //!
 //! Each start creates a file that contains its own creation time and a description of where the
 //! directory is. Copying tools cannot preserve a creation time, so a file that is younger than it
-//! says is a copy. A copy in another place is deliberately not reported, because it cannot be told
-//! from a directory that was moved to another disk.
+//! says is a copy. A copy in another place only causes a warning, because it cannot be told from a
+//! directory that was moved to another disk.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};
@@ -15,10 +15,31 @@ use crate::home::WITNESS;
 
 const FILE: &str = "store-place";
 
+/// Where the files of a data directory were copied from.
+#[derive(PartialEq)]
+enum Origin {
+    /// The files are the originals, or a linked high-water file makes their origin irrelevant.
+    Original,
+    SamePlace,
+    OtherPlace,
+}
+
 /// Returns whether `data` is a copy that is in the same place as its original was.
 pub(crate) fn detect(data: &Path) -> bool {
-    // A high-water file on another volume shows exactly whether commits are missing.
-    !data.join(WITNESS).is_symlink() && is_copy_in_place(data).unwrap_or(false)
+    origin(data).is_ok_and(|it| it == Origin::SamePlace)
+}
+
+/// Returns a warning if `data` is a copy that is not in the place where a host last started on it.
+pub(crate) fn copy_elsewhere_warning(data: &Path) -> Option<String> {
+    (origin(data).ok()? == Origin::OtherPlace).then(|| {
+        format!(
+            "\"{directory}\" is a copy of a data directory that was last used in another place. \
+             If it was moved here, no action is needed. If it is an older copy, later changes are \
+             missing and a database could commit the same work twice; stop the host and run \
+             oncue repair --accept-loss",
+            directory = data.display()
+        )
+    })
 }
 
 /// Records that the files now in `data` are the originals.
@@ -48,10 +69,20 @@ pub(crate) fn warning(data: &Path) -> Option<String> {
     })
 }
 
-fn is_copy_in_place(data: &Path) -> io::Result<bool> {
+fn origin(data: &Path) -> io::Result<Origin> {
+    // A high-water file on another volume shows exactly whether commits are missing.
+    if data.join(WITNESS).is_symlink() {
+        return Ok(Origin::Original);
+    }
     let path = data.join(FILE);
     let (recorded, recorded_place) = read(&path)?;
-    Ok(creation_time(&fs::metadata(&path)?)? > recorded && recorded_place == place(data)?)
+    if creation_time(&fs::metadata(&path)?)? <= recorded {
+        return Ok(Origin::Original);
+    }
+    Ok(match recorded_place == place(data)? {
+        true => Origin::SamePlace,
+        false => Origin::OtherPlace,
+    })
 }
 
 /// Returns the creation time and the place that the file records.
@@ -110,5 +141,28 @@ fn creation_time(file: &Metadata) -> io::Result<u128> {
         // The root directories of two disks would look alike.
         0 => Err(io::ErrorKind::Unsupported.into()),
         nanos => Ok(nanos),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_in_another_place_causes_a_warning_until_it_is_recorded() {
+        let folder = tempfile::tempdir().expect("created");
+        let data = folder.path();
+        // The file system has no creation times.
+        let Ok(here) = place(data) else { return };
+        fs::write(data.join(FILE), format!("1\n{here}")).expect("written");
+        assert!(detect(data));
+        assert_eq!(copy_elsewhere_warning(data), None);
+
+        fs::write(data.join(FILE), "1\nelsewhere\n").expect("written");
+        assert!(!detect(data));
+        assert!(copy_elsewhere_warning(data).is_some());
+
+        record(data);
+        assert_eq!(copy_elsewhere_warning(data), None);
     }
 }
