@@ -21,6 +21,9 @@ use crate::client::{Client, Request, decode};
 /// The delays, in seconds, between attempts to download a chunk of the backup.
 const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 
+const MOVED_STORE: &str = "the host cannot find a file of its store. If the store directory was \
+    moved, stop the host, move the directory back and run oncue verify. Otherwise, ";
+
 pub(super) enum Source<'a> {
     Host {
         client: &'a Client,
@@ -58,7 +61,7 @@ impl<'a> Source<'a> {
         let request = Request::post(&["backups"]).read_only();
         let begun = client.ask(request).map_err(|failure| {
             if failure.exit != Exit::Unreachable {
-                return failure;
+                return suggest_moved_store(failure);
             }
             failure.with_faults(vec![
                 "to back up a stopped host, use --data-dir DIR".to_owned(),
@@ -184,7 +187,7 @@ impl<'a> Source<'a> {
     /// Returns the chunk of the backup at `offset`, or an empty vector at the end.
     pub(super) fn read_at(&mut self, offset: u64) -> Result<Vec<u8>, Failure> {
         match self {
-            Self::Host { client, id } => fetch(client, id, offset),
+            Self::Host { client, id } => fetch(client, id, offset).map_err(suggest_moved_store),
             Self::Directory { backup, .. } | Self::Copy { backup, .. } => Ok(backup
                 .read_at(offset)
                 .map_err(unreadable)?
@@ -226,6 +229,15 @@ fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {
     }
 }
 
+/// Puts the harmless cause first if a host reports a missing file as damage. Only the message can
+/// show that cause, because the host may be on another machine.
+fn suggest_moved_store(mut failure: Failure) -> Failure {
+    if failure.code == Some(Code::StoreCorrupt) && failure.message.contains("(os error 2)") {
+        failure.message.insert_str(0, MOVED_STORE);
+    }
+    failure
+}
+
 /// Converts a failed read of a local store. Corruption gets the error code that a host reports.
 fn unreadable(error: StoreError) -> Failure {
     Failure {
@@ -236,4 +248,22 @@ fn unreadable(error: StoreError) -> Failure {
 
 fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_file_suggests_that_the_store_was_moved() {
+        let reported = |cause: io::Error| {
+            let message = format!("the store is damaged: {cause}");
+            suggest_moved_store(Failure::coded(Code::StoreCorrupt, message))
+        };
+        let missing = reported(io::Error::from_raw_os_error(2));
+        assert_eq!(missing.code, Some(Code::StoreCorrupt));
+        assert!(missing.message.starts_with(MOVED_STORE));
+        let damaged = reported(io::Error::other("a wrong checksum"));
+        assert!(!damaged.message.contains(MOVED_STORE));
+    }
 }
