@@ -27,6 +27,11 @@ const LOST_DECLARATION: &str = "do not define a queue that an AMQP client declar
     or auto-delete; resume, drain and delete it, so that the client can declare it again. Before \
     you change a recovered-N queue, check the other queues for outdated definitions";
 
+const NEW_ID: &str = "a repair gives the store a new id, even if nothing was lost";
+
+const CHECK_DEFINITIONS: &str = "changes to definitions and bindings may have been lost; start the \
+    host, and check \"oncue export\" and \"oncue exchange bindings\" before applications resume";
+
 pub(super) fn verify(context: &Context, cli: &Cli, args: &VerifyArgs) -> Result<(), Failure> {
     let config = settings(cli, &args.data)?;
     refuse_other_host(context, &config, "verify", Effect::Keeps)?;
@@ -67,6 +72,10 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
             context.screen.line(line)?;
         }
         context.screen.flush()?;
+        context.screen.say(NEW_ID);
+        if !losses.is_empty() {
+            context.screen.say(CHECK_DEFINITIONS);
+        }
     }
     report(
         context,
