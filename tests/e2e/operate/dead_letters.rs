@@ -169,3 +169,33 @@ fn dead_letters_are_listed_kept_redriven_and_discarded() {
     let (code, _, talk) = oncue(&host, &["dlq", "redrive", "--reason", "consumed"]);
     assert!(code == 2 && talk.contains("did you mean"), "{code} {talk}");
 }
+
+#[test]
+fn the_summary_does_not_present_one_detail_as_the_cause_of_a_row() {
+    let (_home, host) = with_queues();
+    done(&host, &["put", "oncue.dead-letter", "direct"]);
+    let (_, _, talk) = oncue(&host, &["dlq", "list"]);
+    assert!(talk.contains("none with a dead-letter record"), "{talk}");
+    dead_letter(&host, "q", "broken", b"one");
+    dead_letter(&host, "q", "late", b"two");
+    let (_, out, talk) = oncue(&host, &["dlq", "list"]);
+    assert!(out.contains("LATEST-DETAIL"), "{out}");
+    assert!(talk.contains("--messages"), "{talk}");
+}
+
+#[test]
+fn a_text_filter_that_matches_nothing_gets_a_hint() {
+    let (_home, host) = with_queues();
+    dead_letter(&host, "q", "broken", b"one");
+    for (line, has_hint) in [
+        ("dlq list --search other", true),
+        ("dlq list --messages --detail Broken", true),
+        ("dlq redrive --detail Broken", true),
+        ("dlq redrive --from r", false),
+        ("dlq redrive --detail broken", false),
+    ] {
+        let (code, _, talk) = oncue(&host, &line.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, 0, "{line}: {talk}");
+        assert_eq!(talk.contains("stored text"), has_hint, "{line}: {talk}");
+    }
+}

@@ -133,7 +133,7 @@ pub(crate) struct FilterArgs {
     /// Select only dead letters with this reason, such as rejected, trapped or hop-limit
     #[arg(long, value_name = "REASON")]
     pub(crate) reason: Option<String>,
-    /// Select only dead letters whose error detail contains this text
+    /// Select only dead letters whose error detail contains this text (case-sensitive)
     #[arg(long, value_name = "TEXT")]
     pub(crate) detail: Option<String>,
     /// Select at most this many dead letters
@@ -244,7 +244,7 @@ pub(crate) struct DiscardArgs {
     /// The dead letters to discard.
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
-    /// Discard everything in the dead-letter queue, or in the queue given with --queue
+    /// Discard all dead letters of the dead-letter queue or --queue; directly put messages stay
     #[arg(long, conflicts_with_all = ["ID", "from", "reason", "detail"])]
     pub(crate) all: bool,
     /// Do not ask for confirmation

@@ -99,11 +99,12 @@ const WIDE: u16 = 160;
 
 /// The titles of the columns that hold free text. On a narrow terminal, such columns at the end of
 /// a table are printed on separate lines below each row.
-const PROSE: [&str; 7] = [
+const PROSE: [&str; 8] = [
     "BODY",
     "DETAIL",
     "FIX",
     "LAST FAILURE",
+    "LATEST-DETAIL",
     "REASON",
     "WARNING",
     "WHAT",

@@ -42,8 +42,7 @@ pub(super) fn find(
         }
         None => context.screen.warn_incomplete(
             "backout queues are left out, because the host does not list them for this token; \
-             use a token with the right \"observe\", or name one with --queue (for \"dlq list\", \
-             also add --messages)",
+             use a token with the right \"observe\", or name one with --queue",
         ),
     }
     Ok(holders)

@@ -1,4 +1,4 @@
-//! `dlq list`: shows dead letters, grouped by cause or one by one.
+//! `dlq list`: shows dead letters, grouped by reason or one by one.
 
 use oncue_api_types::client::{DeadLettersView, PageJson};
 use oncue_core::cause::words_first;
@@ -13,7 +13,7 @@ use oncue_terminal::render::values::items;
 use serde_json::{Value, json};
 
 use super::holders;
-use super::selection::{each, is_selected, warn_of_unknown_names};
+use super::selection::{each, explain_stored_text, is_selected, warn_of_unknown_names};
 use crate::args::dead_letters::ListArgs;
 use crate::client::{Request, decode};
 use crate::commands::browse::{self, DETAIL_LENGTH, check_none_damaged};
@@ -21,6 +21,8 @@ use crate::commands::{Context, messages};
 
 /// The number of messages that `dlq list --messages` shows by default.
 const LISTED: usize = 100;
+
+const NO_MATCH: &str = "no matching dead letters";
 
 pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     if args.filter.detail.is_some() || args.filter.max.is_some() {
@@ -51,8 +53,23 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
         screen.json(&total)?;
         return check_none_damaged(damaged);
     }
-    let none = none_in(&holders, args.filter.is_some(), damaged);
+    let what = match views.iter().any(|it| it.without_record > 0) {
+        _ if args.filter.is_some() => NO_MATCH,
+        true => "messages, but none with a dead-letter record was found",
+        false => "no dead letters",
+    };
+    let none = none_in(&holders, what, damaged);
     screen.table(&groups(&views), &none)?;
+    if views
+        .iter()
+        .flat_map(|it| &it.groups)
+        .any(|it| it.count > 1)
+    {
+        screen.say(
+            "the messages of one row may have different causes; add --messages to see the detail \
+             of each",
+        );
+    }
     for view in &views {
         report_uncounted(context, view);
     }
@@ -98,7 +115,9 @@ fn groups(views: &[DeadLettersView]) -> Table {
     let shows_holder = views.iter().any(is_backed_out);
     let mut titles = vec![">COUNT", "REASON", "FROM"];
     titles.extend(shows_holder.then_some("IN"));
-    titles.extend(["PROCESS", ">OLDEST", ">LAST-FAILED", "LATEST", "DETAIL"]);
+    titles.extend(["PROCESS", ">OLDEST", ">LAST-FAILED", "LATEST"]);
+    // The host groups by reason, so the other messages of a row may have other details.
+    titles.push("LATEST-DETAIL");
     let mut table = Table::new(&titles);
     for view in views {
         let age = |time: u64| duration_cell(view.now.saturating_sub(time));
@@ -133,6 +152,9 @@ pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Fa
     })?;
     if found.is_empty() {
         warn_of_unknown_names(context, &args.filter);
+        if args.search.is_some() && args.filter.detail.is_none() {
+            explain_stored_text(context, "in an error detail, --search");
+        }
     }
     let mut list = json!({ "messages": found, "more": more });
     if damaged > 0 {
@@ -142,7 +164,7 @@ pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Fa
         let table = browse::table(&page.messages, false);
         context
             .screen
-            .table(&table, &none_in(&holders, true, damaged))?;
+            .table(&table, &none_in(&holders, NO_MATCH, damaged))?;
         if more {
             context
                 .screen
@@ -154,13 +176,9 @@ pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Fa
 }
 
 /// Returns the text to print when no dead letters are found.
-fn none_in(holders: &[String], is_filtered: bool, damaged: u64) -> String {
-    let what = match is_filtered {
-        _ if damaged > 0 => return String::new(),
-        true => "no matching dead letters",
-        false => "no dead letters",
-    };
+fn none_in(holders: &[String], what: &str, damaged: u64) -> String {
     match holders {
+        _ if damaged > 0 => String::new(),
         [queue] => format!("queue \"{queue}\" has {what}"),
         _ => format!("the dead-letter queue and the backout queues have {what}"),
     }
@@ -176,10 +194,10 @@ mod tests {
     fn a_queue_with_a_damaged_dead_letter_is_not_called_empty() {
         let holders = ["q".to_owned()];
         assert_eq!(
-            none_in(&holders, false, 0),
+            none_in(&holders, "no dead letters", 0),
             "queue \"q\" has no dead letters"
         );
-        assert_eq!(none_in(&holders, false, 1), "");
+        assert_eq!(none_in(&holders, "no dead letters", 1), "");
         check_none_damaged(0).expect("complete");
         let failure = check_none_damaged(1).expect_err("incomplete");
         assert!(failure.message.contains("1 damaged message"), "{failure}");

@@ -30,6 +30,22 @@ pub(super) fn warn_of_unknown_names(context: &Context, filter: &FilterArgs) {
     if let Some(warning) = filter.reason.as_deref().and_then(unknown_reason) {
         context.screen.warn_incomplete(&warning);
     }
+    explain_unmatched_detail(context, filter);
+}
+
+/// Explains why a `--detail` that was copied from a table may have matched nothing.
+pub(super) fn explain_unmatched_detail(context: &Context, filter: &FilterArgs) {
+    if filter.detail.is_some() {
+        explain_stored_text(context, "--detail is case-sensitive and");
+    }
+}
+
+/// Prints a hint that an option matches the stored detail. `subject` starts the sentence.
+pub(super) fn explain_stored_text(context: &Context, subject: &str) {
+    context.screen.say(&format!(
+        "hint: {subject} matches the stored text, which tables shorten and, for a panic, reorder; \
+         try a few words of it, or copy it from \"oncue dlq show ID\""
+    ));
 }
 
 /// Returns the text of a warning if `reason` is not a known dead-letter reason or outcome.

@@ -10,7 +10,7 @@ use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
 
 use super::holders;
-use super::selection::body;
+use super::selection::{body, explain_unmatched_detail};
 use crate::args::dead_letters::SelectionArgs;
 use crate::client::Request;
 use crate::commands::{Context, dangling, messages};
@@ -93,6 +93,9 @@ fn require_complete(
     let settled = count_of(total, verb);
     let matched = count_matched(total, settled);
     warn_of_unmatched_ids(context, selection, matched);
+    if matched == 0 {
+        explain_unmatched_detail(context, &selection.filter);
+    }
     if let Some(from) = selection.filter.from.as_ref().filter(|_| matched == 0)
         && dangling::is_missing(context, &["queues", from.as_str()])
     {
