@@ -420,3 +420,19 @@ fn a_broken_pipe_does_not_stop_a_put_or_a_script() {
     let script = "DISPLAY QLOCAL('q') ALL\n".repeat(100) + "BOGUS\n";
     assert_eq!(run(&["mqsc"], &script), Some(4));
 }
+
+#[test]
+fn a_get_returns_the_messages_that_it_cannot_print() {
+    let (_home, host) = with_queues();
+    done(&host, &["queue", "alter", "q", "backout-threshold=1"]);
+    done(&host, &["put", "q", "one"]);
+    done(&host, &["put", "q", "two"]);
+    for format in ["table", "json"] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let get = ["get", "q", "--max", "2", "-o", format];
+        let output = command(&host, &get).stdout(writer).output();
+        assert_eq!(output.expect("it ran").status.code(), Some(0), "{format}");
+    }
+    assert_eq!(done(&host, &["get", "q", "--max", "2"]), "one\ntwo\n");
+}

@@ -1,7 +1,8 @@
 //! The `get` command, which leases messages, prints them and then acknowledges them.
 //!
 //! A message is acknowledged only after its output has been flushed, and synced if it goes to a
-//! file. A closed pipe, a killed process or a power cut therefore loses nothing.
+//! file. A closed pipe, a killed process or a power cut therefore loses nothing. If the output
+//! cannot be written, the messages are returned, so that this does not count as a failed attempt.
 
 use std::io::{self, IsTerminal};
 use std::time::Instant;
@@ -52,14 +53,21 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
                 "warning: --raw is ignored with -o json; omit -o json to print only the bodies",
             );
         }
-        context.screen.json(&json)?;
-        durable_output::sync(context)?;
+        let printed = context.screen.json(&json);
+        printed
+            .and_then(|()| durable_output::sync(context))
+            .inspect_err(|_| give_back(context, args, &got))?;
     }
     let mut first_failure = Ok(());
-    for message in &got {
+    for (index, message) in got.iter().enumerate() {
         if !context.screen.is_json() {
-            print(context, args, message)?;
-            durable_output::sync(context)?;
+            let body = fetch_body(context, args, message)?;
+            let printed = print(context, args, message, &body);
+            if let Err(failure) = printed.and_then(|()| durable_output::sync(context)) {
+                give_back(context, args, got.get(index..).unwrap_or_default());
+                // A closed pipe exits with 0, which must not hide an earlier failed ack.
+                return first_failure.and(Err(failure));
+            }
         }
         if !args.keep {
             // Keep going after a failed ack, because the other messages were printed too.
@@ -128,15 +136,48 @@ fn nothing(args: &GetArgs) -> Failure {
     )
 }
 
-/// Prints a message's body, preceded by its lease token with `--keep`.
-fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(), Failure> {
-    let (screen, id) = (&context.screen, &message.id);
-    let body = if message.body_omitted {
+/// Returns messages that could not be printed to their queue, without counting a failed attempt.
+/// With `--keep` they stay leased, because the reader may already have received a lease token.
+fn give_back(context: &Context, args: &GetArgs, messages: &[MessageJson]) {
+    if args.keep {
+        return;
+    }
+    let returned = messages.iter().try_for_each(|message| {
+        let token = message.lease.clone().unwrap_or_default().token;
+        let request = Request::post(&["leases", &token, "return"]);
+        context.client.send(request).map(drop)
+    });
+    if let Err(failure) = returned {
+        context.screen.warn_incomplete(&format!(
+            "messages that were not printed may stay leased, and an expired lease counts as a \
+             failed attempt: {failure}"
+        ));
+    }
+}
+
+fn fetch_body(
+    context: &Context,
+    args: &GetArgs,
+    message: &MessageJson,
+) -> Result<Vec<u8>, Failure> {
+    if message.body_omitted {
         // The response was too large to include this body. The lease lets us fetch it safely.
-        context.client.message_body(args.queue.as_str(), id)?
+        context
+            .client
+            .message_body(args.queue.as_str(), &message.id)
     } else {
-        body_of(message)?
-    };
+        body_of(message)
+    }
+}
+
+/// Prints a message's body, preceded by its lease token with `--keep`.
+fn print(
+    context: &Context,
+    args: &GetArgs,
+    message: &MessageJson,
+    body: &[u8],
+) -> Result<(), Failure> {
+    let (screen, id) = (&context.screen, &message.id);
     if args.keep {
         let LeaseJson { token, until } = message.lease.clone().unwrap_or_default();
         let until = format_timestamp(until);
@@ -149,12 +190,12 @@ fn print(context: &Context, args: &GetArgs, message: &MessageJson) -> Result<(),
     }
     let is_redirected = !io::stdout().is_terminal();
     if args.raw || (is_redirected && args.max == 1 && !args.keep) {
-        screen.raw(&body)
-    } else if is_redirected && let Ok(text) = std::str::from_utf8(&body) {
+        screen.raw(body)
+    } else if is_redirected && let Ok(text) = std::str::from_utf8(body) {
         // Text only, because a newline cannot delimit binary bodies.
         screen.line(text)
     } else {
-        print_body(screen, id, &body)
+        print_body(screen, id, body)
     }
 }
 
