@@ -255,6 +255,11 @@ async fn tasks_are_told_to_those_who_see_their_queue_and_words_to_those_who_brow
         .call(other, "GET", &path)
         .await
         .problem(404, "unknown-task");
+    let hidden = guarded.call(other, "GET", &path).await.json();
+    let missing = guarded.call(other, "GET", "/v1/tasks/4711").await.json();
+    let missing = missing["detail"].as_str().expect("a detail");
+    let id = all[0]["id"].to_string();
+    assert_eq!(hidden["detail"], missing.replace("4711", &id));
     let case = format!("{path}/case");
     guarded.call(reader, "GET", &case).await.is(200);
     guarded

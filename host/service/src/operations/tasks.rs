@@ -30,10 +30,17 @@ impl Tasks<'_> {
     /// Returns one task. A task of a queue that the caller may not see is reported as unknown.
     pub async fn show(self, task: TaskId) -> Result<TaskRecord> {
         let work = self.handle().tasks().get(task);
-        let record = self.perform(ShowTask, OnHost, work).await?;
-        redaction::task(self.identity(), record).ok_or_else(|| {
-            let detail =
-                format!("task {task} is not known, or belongs to a queue that you may not see");
+        let visible = match self.perform(ShowTask, OnHost, work).await {
+            Ok(record) => redaction::task(self.identity(), record),
+            Err(error) if error.code == Code::UnknownTask => None,
+            Err(error) => return Err(error),
+        };
+        // One text for both cases, so that the error does not reveal whether the task exists.
+        visible.ok_or_else(|| {
+            let detail = format!(
+                "task {task} is not known; old task records are deleted, so choose one from \
+                 \"oncue tasks\""
+            );
             ApiError::new(Code::UnknownTask, detail)
         })
     }
