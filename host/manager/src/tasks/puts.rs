@@ -366,8 +366,10 @@ impl Task {
     ) -> PutRequest {
         let header = &message.message.header;
         let now = message.skew.to_wall(self.shared.now());
-        // The copy gets a new id, but the waiting request is matched by the original's id.
-        let is_awaited = header.reply_to.as_ref().is_some_and(is_reply_queue);
+        // The copy gets a new id, but the requester matches the reply by the original's id. An
+        // AMQP publisher is the exception, because it never learns that id.
+        let knows_id = |reply_to| is_reply_queue(reply_to) || header.amqp.is_none();
+        let is_awaited = header.reply_to.as_ref().is_some_and(knows_id);
         let mut properties = header.properties.clone();
         if header.expires.is_some() {
             // The host added this property, so it could take the copy over the property limits.

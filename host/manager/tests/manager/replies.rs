@@ -213,6 +213,22 @@ fn a_reply_descends_through_a_forward_and_a_channel_and_a_forged_one_does_not() 
     assert_eq!(asker.reply(&mut paris.rig), "ask");
 }
 
+#[test]
+fn the_reply_to_a_forwarded_request_carries_the_id_that_its_sender_knows() {
+    let mut rig = with_handlers();
+    let options = PutOptions {
+        reply_to: Some(name("quotes")),
+        ..PutOptions::default()
+    };
+    rig.put_with("relay", "ask", options);
+    let id = first_id(&rig, "relay");
+    handle(&mut rig, "relay", |task, message| {
+        task.forward(message, &name("echo")).unwrap();
+    });
+    let copy = rig.browse("echo").remove(0).message.header;
+    assert_eq!(copy.correlation_id, Some(id));
+}
+
 /// Carries a site's batches, in which every message gets these properties.
 fn send_altered(from: &mut Site, to: &mut Site, properties: &[(String, String)]) {
     while let Some((bytes, answer)) = from.request() {

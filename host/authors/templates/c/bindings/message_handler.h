@@ -637,6 +637,8 @@ extern bool oncue_handler_queues_request(message_handler_string_t *queue, oncue_
 // Puts a copy of a message on another queue, and returns the copy's id. The copy keeps the body,
 // correlation id, reply-to, group, priority, persistence, content type, properties and remaining
 // time to expiry. The body never enters the handler's memory. Otherwise this behaves like `put`.
+// If the message has a reply-to but no correlation id, its id becomes the copy's correlation id,
+// so that the requester can match the reply. This does not apply to AMQP messages.
 //
 // Errors: those of `put`.
 extern bool oncue_handler_queues_forward(oncue_handler_queues_borrow_message_t message, message_handler_string_t *queue, message_handler_string_t *ret, oncue_handler_queues_error_t *err);
