@@ -141,6 +141,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             .cure("orders")
             .contains("oncue explain orders;")
     );
+    assert!(Alarm::DepthHigh.cure("orders").contains("add consumers"));
     assert!(Alarm::HeldByError.cure("orders").contains("missing secret"));
     assert!(
         Alarm::Quarantined

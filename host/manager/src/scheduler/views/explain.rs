@@ -1,6 +1,6 @@
 //! Explains why a queue does or does not start a task.
 
-use oncue_core::definition::Origin;
+use oncue_core::definition::{Origin, Usage};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::queue_table::QueueEntry;
@@ -66,7 +66,8 @@ impl Manager {
         // The reason code stays the same, because it is the reason why no task starts.
         let has_no_trigger = view.reason == Some(HoldReason::TriggerTypeNone.as_str());
         // If get is disabled, gets over HTTP fail too, so the sentence below would mislead.
-        if has_no_trigger && entry.attributes.get && (entry.paused || self.cx.catalog.host.paused) {
+        let serves_gets = entry.attributes.get && entry.attributes.usage != Usage::Transmission;
+        if has_no_trigger && serves_gets && (entry.paused || self.cx.catalog.host.paused) {
             let what = if entry.paused { "queue" } else { "host" };
             view.sentence = format!(
                 "queue \"{name}\" is held: it has no trigger, and the {what} is paused, so AMQP \
@@ -80,6 +81,10 @@ impl Manager {
     /// the trigger rule does not have.
     pub(super) fn reason_text(&self, entry: &QueueEntry, reason: &HoldReason) -> String {
         match reason {
+            HoldReason::TriggerTypeNone if entry.attributes.usage == Usage::Transmission => {
+                "the trigger type is none, so no channel sends its messages; set trigger=first"
+                    .to_owned()
+            }
             HoldReason::TriggerTypeNone if !entry.attributes.get => {
                 "the trigger type is none and get is disabled, so applications cannot get its \
                  messages; set get=enabled"
