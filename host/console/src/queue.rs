@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use oncue_access::identity::Right;
-use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES, Usage};
+use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES, TriggerType, Usage};
 use oncue_core::names::QueueName;
 use oncue_core::trigger::Step;
 use oncue_manager::api::{Search, TaskFilter};
@@ -21,7 +21,7 @@ use super::message::MessageRow;
 use super::page::{PageResult, page};
 use super::params::Params;
 use super::queue_routing::QueueRouting;
-use super::queues::{TriggerBadge, ago, tone_of};
+use super::queues::{TriggerBadge, ago, tone_of, unserved};
 use super::rates::Window;
 use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
@@ -34,7 +34,7 @@ const TASKS: usize = 5;
 const MESSAGES: usize = 5;
 
 /// The reason code reported for a queue that has no trigger. Applications get messages from such a
-/// queue directly.
+/// queue directly, unless it is a transmission queue.
 const NO_TRIGGER: &str = "trigger-type-none";
 
 /// A condition that must be met for the trigger to start a task, formatted for display.
@@ -90,7 +90,7 @@ fn label(name: &str) -> String {
         "not-paused" => "Nothing is paused",
         "get-enabled" => "Get is enabled",
         "messages-count" => "An eligible message is waiting",
-        "start-not-held" => "The handler can be started",
+        "start-not-held" => "No earlier attempt to start a task is blocked",
         "not-backing-off" => "No backoff after failures",
         "no-start-under-way" => "No task is being started",
         "no-consumer-open" => "No consumer has the queue open",
@@ -106,6 +106,9 @@ fn label(name: &str) -> String {
         "within-rate" => "The rate limit allows a message",
         "machine-fits" => "A suitable machine is available",
         "process-serves" => "A process is bound, defined and ready",
+        "channel-sends" => "The channel can send",
+        "database-connection" => "A database connection is available",
+        "host-owns-store" => "This host owns the shared store",
         "resources" => "Resources are available",
         "not-in-process-elsewhere" => "No other host is already starting a task for this queue",
         other => return other.replace('-', " "),
@@ -135,6 +138,8 @@ fn unmet_label(name: &str) -> String {
         "target-has-room" => "The target is at its target.max-tasks limit",
         "within-rate" => "The rate limit is reached",
         "machine-fits" => "No suitable machine is available",
+        "channel-sends" => "The channel cannot send",
+        "database-connection" => "No database connection is available",
         "resources" => "Resources are not available",
         "not-in-process-elsewhere" => "Another host is already starting a task for this queue",
         other => return format!("Not met: {}", label(other)),
@@ -145,14 +150,21 @@ fn unmet_label(name: &str) -> String {
 /// Returns the sentence that explains the trigger's status on the queue page.
 ///
 /// An empty queue and a queue without a trigger are both normal, so they get a neutral sentence
-/// instead of the usual explanation of why no task starts.
-fn sentence_of(explained: &Explanation, is_get_enabled: bool) -> String {
+/// instead of the usual explanation of why no task starts. The exceptions are an empty queue whose
+/// handler cannot run, and a transmission queue, whose channel needs the trigger.
+fn sentence_of(explained: &Explanation, view: &QueueView) -> String {
     let queue = &explained.queue;
     let mut conditions = explained.conditions.iter();
     let is_paused = conditions.any(|it| it.name == "not-paused" && !it.holds);
     match explained.reason {
-        Some("empty") => format!("Queue \"{queue}\" is idle because it has no messages."),
-        Some(NO_TRIGGER) if !is_get_enabled => format!(
+        Some("empty") => match unserved(view) {
+            Some((_, warning)) => format!("No messages are waiting, but {warning}."),
+            None => format!("Queue \"{queue}\" is idle because it has no messages."),
+        },
+        Some(NO_TRIGGER) if view.attributes.usage == Usage::Transmission => {
+            explained.sentence.clone()
+        }
+        Some(NO_TRIGGER) if !view.attributes.get => format!(
             "Queue \"{queue}\" has no trigger. Get is disabled, so applications cannot get its \
              messages."
         ),
@@ -207,6 +219,7 @@ struct QueuePage {
     next_run: Option<(u64, String)>,
     control: &'static str,
     is_on: bool,
+    has_trigger: bool,
     paused: bool,
     get: bool,
     put: bool,
@@ -330,7 +343,8 @@ fn about(
     explained: Explanation,
 ) -> QueuePage {
     let bytes = u64::try_from(view.counts.bytes).unwrap_or(0);
-    let sentence = sentence_of(&explained, view.attributes.get);
+    let sentence = sentence_of(&explained, view);
+    let is_transmission = view.attributes.usage == Usage::Transmission;
     let (now, reason) = (explained.now, explained.reason);
     let conditions = explained.conditions.into_iter();
     QueuePage {
@@ -346,10 +360,13 @@ fn about(
         badge: TriggerBadge::of(view),
         control: view.control,
         is_on: view.control == "on",
+        has_trigger: view.attributes.trigger != TriggerType::None,
         paused: view.paused,
         get: view.attributes.get,
         put: view.attributes.put,
-        is_read_by_applications: reason == Some(NO_TRIGGER) && view.running == 0,
+        is_read_by_applications: reason == Some(NO_TRIGGER)
+            && view.running == 0
+            && !is_transmission,
         sentence,
         messages: None,
         damaged: 0,
@@ -359,7 +376,7 @@ fn about(
         chart: None,
         home: None,
         is_away: false,
-        is_transmission: view.attributes.usage == Usage::Transmission,
+        is_transmission,
         channel: None,
         other_homes: Vec::new(),
         failures: None,
@@ -491,5 +508,9 @@ mod tests {
     fn a_condition_is_said_for_a_person() {
         assert_eq!(label("not-paused"), "Nothing is paused");
         assert_eq!(label("some-other"), "some other");
+        for name in ["channel-sends", "database-connection"] {
+            assert_ne!(label(name), name.replace('-', " "));
+            assert!(!unmet_label(name).starts_with("Not met"), "{name}");
+        }
     }
 }

@@ -69,18 +69,29 @@ pub(super) async fn pause(it: OnQueue) -> Response {
     let queue = &it.queue;
     let paused = it.asks_for("paused");
     let done = it.viewer.queues().pause(queue, paused).await;
-    it.back(done.map(|view| {
-        if paused {
-            format!(
-                "Queue \"{queue}\" is paused. No tasks start for it, and AMQP clients receive \
-                 none of its messages."
-            )
-        } else if view.reason == Some("paused") {
-            format!("Queue \"{queue}\" is no longer paused itself, but its process or the host is.")
-        } else {
-            format!("Queue \"{queue}\" is resumed.")
-        }
-    }))
+    let notice = match done {
+        Ok(_) if paused => Ok(format!(
+            "Queue \"{queue}\" is paused. No tasks start for it, and AMQP clients receive none of \
+             its messages."
+        )),
+        Ok(_) => Ok(resume_notice(&it.viewer, queue).await),
+        Err(problem) => Err(problem),
+    };
+    it.back(notice)
+}
+
+/// Returns the notice for a resumed queue, which names any other pause that still applies. It reads
+/// the pause condition, because a queue reports only the first reason why it is held.
+async fn resume_notice(viewer: &Viewer, queue: &QueueName) -> String {
+    let resumed_itself = format!("Queue \"{queue}\" is no longer paused itself");
+    let Ok((explained, _)) = viewer.queues().explain(queue, true, false).await else {
+        return format!("{resumed_itself}.");
+    };
+    let mut conditions = explained.conditions.iter();
+    match conditions.find(|it| it.name == "not-paused" && !it.holds) {
+        Some(pause) => format!("{resumed_itself}, but {}.", pause.value),
+        None => format!("Queue \"{queue}\" is resumed."),
+    }
 }
 
 /// Enables or disables get or put.

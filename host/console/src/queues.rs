@@ -3,6 +3,7 @@
 use askama::Template;
 use oncue_access::identity::Right;
 use oncue_core::definition::TriggerType;
+use oncue_core::definition::Usage;
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::status::{QueueFilter, QueueSort, QueueView};
 use oncue_service::Operation;
@@ -76,11 +77,27 @@ impl TriggerBadge {
                 word: "runs".to_owned(),
                 text: format::of(u64::from(view.running), "task") + " running",
             },
-            Some("empty") => badge("calm", "idle"),
+            Some("empty") => match unserved(view) {
+                Some((reason, warning)) => Self {
+                    tone: tone_of(reason),
+                    word: reason.to_owned(),
+                    text: warning.to_owned(),
+                },
+                None => badge("calm", "idle"),
+            },
+            Some(reason @ "trigger-type-none") if view.attributes.usage == Usage::Transmission => {
+                badge("warn", reason)
+            }
             Some("trigger-type-none") => badge("calm", "no trigger"),
             Some(reason) => badge(tone_of(reason), reason),
         }
     }
+}
+
+/// Returns the reason code and the warning of a queue that has an explicit trigger but no runnable
+/// handler. While the queue is empty, its hold reason does not show that.
+pub(super) fn unserved(view: &QueueView) -> Option<(&'static str, &str)> {
+    view.unserved.zip(view.warnings.first().map(String::as_str))
 }
 
 /// Returns whether this reason for not starting a task is normal for a queue that running tasks are

@@ -106,17 +106,27 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
         ..
     } = &it;
     let error = match send_form(&it, id).await {
-        Ok((to, copy)) if form.get("remove").is_some() => {
+        Ok((to, copy, _)) if form.get("remove").is_some() => {
             let notice = format!(
                 "The copy {id} was put to \"{to}\", and the original was removed.",
                 id = copy.id
             );
             return Ok(back(viewer, &format!("/queues/{queue}"), Ok(notice)));
         }
-        Ok((to, copy)) => {
+        Ok((to, copy, is_dead_letter)) => {
             let put = format!("The copy {} was put to \"{}\"", copy.id, to);
             let notice = if copy.repeated {
                 format!("No new copy was sent. {SENT_BEFORE}. {put} by the first submission.")
+            } else if is_dead_letter && viewer.may_on(Right::Operate, queue) {
+                format!(
+                    "{put}. The original, which this page shows, was marked as resent, so a \
+                     redrive skips it."
+                )
+            } else if is_dead_letter {
+                format!(
+                    "{put}. The original, which this page shows, was not marked as resent, \
+                     because that needs the right \"operate\"."
+                )
             } else {
                 format!("{put}. This page shows the original.")
             };
@@ -148,9 +158,11 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
     Ok(not_done(response, &error))
 }
 
-async fn send_form(it: &OnQueue, id: MessageId) -> Result<(QueueName, PutAnswer), PageError> {
+/// Sends the copy. Returns its queue, the put's result, and whether the original is a dead letter.
+async fn send_form(it: &OnQueue, id: MessageId) -> Result<(QueueName, PutAnswer, bool), PageError> {
     let (message, text) = original(&it.viewer, &it.queue, id).await?;
     let form = it.form.clone();
+    let is_dead_letter = message.dead_letter.is_some();
     let content_type = message.header.content_type.unwrap_or_default();
     let read = move || edit_of(&form, &text.unwrap_or_default(), &content_type);
     let edit = parse(it.viewer.limits(), &it.payload, read).await??;
@@ -158,7 +170,10 @@ async fn send_form(it: &OnQueue, id: MessageId) -> Result<(QueueName, PutAnswer)
         Err(problem) if problem.code == Code::DuplicateKey => {
             Err(Problem::new(Code::DuplicateKey, SENT_BEFORE).into())
         }
-        sent => Ok(sent?),
+        sent => {
+            let (to, copy) = sent?;
+            Ok((to, copy, is_dead_letter))
+        }
     }
 }
 

@@ -220,3 +220,14 @@ async fn a_message_is_removed_once_it_is_confirmed() {
         .has("is removed");
     assert_eq!(server.ids("q").await.len(), 0);
 }
+
+#[tokio::test]
+async fn a_resume_names_a_pause_that_an_earlier_hold_reason_masks() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    act(&server, "/host/pause", "paused=true").await;
+    act(&server, "/queues/q/resume", "paused=false")
+        .await
+        .has("is no longer paused itself, but the host is paused.")
+        .has_not("Turn the trigger off");
+}

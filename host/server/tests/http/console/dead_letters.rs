@@ -174,3 +174,14 @@ async fn dead_letters_beyond_the_summary_can_be_listed_and_redriven() {
     let page = get(&server, &next).await.is(200);
     assert_eq!(page.text.matches("data-pick ").count(), 2, "{}", page.text);
 }
+
+#[tokio::test]
+async fn a_resend_reports_that_the_dead_letter_was_marked() {
+    let server = Server::start().await;
+    dead_letters(&server, "a", 1).await;
+    let id = server.ids("oncue.dead-letter").await.remove(0);
+    let path = format!("/queues/oncue.dead-letter/messages/{id}/resend");
+    act(&server, &path, "to=a")
+        .await
+        .has("was marked as resent, so a redrive skips it");
+}

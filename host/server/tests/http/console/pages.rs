@@ -244,3 +244,27 @@ async fn the_overview_does_not_guess_the_kind_of_store_from_its_free_space() {
     let server = Server::start().await;
     get(&server, "/").await.is(200).has("free space unknown");
 }
+
+#[tokio::test]
+async fn an_empty_queue_whose_process_is_not_defined_is_not_shown_as_idle() {
+    let server = Server::start().await;
+    let set = serde_json::json!({"process": "nope"});
+    server.json("PUT", "/v1/queues/q", set).await.is(201);
+    get(&server, "/queues/q")
+        .await
+        .has("badge bad\">no-process<")
+        .has("no handler can run for it")
+        .has("Turn the trigger off")
+        .has_not("The handler can be started");
+}
+
+#[tokio::test]
+async fn a_transmission_queue_without_a_trigger_is_shown_as_not_sending() {
+    let server = Server::start().await;
+    let set = serde_json::json!({"usage": "transmission", "trigger": "none"});
+    server.json("PUT", "/v1/queues/q", set).await.is(201);
+    get(&server, "/queues/q")
+        .await
+        .has("no channel sends its messages")
+        .has_not("<dt>Read by</dt>");
+}
