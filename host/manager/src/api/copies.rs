@@ -42,15 +42,15 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// Adds one put to `unit` for each queue that the message was routed to. Queues that were
-    /// deleted since then are skipped.
+    /// Adds one put to `unit` for each queue that the message was routed to. If one of them has
+    /// been deleted since then, the message is routed again.
     ///
     /// # Errors
     /// The reason why one of the queues refuses the message. No copy is added then.
     pub(super) fn add(
         &mut self,
         handle: &Handle,
-        routed: &Routed,
+        routed: &mut Routed,
         putter: Option<&str>,
         unit: &mut Unit,
     ) -> Result<Verdict, ApiError> {
@@ -61,10 +61,11 @@ impl Copies {
         handle.check_owner()?;
         shared.require_amqp()?;
         shared.add_amqp_mark(unit);
-        self.built.clear();
-        for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
-            let built = self.build(handle, routed, queue, putter);
-            built.map_err(|error| refused_by(routed, queue, error))?;
+        if !routed.missing.is_empty() {
+            shared.route_again(routed)?;
+        }
+        while !self.build_all(handle, routed, putter)? {
+            shared.route_again(routed)?;
         }
         let mut verdict = Verdict::default();
         self.reservations.begin_message();
@@ -73,7 +74,7 @@ impl Copies {
         }
         for (mut put, queue, traced) in self.built.drain(..) {
             match shared.admit(&queue, &mut put, &mut self.reservations) {
-                Admission::Missing => {}
+                Admission::Missing if routed.publish.exchange.is_default() => {}
                 Admission::OverShare if routed.publish.exchange.is_default() => {
                     verdict.rejected_by = Some(queue.name.clone());
                 }
@@ -85,7 +86,8 @@ impl Copies {
                     verdict.rejected_by = Some(queue.name.clone());
                     unit.puts.extend(dead_letters);
                 }
-                Admission::Accept => {
+                // A deletion that has only just begun treats the copy like any put in flight.
+                Admission::Accept | Admission::Missing => {
                     verdict.copies += 1;
                     self.placed.push((unit.puts.len(), queue));
                     self.traced.extend(traced);
@@ -94,6 +96,27 @@ impl Copies {
             }
         }
         Ok(verdict)
+    }
+
+    /// Builds a message's copies. Returns false if the message must be routed again first.
+    fn build_all(
+        &mut self,
+        handle: &Handle,
+        routed: &Routed,
+        putter: Option<&str>,
+    ) -> Result<bool, ApiError> {
+        self.built.clear();
+        for queue in &routed.queues {
+            let count = self.built.len();
+            if handle.shared.is_still_routed(routed, queue) {
+                let built = self.build(handle, routed, queue, putter);
+                built.map_err(|error| refused_by(routed, queue, error))?;
+            }
+            if self.built.len() == count && !routed.publish.exchange.is_default() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn build(
@@ -286,7 +309,11 @@ impl Handle {
 pub(super) fn forget_queue(routed: &mut Routed, queue: &QueueName) -> bool {
     let before = routed.queues.len();
     routed.queues.retain(|it| it != queue);
-    routed.queues.len() < before
+    let had_queue = routed.queues.len() < before;
+    if had_queue {
+        routed.missing.push(queue.clone());
+    }
+    had_queue
 }
 
 /// Rewords a queue's refusal so that only callers who may see the queue learn its name. A publisher

@@ -19,7 +19,7 @@ use crate::contract::routing::{
     BindingFilter, BindingView, ExchangeView, MAX_FAN_OUT_BYTES, Publish, Published, RouteStep,
     RouteTrace, Routed, RoutingChange, SubscriberCheck,
 };
-use crate::queues::routing::resolve;
+use crate::queues::rerouting::resolve_live;
 
 /// The maximum number of steps that a trace lists.
 const MAX_STEPS: usize = 1000;
@@ -153,7 +153,8 @@ impl Exchanges<'_> {
         let sees = |name: &ExchangeName| is_visible(&Destination::Exchange(name.clone()));
         let (table, mut steps) = (self.shared.exchanges.read(), Vec::new());
         let headers = MessageHeaders::new(properties, None);
-        let mut queues = resolve(&table, exchange, &[key], &headers, &mut |hop| {
+        let is_live = |queue: &QueueName| self.shared.may_exist(queue);
+        let mut queues = resolve_live(&table, exchange, &[key], &headers, &is_live, &mut |hop| {
             let is_shown = match hop {
                 Hop::Binding(it) => sees(&it.source) && is_visible(&it.destination),
                 Hop::Alternate { from, to } => sees(from) && sees(to),
@@ -165,7 +166,7 @@ impl Exchanges<'_> {
         drop(table);
         let is_seen = |queue: &QueueName| is_visible(&Destination::Queue(queue.clone()));
         // Counting a hidden queue that the caller named would reveal that it exists.
-        queues.retain(|it| self.shared.may_exist(it) && (!exchange.is_default() || is_seen(it)));
+        queues.retain(|it| !exchange.is_default() || is_seen(it));
         let all = queues.len();
         queues.retain(is_seen);
         Ok(RouteTrace {
@@ -233,7 +234,7 @@ impl Exchanges<'_> {
         loop {
             let (mut unit, mut copies, mut verdicts) =
                 (base.clone(), Copies::default(), Vec::new());
-            for routed in &all {
+            for routed in &mut all {
                 let verdict = copies.add(self.handle, routed, putter.as_deref(), &mut unit)?;
                 if let Some(queue) = &verdict.rejected_by {
                     let text = format!(

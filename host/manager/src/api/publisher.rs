@@ -207,7 +207,8 @@ impl Publisher {
             }
             if let State::Unsent = entry.state {
                 let putter = self.putter.as_deref();
-                entry.state = match copies.add(&self.handle, &entry.routed, putter, &mut unit) {
+                let added = copies.add(&self.handle, &mut entry.routed, putter, &mut unit);
+                entry.state = match added {
                     Ok(verdict) => State::Sent(verdict),
                     Err(error) if error.code == Code::QueueMoving => {
                         must_wait = true;

@@ -58,6 +58,12 @@ pub struct Routed {
     pub(crate) queues: Vec<QueueName>,
     /// The queues whose copies are left out. They are counted when the publish is committed.
     pub(crate) dropped: Vec<(QueueName, Loss)>,
+    /// The queues that the store has reported as deleted.
+    pub(crate) missing: Vec<QueueName>,
+    /// The serial number of the newest queue at the time of routing.
+    pub(crate) queue_serial: u64,
+    /// Whether the exchange had an alternate at the time of routing.
+    pub(crate) has_alternate: bool,
 }
 
 impl Routed {

@@ -3,14 +3,15 @@
 //! As on RabbitMQ, such a publish succeeds. The usual cause is a restart, which removes a
 //! non-durable alternate or its non-durable queue while the durable exchange stays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::exchange::{ExchangeName, ExchangeTable, Hop, MessageHeaders};
+use oncue_core::exchange::{Destination, ExchangeName, ExchangeTable, Hop};
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
 use super::ManagerState;
-use super::routing::{copy_keys, resolve};
+use super::rerouting::resolve_publish;
 use crate::contract::routing::Publish;
 
 /// How long the alarm stays raised after the last loss, in milliseconds.
@@ -41,7 +42,7 @@ impl AlternateLosses {
         let first = exchanges.keys().next()?;
         Some(format!(
             "exchange \"{first}\" dropped a message that matched no binding, because its alternate \
-             exchange does not exist or has no bindings"
+             exchange does not exist or leads to no queue"
         ))
     }
 }
@@ -64,26 +65,21 @@ impl ManagerState {
         &self,
         publish: &Publish,
     ) -> Option<(ExchangeName, ExchangeName)> {
-        let (exchange, options) = (&publish.exchange, &publish.options);
-        if exchange.is_default() {
+        if publish.exchange.is_default() {
             return None;
         }
-        let publication = options.amqp.as_ref().filter(|it| it.has_properties());
-        let more_keys = publication.and_then(|it| copy_keys(it).ok());
-        let keys = more_keys.iter().flatten().chain([&publish.key]);
-        let keys = Vec::from_iter(keys.map(String::as_str));
-        let headers = MessageHeaders::new(&options.properties, options.amqp.as_ref());
         let table = self.exchanges.read();
-        let mut unusable = None;
-        let queues = resolve(&table, exchange, &keys, &headers, &mut |hop| {
-            if let Hop::Alternate { from, to } = hop
-                && !can_route(&table, to)
-            {
-                unusable = Some((from.clone(), to.clone()));
+        let is_live = |queue: &QueueName| self.may_exist(queue);
+        let (mut unusable, mut unmatched) = (None, BTreeSet::new());
+        let queues = resolve_publish(&table, publish, &is_live, &mut |hop| {
+            if let Hop::Alternate { from, to } = hop {
+                unmatched.insert(from);
+                if unusable.is_none() && !can_route(&table, to, unmatched.clone(), &is_live) {
+                    unusable = Some((from.clone(), to.clone()));
+                }
             }
         });
-        drop(table);
-        unusable.filter(|_| !queues.iter().any(|queue| self.may_exist(queue)))
+        unusable.filter(|_| queues.is_empty())
     }
 
     /// Records that an exchange has lost a message because of its alternate.
@@ -92,15 +88,35 @@ impl ManagerState {
         if self.alternate_losses.note(exchange, self.now()) {
             tracing::warn!(%exchange, %alternate,
                 "a message that matched no binding was dropped, because the alternate exchange \
-                 does not exist or has no bindings");
+                 does not exist or leads to no queue");
         }
     }
 }
 
-/// Returns whether an exchange exists and can pass any message on.
-fn can_route(table: &ExchangeTable, name: &ExchangeName) -> bool {
-    name.is_default()
-        || table.get(name).is_some_and(|it| {
-            it.bindings().next().is_some() || it.entry.definition.alternate.is_some()
-        })
+/// Returns whether any message can reach a queue from an exchange, without passing through the
+/// exchanges in `visited`.
+fn can_route<'a>(
+    table: &'a ExchangeTable,
+    name: &'a ExchangeName,
+    mut visited: BTreeSet<&'a ExchangeName>,
+    is_live: &dyn Fn(&QueueName) -> bool,
+) -> bool {
+    let mut waiting = vec![name];
+    while let Some(name) = waiting.pop() {
+        if name.is_default() {
+            return true;
+        }
+        let Some(exchange) = table.get(name).filter(|_| visited.insert(name)) else {
+            continue;
+        };
+        for (binding, _) in exchange.bindings() {
+            match &binding.destination {
+                Destination::Queue(queue) if is_live(queue) => return true,
+                Destination::Queue(_) => {}
+                Destination::Exchange(to) => waiting.push(to),
+            }
+        }
+        waiting.extend(exchange.entry.definition.alternate.as_ref());
+    }
+    false
 }

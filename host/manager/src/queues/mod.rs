@@ -28,6 +28,7 @@ pub mod pending;
 mod plugin_pins;
 mod recent;
 pub(crate) mod request_secret;
+pub(crate) mod rerouting;
 pub(crate) mod revision_base;
 pub(crate) mod route;
 pub(crate) mod routing;
@@ -147,6 +148,8 @@ pub struct ManagerState {
     pub(crate) channels: channel::Channels,
     /// The exchanges and bindings. Only the scheduler changes them.
     pub(crate) exchanges: RwLock<ExchangeTable>,
+    /// The serial number of the newest queue.
+    queue_serial: AtomicU64,
     /// The connections to handlers' databases, and the state of their use.
     pub databases: databases::SharedDatabases,
     /// A number that distinguishes this manager from others in the same process.
@@ -243,6 +246,7 @@ impl ManagerState {
             consumers: consumers::ConsumerTable::default(),
             channels: parts.channels,
             exchanges: RwLock::default(),
+            queue_serial: AtomicU64::new(0),
             databases: databases::SharedDatabases::new(parts.databases),
             number: recent::number(),
             queues: RwLock::default(),
@@ -297,6 +301,8 @@ impl ManagerState {
     /// Registers a queue's state. This must happen before the queue's first message is committed.
     pub fn add_queue_state(&self, queue_state: Arc<QueueState>) {
         let name = queue_state.name.clone();
+        let serial = self.queue_serial.fetch_add(1, Ordering::SeqCst) + 1;
+        queue_state.serial.store(serial, Ordering::SeqCst);
         self.body_sizes.watch(&queue_state);
         self.queues.write().insert(name, queue_state);
     }

@@ -3,15 +3,18 @@
 //! Only the scheduler changes the table of exchanges, after it has made the change durable. This
 //! module builds no puts and checks no rights.
 
+use std::sync::atomic::Ordering;
+
 use oncue_core::amqp::{BCC, CC, FieldValue, Publication};
 use oncue_core::code::Code;
 use oncue_core::exchange::{
-    Binding, Creator, Destination, ExchangeName, ExchangeTable, Headers, Hop, MAX_KEY_LENGTH,
-    MessageHeaders, Plan, RoutingError,
+    Binding, Creator, Destination, ExchangeDefinition, ExchangeName, ExchangeTable, Headers, Hop,
+    MAX_KEY_LENGTH, MessageHeaders, Plan, RoutingError,
 };
 use oncue_core::names::QueueName;
 
 use super::ManagerState;
+use super::rerouting::resolve_live;
 use crate::contract::error::{Advice, ApiError};
 use crate::contract::idempotency::scope_to_exchange;
 use crate::contract::put;
@@ -37,8 +40,10 @@ impl ManagerState {
             return Err(RoutingError::Unknown(exchange.clone()).into());
         }
         let mut queues = resolve(&table, exchange, keys, headers, &mut |_| {});
-        drop(table);
-        queues.retain(|queue| self.may_exist(queue));
+        let is_live = |queue: &QueueName| self.may_exist(queue);
+        if !queues.iter().all(is_live) {
+            queues = resolve_live(&table, exchange, keys, headers, &is_live, &mut |_| {});
+        }
         Ok(queues)
     }
 
@@ -65,29 +70,41 @@ impl ManagerState {
             ..
         } = &publish;
         let headers = MessageHeaders::new(&options.properties, options.amqp.as_ref());
-        let queues = {
-            let table = self.exchanges.read();
-            check_accepts_publishes(&table, exchange)?;
-            if copy_keys.is_empty() {
-                resolve(&table, exchange, &[key.as_str()], &headers, &mut |_| {})
-            } else {
-                let keys = Vec::from_iter(copy_keys.iter().chain([key]).map(String::as_str));
-                resolve(&table, exchange, &keys, &headers, &mut |_| {})
-            }
+        let table = self.exchanges.read();
+        let has_alternate = check_accepts_publishes(&table, exchange)?
+            .alternate
+            .is_some();
+        // While the table is locked, no bound queue can be replaced by a newer one.
+        let queue_serial = self.queue_serial.load(Ordering::SeqCst);
+        let queues = if copy_keys.is_empty() {
+            resolve(&table, exchange, &[key.as_str()], &headers, &mut |_| {})
+        } else {
+            let keys = Vec::from_iter(copy_keys.iter().chain([key]).map(String::as_str));
+            resolve(&table, exchange, &keys, &headers, &mut |_| {})
         };
+        drop(table);
         let mut routed = Routed {
             publish,
             queues,
             dropped: Vec::new(),
+            missing: Vec::new(),
+            queue_serial,
+            has_alternate,
         };
+        self.limit_fan_out(&mut routed)?;
+        Ok(routed)
+    }
+
+    /// Applies the fan-out limits to a message's queues.
+    pub(super) fn limit_fan_out(&self, routed: &mut Routed) -> Result<(), ApiError> {
         let count = routed.queues.len();
         if count > 1
             && (count > MAX_FAN_OUT || routed.bytes() > MAX_FAN_OUT_BYTES)
-            && !self.drop_surplus_copies(&mut routed)
+            && !self.drop_surplus_copies(routed)
         {
-            return Err(fan_out_too_large(&routed));
+            return Err(fan_out_too_large(routed));
         }
-        Ok(routed)
+        Ok(())
     }
 
     /// Counts a completed publish on its exchange.
@@ -178,7 +195,10 @@ pub(crate) fn resolve<'a>(
     reached.queues
 }
 
-fn check_accepts_publishes(table: &ExchangeTable, name: &ExchangeName) -> Result<(), ApiError> {
+fn check_accepts_publishes<'a>(
+    table: &'a ExchangeTable,
+    name: &ExchangeName,
+) -> Result<&'a ExchangeDefinition, ApiError> {
     match table.get(name) {
         None => Err(RoutingError::Unknown(name.clone()).into()),
         Some(exchange) if exchange.entry.definition.internal => {
@@ -187,7 +207,7 @@ fn check_accepts_publishes(table: &ExchangeTable, name: &ExchangeName) -> Result
             );
             Err(ApiError::new(Code::InternalExchange, text))
         }
-        Some(_) => Ok(()),
+        Some(exchange) => Ok(&exchange.entry.definition),
     }
 }
 

@@ -52,6 +52,8 @@ pub struct QueueState {
     pub(super) moving: Box<HotCounters>,
     /// Whether the queue was deleted. A new queue with the same name gets a new state.
     pub(super) gone: AtomicBool,
+    /// The position of the queue in the order of registration. It tells queues of one name apart.
+    pub(super) serial: AtomicU64,
     /// Whether the queue has been idle since the scheduler last checked it, so that the periodic
     /// sweep can skip it. Only the scheduler writes this flag.
     idle: AtomicBool,
@@ -124,6 +126,7 @@ impl QueueState {
                 marked_micros: AtomicU64::new(0),
             }),
             gone: AtomicBool::new(false),
+            serial: AtomicU64::new(0),
             idle: AtomicBool::new(false),
             refused: AtomicBool::new(false),
         })

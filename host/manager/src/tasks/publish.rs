@@ -47,12 +47,15 @@ impl Task {
         let shared = &self.shared;
         let mut routed = shared.route_publish(publish).map_err(port_error)?;
         shared.require_amqp().map_err(port_error)?;
+        while !(routed.queues.iter()).all(|it| shared.is_still_routed(&routed, it)) {
+            shared.route_again(&mut routed).map_err(port_error)?;
+        }
         let (puts, bytes) = {
             let unit = self.unit.lock();
             (unit.puts.len(), unit.output_bytes)
         };
         let mut copies = 0;
-        for queue in routed.queues.iter().filter(|it| shared.may_exist(it)) {
+        for queue in &routed.queues {
             let added = match shared.route(queue) {
                 Ok(route) if route.queue.is_over_share() => {
                     routed
@@ -65,7 +68,8 @@ impl Task {
                     route.extend_expiry_of_copy(&mut copy.options);
                     self.add_put(&route, copy, next_id)
                 }
-                Err(_) if !shared.may_exist(queue) => continue,
+                // Without an earlier copy, skipping the queue could bypass an alternate exchange.
+                Err(_) if copies > 0 && !shared.may_exist(queue) => continue,
                 Err(error) => Err(PortError::UnknownQueue(error.message).into()),
             };
             if let Err(error) = added {

@@ -1,5 +1,6 @@
 //! Exchanges and bindings: how they are stored, and how messages are published through them.
 
+mod alternates;
 mod handlers;
 mod publisher;
 

@@ -23,7 +23,7 @@ fn submit(rig: &Rig, publisher: &mut Publisher, keys: &[&str]) {
 }
 
 /// Returns the results that are known now, each as a number of copies or an error code.
-fn poll(rig: &mut Rig, publisher: &mut Publisher) -> Vec<String> {
+pub(super) fn poll(rig: &mut Rig, publisher: &mut Publisher) -> Vec<String> {
     let mut results = Vec::new();
     rig.poll(&mut Box::pin(poll_fn(|cx| {
         publisher.poll_results(cx, &mut results)
