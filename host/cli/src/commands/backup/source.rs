@@ -21,8 +21,8 @@ use crate::client::{Client, Request, decode};
 /// The delays, in seconds, between attempts to download a chunk of the backup.
 const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 
-const MOVED_STORE: &str = "the host cannot find a file of its store. If the store directory was \
-    moved, stop the host, move the directory back and run oncue verify. Otherwise, ";
+const MOVED_STORE: &str = "the host cannot read its store. If the store directory was moved, \
+    stop the host, move the directory back and run oncue verify. Otherwise, ";
 
 pub(super) enum Source<'a> {
     Host {
@@ -229,10 +229,9 @@ fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// Puts the harmless cause first if a host reports a missing file as damage. Only the message can
-/// show that cause, because the host may be on another machine.
+/// Puts the harmless cause first, because a host reports a store that was moved away as damaged.
 fn suggest_moved_store(mut failure: Failure) -> Failure {
-    if failure.code == Some(Code::StoreCorrupt) && failure.message.contains("(os error 2)") {
+    if failure.code == Some(Code::StoreCorrupt) {
         failure.message.insert_str(0, MOVED_STORE);
     }
     failure
@@ -255,15 +254,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_missing_file_suggests_that_the_store_was_moved() {
-        let reported = |cause: io::Error| {
-            let message = format!("the store is damaged: {cause}");
-            suggest_moved_store(Failure::coded(Code::StoreCorrupt, message))
-        };
-        let missing = reported(io::Error::from_raw_os_error(2));
-        assert_eq!(missing.code, Some(Code::StoreCorrupt));
-        assert!(missing.message.starts_with(MOVED_STORE));
-        let damaged = reported(io::Error::other("a wrong checksum"));
-        assert!(!damaged.message.contains(MOVED_STORE));
+    fn only_a_report_of_damage_suggests_that_the_store_was_moved() {
+        let reported = |code| suggest_moved_store(Failure::coded(code, "cause".to_owned()));
+        let damaged = reported(Code::StoreCorrupt);
+        assert_eq!(damaged.code, Some(Code::StoreCorrupt));
+        assert!(damaged.message.starts_with(MOVED_STORE));
+        assert!(!reported(Code::RateLimited).message.contains(MOVED_STORE));
     }
 }
