@@ -312,7 +312,7 @@ pub(super) async fn roll_back(
     let done = viewer.plugins().roll_back(&plugin, Some(&shown)).await;
     let done = done.map(|digest| {
         let digest = format::digest(&digest);
-        format!("Version {digest} of \"{plugin}\" is active until the plugin's file changes.")
+        format!("Version {digest} of \"{plugin}\" is active until its file gets new content.")
     });
     Ok(back(&viewer, &page_of(&plugin), done.map_err(Into::into)))
 }

@@ -245,9 +245,9 @@ fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
     let answer = context.client.ask(request)?;
     let digest = short_digest(&decode::<RolledBack>(&answer)?.digest);
     let sentence = format!(
-        "plugin \"{name}\" uses version {digest} until its file changes in \
-        the plugins directory; its manifest file is not reverted, so undo any change to that \
-        file yourself"
+        "plugin \"{name}\" uses version {digest} until its file in the plugins directory gets \
+        different content; copying the same build again does not undo the rollback. The manifest \
+        file is not reverted, so undo any change to that file yourself"
     );
     done(context, &answer, &sentence)
 }

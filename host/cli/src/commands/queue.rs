@@ -168,6 +168,9 @@ fn headline(view: &QueueView) -> String {
         Some(reason) if hides_pause => {
             format!("queue \"{}\" is paused, and also held: {reason}", view.name)
         }
+        Some(reason) if view.reason.as_deref() == Some("empty") => {
+            format!("queue \"{}\" is idle: {reason}", view.name)
+        }
         Some(reason) => format!("queue \"{}\" is held: {reason}", view.name),
         None => format!("queue \"{}\": {}", view.name, view.verdict),
     }

@@ -111,7 +111,7 @@ fn quoting_hint(part: &str, owner: &str) -> String {
              process name that has a dot, as in {quoted})"
         )
     } else {
-        format!("a name with a dot needs quotes, as in {quoted}")
+        format!("a name with a dot needs quotes, as in {quoted}, where NAME is the first part")
     }
 }
 

@@ -135,7 +135,10 @@ impl Manager {
         };
         let (cx, machines) = (&self.cx, &self.machines);
         let why = self.reason_text(entry, reason);
-        let mut sentence = format!("queue \"{name}\" is held: {why}");
+        let mut sentence = match reason {
+            HoldReason::Empty => format!("queue \"{name}\" is idle: {why}"),
+            _ => format!("queue \"{name}\" is held: {why}"),
+        };
         sentence.extend(machines.describe(&cx.catalog, name, reason, now));
         sentence.push_str(&machines.describe_holders(&cx.tasks, name, reason, seen, now));
         if self.suspects.blocked.contains(name) {
