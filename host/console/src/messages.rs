@@ -100,7 +100,7 @@ pub(super) async fn retry(it: OnQueue) -> Response {
 
     let notice = |count| {
         format!(
-            "{} released for immediate retry.",
+            "{} released from the retry delay.",
             format::of(count, "message")
         )
     };

@@ -334,7 +334,10 @@ pub(super) async fn pause(
         if paused {
             format!("Process \"{process}\" is paused. No tasks start for its queues.")
         } else {
-            format!("Process \"{process}\" is resumed.")
+            format!(
+                "Process \"{process}\" is no longer paused itself. Any pause of the host or of a \
+                 queue still applies."
+            )
         }
     });
     Ok(back(

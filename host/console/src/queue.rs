@@ -159,6 +159,10 @@ fn sentence_of(explained: &Explanation, view: &QueueView) -> String {
     match explained.reason {
         Some("empty") => match unserved(view) {
             Some((_, warning)) => format!("No messages are waiting, but {warning}."),
+            None if view.running > 0 => format!(
+                "Queue \"{queue}\" has no waiting messages and {} running.",
+                format::of(u64::from(view.running), "task")
+            ),
             None => format!("Queue \"{queue}\" is idle because it has no messages."),
         },
         Some(NO_TRIGGER) if view.attributes.usage == Usage::Transmission => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequest, FromRequestParts as _, Request};
 use axum::response::Response;
 use oncue_core::code::Code;
-use oncue_core::definition::{QueuePatch, Raw};
+use oncue_core::definition::{QueuePatch, Raw, TriggerType};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_manager::contract::home::MoveOrder;
 use oncue_server::web::{App, IdPath, Payload, Problem, QueuePath};
@@ -60,8 +60,17 @@ pub(super) async fn trigger(it: OnQueue) -> Response {
     let queue = &it.queue;
     let on = it.asks_for("on");
     let done = it.viewer.queues().trigger(queue, on).await;
+    it.back(done.map(|view| trigger_notice(queue.as_str(), on, view.attributes.trigger)))
+}
+
+/// Returns the notice for a change of trigger control, which a queue without a trigger also has.
+fn trigger_notice(queue: &str, on: bool, trigger: TriggerType) -> String {
     let word = if on { "on" } else { "off" };
-    it.back(done.map(|_| format!("The trigger of \"{queue}\" is {word}.")))
+    if trigger == TriggerType::None {
+        format!("Trigger control is {word} for \"{queue}\", but the queue has no trigger.")
+    } else {
+        format!("The trigger of \"{queue}\" is {word}.")
+    }
 }
 
 /// Pauses or resumes the queue.
@@ -151,7 +160,7 @@ pub(super) async fn clear(it: OnQueue) -> Response {
 pub(super) async fn release(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult {
     let IdPath(id) = id?;
     let done = it.viewer.messages().release(&it.queue, id).await;
-    let done = done.map(|()| format!("Message {id} is released and available immediately."));
+    let done = done.map(|()| format!("Message {id} is released."));
     let list = format!("/queues/{}/messages", it.queue);
     let path = return_path(&it.form, &list);
     Ok(back(&it.viewer, path, done.map_err(Into::into)))
@@ -176,8 +185,19 @@ pub(super) async fn pause_host(viewer: Viewer, form: Form) -> Response {
     let word = if paused {
         "paused. No tasks start, and AMQP clients receive no messages."
     } else {
-        "resumed."
+        "resumed. Any queue or process that was paused separately stays paused."
     };
     let done = done.map(|_| format!("The host is {word}"));
     back(&viewer, return_path(&form, "/"), done.map_err(Into::into))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_without_a_trigger_is_not_reported_as_triggered() {
+        let notice = trigger_notice("q", true, TriggerType::None);
+        assert!(notice.ends_with("the queue has no trigger."), "{notice}");
+    }
 }
