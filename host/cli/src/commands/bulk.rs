@@ -55,7 +55,7 @@ pub(super) fn ask(
     std::thread::Builder::new()
         .spawn(move || drop(sender.send(client.ask(request))))
         .context("cannot start a thread")?;
-    let note = interruption_note(doing);
+    let (note, depth_label) = (interruption_note(doing), depth_label(doing));
     let doing = format!("{doing} queue \"{queue}\"");
     context.screen.progress(|| format!("{doing} ..."));
     let mut may_see_queue = true;
@@ -78,8 +78,8 @@ pub(super) fn ask(
         };
         match context.client.ask(poll) {
             Ok(view) if may_see_queue => {
-                let left = messages(decode::<QueueView>(&view).unwrap_or_default().depth);
-                show(context, polls, format!("{doing}: {left} left"));
+                let depth = messages(decode::<QueueView>(&view).unwrap_or_default().depth);
+                show(context, polls, format!("{doing}: {depth} {depth_label}"));
             }
             Err(failure) if failure.exit == Exit::Unreachable => {
                 let lost = connection_lost(failure, is_repeatable, &doing, queue, risk);
@@ -97,6 +97,15 @@ fn risk_of_repeat(doing: &str) -> &'static str {
         CLEARING => "; a repeat also deletes the messages that have arrived since",
         DISCARDING => "; a repeat also deletes any matching dead letters that have arrived since",
         _ => "",
+    }
+}
+
+/// Returns the words that follow the queue's depth in a progress line. The depth is the remaining
+/// work only for a clear, because a retry removes nothing and a filter selects only some messages.
+fn depth_label(doing: &str) -> &'static str {
+    match doing {
+        CLEARING => "left",
+        _ => "on the queue",
     }
 }
 
@@ -139,6 +148,12 @@ fn connection_lost(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_clear_reports_the_depth_as_remaining_work() {
+        assert_eq!(depth_label(CLEARING), "left");
+        assert_eq!(depth_label(DISCARDING), "on the queue");
+    }
 
     #[test]
     fn a_lost_clear_keeps_its_exit_code_and_warns_about_a_repeat() {

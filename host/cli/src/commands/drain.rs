@@ -15,7 +15,7 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     let path = ["machines", name, "drain"];
     if args.undo {
         let answer = context.client.ask(Request::delete(&path))?;
-        return done(context, &answer, &format!("\"{name}\" is back in service"));
+        return done(context, &answer, &describe_undo(name));
     }
     let answer = context.client.ask(Request::post(&path))?;
     let view = wait(context, name, Duration::from_millis(args.wait)).map_err(|mut failure| {
@@ -29,8 +29,9 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     })?;
     if !view.workers.iter().any(|machine| machine.state == "ready") {
         context.screen.say(
-            "no machine is left to run tasks, so messages will wait on their queues; connect a \
-             worker, or put a drained machine back into service with \"oncue drain NAME --undo\"",
+            "no machine is left to run tasks, so messages for handlers will wait on their queues; \
+             connect a worker, or put a drained machine back into service with \"oncue drain NAME \
+             --undo\"",
         );
     }
     let sentence = match name {
@@ -40,6 +41,16 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
         _ => format!("\"{name}\" is drained and can be switched off"),
     };
     done(context, &answer, &sentence)
+}
+
+/// Describes the result of `drain --undo`, which also succeeds for a machine that is switched off.
+fn describe_undo(name: &str) -> String {
+    match name {
+        HOST => format!("\"{name}\" is back in service"),
+        _ => format!(
+            "\"{name}\" is no longer drained; it is back in service if it is running and connected"
+        ),
+    }
 }
 
 /// Polls until machine `name` is drained, and returns the final state of all machines.
@@ -97,4 +108,15 @@ fn obstacle(name: &str, view: &WorkersView, hosts: &HostsView) -> Result<Option<
         }
     };
     Ok(Some(obstacle.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_undo_does_not_claim_that_a_worker_is_running() {
+        assert!(describe_undo("w1").contains("if it is running"));
+        assert_eq!(describe_undo(HOST), "\"host\" is back in service");
+    }
 }

@@ -107,12 +107,8 @@ fn trigger(queue: &QueueView) -> Cell {
 /// Returns a cell that says whether the queue's trigger fires, or the reason why it does not.
 fn state(queue: &QueueView) -> Cell {
     let is_failing = failures::is_failing(&queue.failures);
-    // The host reports only the first reason, but a pause also stops the queue's consumers.
-    let reason = match queue.reason.as_deref() {
-        Some("trigger-type-none") if queue.paused => Some("paused, trigger-type-none"),
-        reason => reason,
-    };
-    match (queue.verdict.as_str(), reason) {
+    let reason = hold_reason(queue);
+    match (queue.verdict.as_str(), reason.as_deref()) {
         (_, None | Some("empty")) if is_failing => Cell::new("failing").tone(Tone::Bad),
         (_, Some(reason)) if is_failing => Cell::new(format!("failing, {reason}")).tone(Tone::Bad),
         ("fire", _) => Cell::new("fire").tone(Tone::Good),
@@ -124,6 +120,16 @@ fn state(queue: &QueueView) -> Cell {
         (_, Some(reason)) => Cell::new(reason).tone(Tone::Warn),
         (verdict, None) => Cell::new(verdict),
     }
+}
+
+/// Returns the reason why a queue starts no task, preceded by the queue's pause if the reason hides
+/// it. The host reports a disabled trigger first, but only a pause also stops AMQP deliveries.
+pub(super) fn hold_reason(queue: &QueueView) -> Option<String> {
+    let reason = queue.reason.as_deref()?;
+    Some(match queue.paused && reason.starts_with("trigger-") {
+        true => format!("paused, {reason}"),
+        false => reason.to_owned(),
+    })
 }
 
 fn show(context: &Context, args: &QueueArg) -> Result<(), Failure> {
@@ -277,15 +283,22 @@ fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {
     let request = Request::post(&["queues", name, "retry"]);
     let answer = bulk::ask(context, request, "retrying", name)?;
     let Retried { retried } = decode(&answer)?;
-    let what = if retried == 0 {
-        format!(
+    let what = describe_retry(name, retried);
+    done(context, &answer, &format!("queue \"{name}\": {what}"))
+}
+
+/// Describes the result of `queue retry`, which does not start a task on a queue that is held.
+fn describe_retry(name: &str, retried: u64) -> String {
+    if retried == 0 {
+        return format!(
             "no message is waiting for a retry; to retry dead letters, run: oncue dlq redrive \
              --from {name}"
-        )
-    } else {
-        format!("{} released for immediate retry", messages(retried))
-    };
-    done(context, &answer, &format!("queue \"{name}\": {what}"))
+        );
+    }
+    format!(
+        "the retry delay of {} has ended; if no retry follows, see \"oncue explain {name}\"",
+        messages(retried)
+    )
 }
 
 fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
@@ -335,6 +348,19 @@ mod tests {
         let view = json!({ "name": "q", "reason": "trigger-type-none", "paused": true });
         let text = table(&[sample(view)]).render(None, false);
         assert!(text.contains("paused, trigger-type-none"), "{text}");
+    }
+
+    #[test]
+    fn the_list_shows_the_pause_of_a_queue_whose_trigger_is_off() {
+        let view = json!({ "name": "q", "reason": "trigger-off-by-operator", "paused": true });
+        let text = table(&[sample(view)]).render(None, false);
+        assert!(text.contains("paused, trigger-off-by-operator"), "{text}");
+    }
+
+    #[test]
+    fn a_retry_reports_only_the_end_of_the_delay() {
+        let text = describe_retry("q", 2);
+        assert!(text.starts_with("the retry delay of 2 messages"), "{text}");
     }
 
     #[test]

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 use crate::args::top::Sort;
 use crate::client::{Client, Request, decode};
 use crate::commands::failures::is_failing;
+use crate::commands::queue::hold_reason;
 
 /// The maximum number of running tasks shown.
 const TASKS: usize = 10;
@@ -321,7 +322,8 @@ fn queues<'a>(rows: impl Iterator<Item = &'a TopRow<'a>>) -> Table {
         "QUEUE", ">DEPTH", ">PUT/s", ">LEFT/s", ">OLDEST", ">RUNNING", "PROCESS", "STATE",
     ]);
     for row in rows {
-        let (state, tone) = match row.queue.reason.as_deref() {
+        let reason = hold_reason(row.queue);
+        let (state, tone) = match reason.as_deref() {
             _ if is_failing(&row.queue.failures) => ("failing", Tone::Bad),
             Some(reason) if row.queue.depth > 0 => (reason, Tone::Warn),
             Some(reason) => (reason, Tone::Plain),
@@ -418,6 +420,19 @@ mod tests {
         names
             .filter(|name| ["a", "b", "idle"].contains(name))
             .collect()
+    }
+
+    #[test]
+    fn a_frame_shows_the_pause_of_a_queue_without_a_trigger() {
+        let mut now = snapshot(1_000, 5, 0);
+        now.queues[0].paused = true;
+        now.queues[0].reason = Some("trigger-type-none".into());
+        let rows = [TopRow {
+            queue: &now.queues[0],
+            rates: None,
+        }];
+        let text = queues(rows.iter()).render(None, false);
+        assert!(text.contains("paused, trigger-type-none"), "{text}");
     }
 
     #[test]
