@@ -55,7 +55,7 @@ pub(crate) fn with_manifest_routing(
         }
     }
     subscribe_waiting(cx, &mut plan, Some(plugin));
-    stage_edits(cx, staged, plan)
+    stage_edits(cx, staged, plan, Some(plugin.clone()))
 }
 
 /// Adds the bindings that loaded manifests list for the exchanges that `plan` defines. The
@@ -74,9 +74,18 @@ pub(super) fn subscribe_waiting(cx: &Context, plan: &mut Plan<'_>, except: Optio
     }
 }
 
-/// Raises or clears the alarm of every plugin whose manifest lists exchanges or bindings.
-pub(super) fn check_all_subscriptions(cx: &mut Context, now: Timestamp) {
-    let plugins = cx.catalog.plugins.values();
+/// Raises or clears the alarm of every plugin whose manifest lists exchanges or bindings. The
+/// plugin `except` is checked later, because its loaded manifest is being replaced.
+pub(super) fn check_all_subscriptions(
+    cx: &mut Context,
+    except: Option<&PluginName>,
+    now: Timestamp,
+) {
+    let plugins = cx
+        .catalog
+        .plugins
+        .values()
+        .filter(|it| Some(&it.name) != except);
     let listing = plugins.filter(|it| routing_of(it).is_some_and(|it| !it.is_empty()));
     for plugin in Vec::from_iter(listing.map(|it| it.name.clone())) {
         check_subscriptions(cx, &plugin, now);

@@ -5,7 +5,7 @@ mod manifests;
 mod rows;
 
 use oncue_core::exchange::{Destination, Plan};
-use oncue_core::names::QueueName;
+use oncue_core::names::{PluginName, QueueName};
 
 use self::manifests::{check_all_subscriptions, subscribe_waiting};
 pub(super) use self::manifests::{check_subscriptions, with_manifest_routing};
@@ -55,10 +55,15 @@ pub(super) fn with_unbound(cx: &Context, staged: Staged<()>, queues: &[QueueName
 /// wait for an exchange of the plan are bound to it in the same write.
 pub(super) fn with_plan(cx: &Context, staged: Staged<()>, mut plan: Plan<'_>) -> Staged<()> {
     subscribe_waiting(cx, &mut plan, None);
-    stage_edits(cx, staged, plan)
+    stage_edits(cx, staged, plan, None)
 }
 
-fn stage_edits(cx: &Context, mut staged: Staged<()>, plan: Plan<'_>) -> Staged<()> {
+fn stage_edits(
+    cx: &Context,
+    mut staged: Staged<()>,
+    plan: Plan<'_>,
+    reloaded: Option<PluginName>,
+) -> Staged<()> {
     let table = plan.table();
     let edits = plan.finish();
     if edits.is_empty() {
@@ -70,6 +75,6 @@ fn stage_edits(cx: &Context, mut staged: Staged<()>, plan: Plan<'_>) -> Staged<(
     staged.unit.records.extend(rows::of_edits(table, &edits));
     staged.after(move |manager, now| {
         manager.shared.exchanges.write().apply(edits);
-        check_all_subscriptions(&mut manager.cx, now);
+        check_all_subscriptions(&mut manager.cx, reloaded.as_ref(), now);
     })
 }

@@ -5,6 +5,7 @@ use oncue_core::exchange::{ExchangeDefinition, ExchangeKind};
 use oncue_core::outcome::CallEnd;
 use oncue_manager::contract::port::PortError;
 use oncue_manager::contract::routing::RoutingChange;
+use oncue_manager::contract::status::HostEvent;
 
 use super::{binding, change, declare, exchange, keys, message, subscribe};
 use crate::rig::Rig;
@@ -105,6 +106,26 @@ fn a_manifest_subscribes_only_while_the_exchange_admits_its_plugin() {
     load(rig, "order.paid");
     admit(rig, "shipping");
     assert_eq!(state(rig), ("manual".to_owned(), true));
+}
+
+#[test]
+fn changing_a_manifests_binding_key_raises_no_alarm() {
+    let rig = &mut Rig::new();
+    let topic = ExchangeDefinition::new(ExchangeKind::Topic);
+    let plugins = vec![Pattern::new("billing").unwrap()];
+    let define = RoutingChange::Define(exchange("orders"), topic, plugins);
+    assert_eq!(change(rig, define), Ok(true));
+    let mut events = rig.handle.events();
+    for key in ["old", "new"] {
+        let mut plugin = update("billing", ready("billing", "1"), &[], &[("in", &[])]);
+        let routing = &mut plugin.definitions.as_mut().unwrap().routing;
+        routing.bindings.push(binding("orders", "in", key));
+        rig.update(plugin).unwrap();
+        assert_eq!(keys(rig).join(" "), key);
+    }
+    while let Ok(event) = events.try_recv() {
+        assert!(!matches!(event, HostEvent::Alarm { .. }), "{event:?}");
+    }
 }
 
 #[test]
