@@ -13,6 +13,7 @@ use super::alarms::Subject;
 use super::catalog::{Catalog, bound};
 use super::channels::ChannelTable;
 use super::context::Context;
+use super::declared::conflicts::adoption_fault;
 use super::definitions::processes::stage_process_removal;
 use super::exchanges::{check_subscriptions, with_manifest_routing};
 use super::main_loop::Manager;
@@ -261,6 +262,10 @@ fn claimed_queues(
         faults.extend(catalog.backout_cycle(queue, &definition));
         faults.extend(channels.usage_fault(queue, &definition));
         faults.extend(catalog.shared.encoded_name_fault(queue));
+        let known = catalog.queues.get(queue);
+        if known.is_some_and(|it| it.definition.base.process != definition.base.process) {
+            faults.extend(adoption_fault(&catalog.shared, queue));
+        }
         refuse_faults("queue", queue.as_str(), &faults)?;
         let holder = catalog.plugins.values().find(|other| {
             let mut queues = other.definitions.iter().flat_map(|it| &it.queues);

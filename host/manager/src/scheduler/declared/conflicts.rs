@@ -25,6 +25,12 @@ pub(crate) fn lifetime_fault(shared: &ManagerState, queue: &QueueName) -> Option
     })
 }
 
+/// Returns why a manifest cannot take over a client's queue. A queue that is being deleted is no
+/// fault, because that state is brief and a refused manifest is not tried again.
+pub(crate) fn adoption_fault(shared: &ManagerState, queue: &QueueName) -> Option<Fault> {
+    lifetime_fault(shared, queue).filter(|_| shared.may_exist(queue))
+}
+
 /// Restores the declared `x-message-ttl` as the `default-expiry` of `definition`, if `patch` has
 /// reset that attribute and no manifest sets it.
 pub(crate) fn restore_declared_expiry(

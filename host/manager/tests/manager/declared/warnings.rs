@@ -8,7 +8,7 @@ use oncue_manager::contract::definition_set::DefinitionSet;
 
 use super::{create, declare, new_queue};
 use crate::rig::Rig;
-use crate::values::{name, queue_patch};
+use crate::values::{name, queue_patch, ready, update};
 
 #[test]
 fn an_attribute_that_the_declaration_overrules_gets_a_warning() {
@@ -66,4 +66,16 @@ fn a_queue_that_a_restart_deletes_cannot_be_defined() {
     let error = rig.try_define("q", &[]).expect_err("a refusal");
     assert_eq!(error.code, Code::InequivalentDeclaration);
     assert!(refusal_of_apply(&mut rig, ("trigger", "none")).contains("non-durable"));
+}
+
+#[test]
+fn a_manifest_cannot_take_over_a_queue_that_a_restart_deletes() {
+    let mut rig = Rig::new();
+    let transient = new_queue("q", Declaration::default(), &Connection::default());
+    assert!(create(&mut rig, transient).expect("a queue"));
+    declare(&mut rig, "kept", &[]);
+    let refused = rig.update(update("p", ready("p", "1"), &[], &[("q", &[])]));
+    assert!(refused.expect_err("a refusal").contains("non-durable"));
+    let accepted = rig.update(update("p", ready("p", "1"), &[], &[("kept", &[])]));
+    assert_eq!(accepted, Ok(()));
 }
