@@ -30,7 +30,7 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
         return Err(Failure::new(Exit::Usage, message));
     }
     let holders = holders::find(context, &args.holder, args.filter.from.as_ref())?;
-    let (mut total, mut views) = (Value::Null, Vec::new());
+    let (mut total, mut views) = (Value::Null, Vec::<DeadLettersView>::new());
     for queue in &holders {
         let request = Request::get(&["dead-letters"]).query("queue", Some(queue));
         let mut view = context.client.ask(request).map_err(suggest_messages)?;
