@@ -42,8 +42,8 @@ Examples:
 
 A message is acknowledged after it is printed. If the command is interrupted before that, the \
 message returns to its queue when the lease expires. With --keep, each body is preceded by the \
-line \"lease TOKEN\". A single body is written to a file or pipe unchanged; with --max, each body \
-is followed by a newline.
+line \"lease TOKEN\". A single body is written to a file or pipe unchanged; with a --max above 1, \
+each body is followed by a newline.
 
 On a terminal, and with --keep or a --max above 1, a binary body is printed as base64, with a \
 warning on stderr. To tell it from text in a script, use -o json.";

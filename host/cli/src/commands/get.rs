@@ -182,7 +182,7 @@ fn print(
         let LeaseJson { token, until } = message.lease.clone().unwrap_or_default();
         let until = format_timestamp(until);
         if args.raw {
-            screen.say(&format!("message {id}: lease {token} until {until}"));
+            screen.write_stderr(&format!("message {id}: lease {token} until {until}"));
         } else {
             screen.text(&format!("lease {token}"))?;
             screen.say(&format!("message {id}: leased until {until}"));

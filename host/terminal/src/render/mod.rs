@@ -180,7 +180,8 @@ impl Screen {
         self.write_stderr(&format!("warning: {text}"));
     }
 
-    fn write_stderr(&self, text: &str) {
+    /// Writes a line to stderr, even with `--quiet`.
+    pub fn write_stderr(&self, text: &str) {
         self.end_progress();
         // Flush stdout first to keep the two streams in order on a terminal. A flush error recurs
         // at the next write.
