@@ -4,6 +4,7 @@
 //! its place.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::error::ErrorKind;
 
@@ -16,7 +17,7 @@ pub(super) fn check(command: &Command, line: &[OsString]) -> Result<(), clap::Er
         Command::Publish(args) => args.source.body.as_deref(),
         _ => None,
     };
-    let Some(body) = body.filter(|body| looks_like_option(body)) else {
+    let Some(body) = body.filter(|it| looks_like_option(it) || has_attached_value(it)) else {
         return Ok(());
     };
     let mut escaped = line.iter().skip_while(|word| *word != "--");
@@ -24,9 +25,13 @@ pub(super) fn check(command: &Command, line: &[OsString]) -> Result<(), clap::Er
         return Ok(());
     }
     let name = body.split_once('=').map_or(body, |(name, _)| name);
+    let problem = match has_attached_value(body) {
+        true => format!("{body:?} needs a space between the option and its value"),
+        false => format!("{name:?} is not an option of this command"),
+    };
     let message = format!(
-        "{name:?} is not an option of this command, so nothing was sent; see --help, or write \
-         \"--\" before a body that starts with a hyphen\n"
+        "{problem}, so nothing was sent; see --help, or write \"--\" before a body that starts \
+         with a hyphen\n"
     );
     Err(clap::Error::raw(ErrorKind::UnknownArgument, message))
 }
@@ -37,6 +42,24 @@ fn looks_like_option(text: &str) -> bool {
     let name = text.split_once('=').map_or(text, |(name, _)| name);
     let is_word = |word: &str| !word.is_empty() && word.bytes().all(|it| it.is_ascii_lowercase());
     (name.strip_prefix("--")).is_some_and(|name| name.split('-').all(is_word))
+}
+
+/// Returns whether `text` is a short option with its value attached, such as `-ojson`. In the place
+/// of the body, clap does not recognise these.
+fn has_attached_value(text: &str) -> bool {
+    let Some(options) = text.strip_prefix('-') else {
+        return false;
+    };
+    let mut rest = options.trim_start_matches(['l', 'q']).chars();
+    let (option, value) = (rest.next(), rest.as_str());
+    match option {
+        Some('f' | 'o' | 'H') if value.starts_with('=') => true,
+        Some('f') => value == "-" || value.contains(['.', '/']) || Path::new(value).exists(),
+        Some('o') => matches!(value, "json" | "table"),
+        // Padded base64 also contains `=`, but only at its end.
+        Some('H') => value.trim_end_matches('=').contains('='),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -53,12 +76,29 @@ mod tests {
     #[test]
     fn a_mistyped_option_does_not_become_the_body() {
         for command in ["oncue put orders", "oncue publish events key"] {
-            for option in ["--stdin", "--line", "--body=a b"] {
+            for option in [
+                "--stdin",
+                "--line",
+                "--body=a b",
+                "-fa.json",
+                "-f=a",
+                "-qojson",
+                "-Ha=b",
+            ] {
                 let refused = refusal(command, &[option]);
                 assert_eq!(refused, Some(ErrorKind::UnknownArgument), "{option}");
                 assert_eq!(refusal(command, &["--", option]), None);
             }
-            for body in ["-", "-12.5", "-aZ9", "--aZ9", "--part\r\na=b", "-----BEGIN"] {
+            for body in [
+                "-",
+                "-12.5",
+                "-aZ9",
+                "-fZ9",
+                "-HZ9==",
+                "--aZ9",
+                "--part\r\na=b",
+                "-----BEGIN",
+            ] {
                 assert_eq!(refusal(command, &[body]), None, "{body}");
             }
         }
