@@ -64,6 +64,7 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
         opened.close();
     }
     let losses = opened.accepted_losses();
+    let may_have_lost_data = opened.may_have_lost_data();
     drop(opened);
     if !context.screen.is_json() {
         // Printed at once, because the check that follows is slow and may be interrupted.
@@ -73,7 +74,7 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
         }
         context.screen.flush()?;
         context.screen.say(NEW_ID);
-        if !losses.is_empty() {
+        if may_have_lost_data {
             context.screen.say(CHECK_DEFINITIONS);
         }
     }

@@ -1,4 +1,4 @@
-//! The folder `damaged-N`, in which a repair keeps the original files and its report.
+//! The folder `damaged-N`, in which a repair keeps its report and the files that it replaces.
 //!
 //! A repair creates the folder when it finds the first loss. An interrupted repair continues in the
 //! same folder, so that its report is complete. The store never deletes the folder.
@@ -33,8 +33,8 @@ impl Harm {
         match self {
             Self::IndexOnly => "only indexes had to be rebuilt, and the repair found no lost data",
             Self::DataLost => {
-                "some commits were lost, so messages, state and definitions may be missing, and \
-                 removed messages may have reappeared"
+                "the store was damaged or incomplete, so messages, state and definitions may be \
+                 missing, and removed messages may have reappeared"
             }
         }
     }
@@ -120,7 +120,7 @@ impl Archive {
         let folder = self.make_folder()?;
         if let Some(folder) = &folder {
             let (summary, folder) = (harm.summary(), folder.display());
-            let first = format!("{summary}; a report and the original files are in \"{folder}\"");
+            let first = format!("{summary}; a report and any replaced files are in \"{folder}\"");
             // The other summary is not logged, because a later step may still find a loss.
             if harm == Harm::DataLost && reported.first() != Some(&first) {
                 tracing::error!("{first}");
@@ -174,6 +174,13 @@ impl Archive {
         }
         place(path)?;
         sync_folder(&folder)
+    }
+
+    /// Returns whether the report describes damage to anything other than indexes.
+    pub(crate) fn may_have_lost_data(&self) -> bool {
+        let lines = self.lines.lock();
+        let harmless = Harm::IndexOnly.summary();
+        lines.first().is_some_and(|it| !it.starts_with(harmless))
     }
 
     /// Returns the lines of the report.

@@ -10,7 +10,7 @@
 //! | `diverged` | in a copy of a shared store: the database lacks commits that the copy has |
 //! | `ballast` | reserved space, deleted when the disk is full |
 //! | `engine/` | the data of formats 1 and 2, until it is upgraded |
-//! | `damaged-N/` | the original files and the report of a repair |
+//! | `damaged-N/` | the report of a repair and the files that it replaced |
 
 pub(super) mod archive;
 mod checks;

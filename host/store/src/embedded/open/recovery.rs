@@ -208,8 +208,8 @@ fn compare_tables(
             suspects.ahead.insert(space);
             losses.push(format!(
                 "\"tables/{name}\" is newer than the log (it was written at batch {batch}), so \
-                 some commits are incomplete; this happens when the files of a running host are \
-                 copied"
+                 some commits are incomplete; this can happen when the files of a running host \
+                 are copied"
             ));
         }
     }

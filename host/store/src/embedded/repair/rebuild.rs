@@ -56,8 +56,8 @@ struct Rebuild<'a> {
 }
 
 /// Removes the remaining rows of lost messages, and rebuilds all indexes and counts. Reports each
-/// queue whose depth has changed or whose definition is lost. After an error it can be called
-/// again.
+/// queue whose depth differs from its stored count or whose definition is lost. After an error it
+/// can be called again.
 pub(crate) fn rebuild(engine: &Engine, lost: &Losses, archive: &Archive) -> Result<(), StoreError> {
     remove_lost(engine, lost)?;
     engine.flush(Extent::All, u64::MAX)?;
@@ -187,9 +187,10 @@ impl Rebuild<'_> {
             let noun = if depth == 1 { "message" } else { "messages" };
             match depths.get(number) {
                 Some(counted) if *counted == depth => {}
+                // Later commits may be lost too, so this count need not be the queue's last depth.
                 Some(counted) => changes.push(format!(
-                    "queue \"{name}\" has {depth} {noun} after the repair; before the damage it \
-                     had {counted}"
+                    "queue \"{name}\" has {depth} {noun} after the repair; its last readable count \
+                     was {counted}, but more messages may be missing than that suggests"
                 )),
                 None => changes.push(format!(
                     "queue \"{name}\" has {depth} {noun} after the repair; its depth before the \

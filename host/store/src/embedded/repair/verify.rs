@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use oncue_core::names::QueueName;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -64,7 +65,7 @@ impl EmbeddedStore {
         let repairs = dir.archive.folders();
         for folder in repairs.map_err(|error| dir.disk_error(error))? {
             verdict.remarks.push(format!(
-                "a repair has left its report and the damaged files in \"{}\"",
+                "a repair has left its report and any replaced files in \"{}\"",
                 folder.display()
             ));
         }
@@ -75,6 +76,13 @@ impl EmbeddedStore {
     #[must_use]
     pub fn accepted_losses(&self) -> Vec<String> {
         self.shared.dir.archive.lines()
+    }
+
+    /// Returns whether the store was repaired when it was opened, and the damage was not limited to
+    /// indexes.
+    #[must_use]
+    pub fn may_have_lost_data(&self) -> bool {
+        self.shared.dir.archive.may_have_lost_data()
     }
 }
 
@@ -177,13 +185,12 @@ impl Verdict {
                 ));
             }
             if !scan::is_defined(engine, &view, &name)? && self.remarks.len() < FAULTS_MAX {
-                let remark = format!("queue \"{name}\" has no definition; define it again");
-                self.remarks.push(remark);
+                self.remarks.extend(missing_definition(&name));
             }
         }
         if !depths.is_empty() {
             self.fault(format!(
-                "{} messages belong to queues that no longer exist",
+                "{} messages belong to queues of which the store has no record",
                 depths.values().sum::<i64>()
             ));
         }
@@ -229,6 +236,20 @@ impl Verdict {
     }
 }
 
+/// Returns the remark for a queue without a stored definition. Returns `None` for a built-in queue,
+/// because the host supplies its definition.
+fn missing_definition(name: &str) -> Option<String> {
+    let built_in = [QueueName::dead_letter(), QueueName::replies()];
+    if built_in.iter().any(|it| it.as_str() == name) {
+        return None;
+    }
+    // Defining a queue stores nothing unless an attribute changes, but resuming it always does.
+    Some(format!(
+        "queue \"{name}\" has no definition, so the host pauses it; start the host, define the \
+         queue with the attributes that it had, then run: oncue resume --queue {name}"
+    ))
+}
+
 /// Checks in constant memory that the message bodies and the index entries have the same set of
 /// sequence numbers, in any order.
 ///
@@ -248,5 +269,19 @@ impl Balance {
     fn add(&mut self, sequence: u64, sign: i64) {
         let sum = &mut self.0[Self::bucket(sequence)];
         *sum = sum.wrapping_add(Self::hash(sequence).cast_signed().wrapping_mul(sign));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::missing_definition;
+
+    #[test]
+    fn a_missing_definition_is_fixed_by_a_resume_unless_the_queue_is_built_in() {
+        let remark = missing_definition("s").unwrap();
+        assert!(remark.contains("has no definition"), "{remark}");
+        assert!(remark.ends_with("oncue resume --queue s"), "{remark}");
+        assert_eq!(missing_definition("oncue.dead-letter"), None);
+        assert_eq!(missing_definition("oncue.replies"), None);
     }
 }

@@ -96,7 +96,7 @@ fn a_repair_says_whether_it_lost_data_or_only_rebuilt_an_index() {
         (&["ready/tables"][..], "only indexes had to be rebuilt"),
         (
             &["ready/tables", "dedup/tables"][..],
-            "some commits were lost",
+            "the store was damaged or incomplete",
         ),
     ] {
         let Keyed { home, .. } = Keyed::new();
@@ -106,6 +106,7 @@ fn a_repair_says_whether_it_lost_data_or_only_rebuilt_an_index() {
         let store = try_open(&home, true).expect("the store is repaired");
         let lines = store.accepted_losses();
         assert!(lines[0].starts_with(summary), "{lines:?}");
+        assert_eq!(store.may_have_lost_data(), folders.len() > 1);
     }
 }
 

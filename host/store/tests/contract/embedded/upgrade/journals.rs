@@ -164,7 +164,7 @@ fn batches_and_journals_that_are_missing_whole_are_noticed() {
     let (left, report) = refuse_then_accept(&shortened, "commits 6 to 9 cannot be replayed");
     assert_eq!(left, killed.puts_without(4..BATCHES));
     assert!(
-        report.contains("\"q\" has 14 messages after the repair; before the damage it had 16"),
+        report.contains("\"q\" has 14 messages after the repair; its last readable count was 16"),
         "{report}"
     );
     let deleted = killed.with(|journals| journals[1].clear());
