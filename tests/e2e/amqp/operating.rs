@@ -245,6 +245,21 @@ fn closing_a_connection_names_the_queues_that_it_deletes() {
 }
 
 #[test]
+fn a_consumer_id_is_not_reused_after_a_restart() {
+    let dirs = Dirs::new();
+    let first_consumer = || {
+        let (host, address) = start(&dirs, &[]);
+        let mut client = Client::connect(&address);
+        client.declare("q", Kind::Durable).unwrap();
+        client.consume("q", "tag", [false, false]).unwrap();
+        let id = json_of(&host, &["consumer", "list"])["consumers"][0]["id"].as_u64();
+        assert_eq!(host.stop(), 0);
+        id.unwrap()
+    };
+    assert_ne!(first_consumer(), first_consumer());
+}
+
+#[test]
 fn an_import_uses_the_hosts_exchanges_and_warns_of_its_defined_queues() {
     let dirs = Dirs::new();
     let (host, _) = start(&dirs, &[]);

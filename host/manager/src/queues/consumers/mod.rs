@@ -66,7 +66,10 @@ impl ConsumerTable {
             .store(first_sequence.0, Ordering::SeqCst);
     }
 
-    pub(crate) fn next_id(&self) -> ConsumerId {
+    /// Returns a new id. Ids follow the clock, so that the id of a consumer from before a restart
+    /// or failover does not name another one.
+    pub(crate) fn next_id(&self, now: Timestamp) -> ConsumerId {
+        self.last_id.fetch_max(now.0, Ordering::Relaxed);
         ConsumerId(self.last_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 

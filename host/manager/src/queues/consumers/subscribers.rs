@@ -241,7 +241,7 @@ impl Subscribers {
         self.check_present(shared)?;
         self.check_exclusive(&state, request.exclusive)?;
         let consumer = Arc::new(Consumer {
-            id: shared.consumers.next_id(),
+            id: shared.consumers.next_id(shared.now()),
             subscribers: Arc::clone(self),
             mailbox: Arc::clone(mailbox),
             tag: request.tag,
