@@ -58,8 +58,8 @@ struct Gauge {
     admitted: u64,
     /// How often messages in flight were removed or returned. It wraps around.
     settled: u64,
-    /// The number of reservations for each idempotency key.
-    keys: BTreeMap<String, usize>,
+    /// The idempotency keys that have a reservation. No key has more than one.
+    keys: BTreeSet<String>,
     /// The admitted messages whose publishers do not have the result of the commit yet.
     reserved: Length,
     /// The part of `reserved` that the store has already counted.
@@ -196,7 +196,7 @@ impl Limit {
 
     /// Returns whether a put with this idempotency key is being committed.
     pub(super) fn has_reserved(&self, key: &str) -> bool {
-        self.gauge.lock().keys.contains_key(key)
+        self.gauge.lock().keys.contains(key)
     }
 
     /// Records the size of a body that is about to be committed to the queue.
@@ -241,13 +241,8 @@ impl Drop for Reservations {
             let mut gauge = limit.gauge.lock();
             gauge.reserved = without(gauge.reserved, *size);
             gauge.arrived = without(gauge.arrived, *size);
-            if let Some(key) = key
-                && let Some(count) = gauge.keys.get_mut(key)
-            {
-                *count -= 1;
-                if *count == 0 {
-                    gauge.keys.remove(key);
-                }
+            if let Some(key) = key {
+                gauge.keys.remove(key);
             }
         }
     }
@@ -315,7 +310,8 @@ impl ManagerState {
         fits.then_some(gauge)
     }
 
-    /// Reserves room for a put. Returns false if it could exceed the limit.
+    /// Reserves room for a put, unless it repeats an earlier put and so adds no message. Returns
+    /// false if a new message of its size could exceed the limit.
     pub(super) fn reserve(
         &self,
         queue: &QueueState,
@@ -323,16 +319,25 @@ impl ManagerState {
         put: &Put,
         reservations: &mut Reservations,
     ) -> bool {
-        let size = put.header.size;
+        let (size, key) = (put.header.size, put.key.as_ref().map(|it| it.key.as_str()));
+        // A reservation ends after its commit, so this order of the checks misses no put.
+        let is_repeat = key.is_some_and(|key| {
+            limit.has_reserved(key)
+                || matches!(self.store.key(&queue.name, key, self.now()), Ok(Some(_)))
+        });
         let room = self.find_room(queue, (limit.as_ref(), arguments), Length::default(), size);
         let Some(mut gauge) = room else {
             return false;
         };
+        // The put keeps its `max_depth`, because it must become the message if the original fails.
+        if is_repeat || key.is_some_and(|key| gauge.keys.contains(key)) {
+            return true;
+        }
         gauge.reserved = gauge.reserved.with(size);
         gauge.admitted = gauge.admitted.wrapping_add(size);
-        let key = put.key.as_ref().map(|it| it.key.clone());
+        let key = key.map(str::to_owned);
         if let Some(key) = &key {
-            *gauge.keys.entry(key.clone()).or_default() += 1;
+            gauge.keys.insert(key.clone());
         }
         reservations.places.push((Arc::clone(limit), size, key));
         true

@@ -102,6 +102,18 @@ fn a_key_lets_only_a_retry_past_the_byte_limit() {
 }
 
 #[test]
+fn a_retry_reserves_no_room() {
+    let mut rig = rejecting_above(3);
+    put(&mut rig, 1, keyed("a")).unwrap();
+    // The first put repeats a stored message, and the third repeats an uncommitted one.
+    let puts = ["a", "b", "b", "c"].map(|key| request("q", "x", keyed(key)));
+    let ids = rig.put_all(puts.into()).unwrap();
+    assert_eq!(ids[1], ids[2]);
+    assert_eq!(rig.depth("q"), 3);
+    assert_eq!(put(&mut rig, 1, keyed("d")), Err(Code::QueueFull));
+}
+
+#[test]
 fn a_retried_publish_is_not_dead_lettered_by_the_queue_that_it_filled() {
     let mut rig = Rig::new();
     declare(&mut rig, "dead", &[]);
