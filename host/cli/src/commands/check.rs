@@ -257,12 +257,30 @@ fn judge_alarms(AlarmsView { active, mut alarms }: AlarmsView) -> Verdict {
     }
 }
 
-/// Adds a queue's dead letters and alarms to its Nagios check result, and raises the severity to
-/// match.
+/// Returns the Nagios status of a queue whose messages wait for the given hold reason. The alarm
+/// about an outage may belong to the host or to another object, so the queue need not list it. The
+/// reason code, in contrast, is shown to every caller who may see the queue.
+fn outage_state(reason: &str) -> CheckState {
+    match reason {
+        "store-stopped" => CheckState::Critical,
+        "circuit-open"
+        | "database-unavailable"
+        | "component-missing"
+        | "component-quarantined"
+        | "start-failed"
+        | "no-worker"
+        | "no-channel"
+        | "channel-retrying"
+        | "channel-stopped" => CheckState::Warning,
+        _ => CheckState::Ok,
+    }
+}
+
+/// Adds a queue's outage, dead letters and alarms to its Nagios check result, and raises the
+/// severity to match.
 fn add_troubles(verdict: &mut Verdict, view: &QueueView) {
-    // The alarms about a database belong to the host, so the queue does not list them.
-    if view.depth > 0 && view.reason.as_deref() == Some("database-unavailable") {
-        verdict.state = verdict.state.max(CheckState::Warning);
+    if let Some(reason) = view.reason.as_deref().filter(|_| view.depth > 0) {
+        verdict.state = verdict.state.max(outage_state(reason));
     }
     if let Some(count @ 1..) = view.failures.as_ref().map(|it| it.dead_letters) {
         let letters = number_of(count, "dead letter");
@@ -438,6 +456,30 @@ mod tests {
         let view = json!({ "name": "q", "depth": 5, "reason": "database-unavailable" });
         let verdict = judge(&sample(view), &args([None; 4]));
         assert_eq!(verdict.state, CheckState::Warning);
+    }
+
+    #[test]
+    fn messages_that_wait_for_an_outage_are_not_ok_without_an_alarm_on_the_queue() {
+        let state = |reason: &str, depth: u64| {
+            let view = json!({ "name": "q", "depth": depth, "reason": reason });
+            judge(&sample(view), &args([None; 4])).state
+        };
+        for reason in [
+            "circuit-open",
+            "component-missing",
+            "component-quarantined",
+            "start-failed",
+            "no-worker",
+            "no-channel",
+            "channel-retrying",
+            "channel-stopped",
+        ] {
+            assert!(oncue_core::trigger::hold::ALL_NAMES.contains(&reason));
+            assert_eq!(state(reason, 5), CheckState::Warning, "{reason}");
+            assert_eq!(state(reason, 0), CheckState::Ok, "{reason}");
+        }
+        assert_eq!(state("store-stopped", 5), CheckState::Critical);
+        assert_eq!(state("rate-limited", 5), CheckState::Ok);
     }
 
     #[test]
