@@ -260,6 +260,7 @@ async fn tasks_are_told_to_those_who_see_their_queue_and_words_to_those_who_brow
     let missing = missing["detail"].as_str().expect("a detail");
     let id = all[0]["id"].to_string();
     assert_eq!(hidden["detail"], missing.replace("4711", &id));
+    assert!(missing.contains("deleted") && missing.contains("no right"));
     let case = format!("{path}/case");
     guarded.call(reader, "GET", &case).await.is(200);
     guarded
