@@ -8,12 +8,12 @@ use oncue_access::identity::{Identity, Right};
 use oncue_api_types::{BuildView, HomeView};
 use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::exchange::ExchangeName;
-use oncue_core::message::Message;
+use oncue_core::message::{DeadLetter, Message};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::redact::{self, HIDDEN};
 use oncue_core::time::Timestamp;
-use oncue_manager::api::DeadLettersDone;
+use oncue_manager::api::{DeadLettersDone, Redactor};
 use oncue_manager::contract::channel::{ChannelView, PingView};
 use oncue_manager::contract::error::NEEDS_OBSERVE;
 use oncue_manager::contract::failures::{FailuresView, LastFailure};
@@ -268,9 +268,22 @@ pub(crate) fn message(identity: &Identity, message: &mut Message) {
     if let Some(record) = &mut message.dead_letter
         && !identity.may(Right::Observe)
     {
-        record.hide_queues(&|queue| identity.sees(queue));
-        record.hide_exchanges(&|exchange| identity.sees_exchange(exchange));
+        hide_names(identity, record);
     }
+}
+
+fn hide_names(identity: &Identity, record: &mut DeadLetter) {
+    record.hide_queues(&|queue| identity.sees(queue));
+    record.hide_exchanges(&|exchange| identity.sees_exchange(exchange));
+}
+
+/// Returns a redactor that hides the same names in dead-letter records as [`message`].
+pub(crate) fn redactor(identity: &Identity) -> Redactor {
+    if identity.may(Right::Observe) {
+        return Redactor::default();
+    }
+    let identity = identity.clone();
+    Redactor::by(move |record| hide_names(&identity, record))
 }
 
 /// Redacts an explanation. The last failure's error message is included only if the identity may

@@ -13,8 +13,9 @@ use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, check_none_damaged, interrupted, is
 use super::handle::DeadLetters;
 use super::import::IMPORTED_FROM;
 use super::messages::MAX_PAGE;
+use super::redactor::Redactor;
 use crate::contract::error::ApiError;
-use crate::contract::status::{DeadLetterGroup, DeadLettersView};
+use crate::contract::status::{DeadLetterGroup, DeadLettersView, VisibleQueues};
 use crate::queues::damage::check_complete;
 use crate::queues::declared::RedriveRoom;
 use crate::tasks::request_marks::is_marked;
@@ -50,6 +51,10 @@ pub struct DeadLetterFilter {
     pub include_expired: bool,
     /// Whether a redrive includes dead letters that are marked as resent.
     pub include_resent: bool,
+    /// The caller's view of the error text, which `cause` and `detail` are matched against.
+    pub redactor: Redactor,
+    /// The queues whose error texts the caller may read.
+    pub browsable: VisibleQueues,
 }
 
 impl DeadLetterFilter {
@@ -66,7 +71,7 @@ impl DeadLetterFilter {
             && self.from.as_ref().is_none_or(|from| record.queue == *from)
             && self
                 .cause
-                .is_none_or(|cause| fingerprint(&record.detail) == cause)
+                .is_none_or(|cause| fingerprint(&self.redactor.detail(record)) == cause)
             && self
                 .reason
                 .as_deref()
@@ -74,7 +79,17 @@ impl DeadLetterFilter {
             && self
                 .detail
                 .as_ref()
-                .is_none_or(|text| record.detail.contains(text))
+                .is_none_or(|text| self.redactor.detail(record).contains(text.as_str()))
+    }
+
+    /// Returns the filter for finding older members of a message group on another queue. Error
+    /// texts that the caller may not read always match, so that the result reveals none of them.
+    fn for_other_queue(&self, queue: &QueueName) -> Self {
+        let mut filter = self.clone();
+        if !self.browsable.has(queue) {
+            (filter.cause, filter.detail) = (None, None);
+        }
+        filter
     }
 
     /// Returns whether a dead letter that matches the filter may be redriven. A message that was
@@ -134,6 +149,19 @@ impl DeadLetters<'_> {
     /// # Errors
     /// `unknown-queue`, or a failed read.
     pub fn summary(self, queue: &QueueName, by_cause: bool) -> Result<DeadLettersView, ApiError> {
+        self.redacted_summary(queue, by_cause, &Redactor::default())
+    }
+
+    /// Groups dead letters like [`Self::summary`], but redacts each record first.
+    ///
+    /// # Errors
+    /// `unknown-queue`, or a failed read.
+    pub fn redacted_summary(
+        self,
+        queue: &QueueName,
+        by_cause: bool,
+        redactor: &Redactor,
+    ) -> Result<DeadLettersView, ApiError> {
         let mut groups = Groups::default();
         let mut view = DeadLettersView {
             queue: queue.clone(),
@@ -149,12 +177,15 @@ impl DeadLetters<'_> {
         loop {
             let left = MAX_DEAD_LETTERS - view.scanned as usize;
             let messages = self.handle.messages();
-            let page = messages.browse(queue, cursor, left.min(MAX_PAGE), false)?;
+            let mut page = messages.browse(queue, cursor, left.min(MAX_PAGE), false)?;
             view.scanned += page.messages.len() as u64;
             if page.damaged > 0 {
                 view.damaged = Some(view.damaged.unwrap_or(0) + page.damaged);
             }
-            for browsed in &page.messages {
+            for browsed in &mut page.messages {
+                if let Some(record) = &mut browsed.message.dead_letter {
+                    redactor.apply(record);
+                }
                 match &browsed.message.dead_letter {
                     Some(record) => groups.add(browsed, record, by_cause),
                     None => view.without_record += 1,
@@ -307,6 +338,7 @@ impl DeadLetters<'_> {
             return Ok(oldest);
         }
         for other in &others {
+            let filter = &filter.for_other_queue(other);
             let mut cursor = None;
             for _ in 0..MAX_BULK_PAGES {
                 let page = self.handle.bulk_page(other, cursor)?;

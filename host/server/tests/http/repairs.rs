@@ -506,3 +506,36 @@ async fn a_retrying_message_shows_its_own_last_error() {
     let shown = console::get(&server, &format!("/queues/q/messages/{id}")).await;
     shown.has("Last error").has("timeout");
 }
+
+#[tokio::test]
+async fn a_filter_on_dead_letters_does_not_match_a_hidden_name() {
+    let team = Grants {
+        operate: patterns(&["a"]),
+        ..grants(&[], &[], &["a"])
+    };
+    let tokens = [
+        ("team", Role::Application, team),
+        ("reader", Role::Application, grants(&[], &[], &["*"])),
+    ];
+    let (host, admin, made) = Guarded::with(&tokens).await;
+    let mut exported = letter(&json!("1".repeat(24)), "b", "body");
+    exported["messages"][0]["dead-letter"]["detail"] =
+        json!("queue \"audit\" of exchange \"payroll\" is full");
+    host.json(&admin, "POST", "/v1/queues/a/import", exported)
+        .await
+        .is(200);
+    let page = host.page(&made[1], "/dead-letters?queue=a").await;
+    assert!(page.text.contains("(hidden)") && !page.text.contains("payroll"));
+    for (action, counted, detail, wanted) in [
+        ("redrive", "redriven", "audit", 0),
+        ("discard", "discarded", "audit", 0),
+        ("discard", "discarded", "payroll", 0),
+        ("discard", "discarded", "(hidden) is full", 1),
+    ] {
+        let path = format!("/v1/queues/a/{action}");
+        let done = host
+            .json(&made[0], "POST", &path, json!({"detail": detail}))
+            .await;
+        assert_eq!(done.is(200).json()[counted], wanted, "{action} {detail}");
+    }
+}

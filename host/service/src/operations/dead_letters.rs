@@ -8,7 +8,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_manager::Handle;
 use oncue_manager::api::{
-    Browsed, DeadLetterFilter, DeadLettersDone, ExportedLetter, Imported, Page,
+    Browsed, DeadLetterFilter, DeadLettersDone, ExportedLetter, Imported, Page, Redactor,
 };
 use oncue_manager::contract::status::DeadLettersView;
 use tokio::sync::watch;
@@ -26,27 +26,45 @@ facet!(DeadLetters, dead_letters, "dead letters");
 pub struct DeadLetterReader {
     handle: Handle,
     queue: QueueName,
+    redactor: Redactor,
 }
 
 impl DeadLetterReader {
     /// Groups the dead letters by their original queue, the reason for dead-lettering, and the
     /// error that caused it.
     pub fn by_cause(&self) -> Result<DeadLettersView> {
-        self.handle.dead_letters().summary(&self.queue, true)
+        self.handle
+            .dead_letters()
+            .redacted_summary(&self.queue, true, &self.redactor)
     }
 
     /// Reads up to `max` messages after `cursor`.
     pub fn page(&self, cursor: Option<String>, max: usize) -> Result<Page> {
-        self.handle
+        let mut page = self
+            .handle
             .messages()
-            .browse(&self.queue, cursor, max, false)
+            .browse(&self.queue, cursor, max, false)?;
+        for browsed in &mut page.messages {
+            self.redact(browsed);
+        }
+        Ok(page)
     }
 
     /// Reads one message. Returns `None` if it is no longer on the queue.
     pub fn find(&self, id: MessageId) -> Result<Option<Browsed>> {
         match self.handle.messages().peek(&self.queue, id) {
             Err(error) if error.code == Code::UnknownMessage => Ok(None),
-            found => found.map(Some),
+            found => {
+                let mut browsed = found?;
+                self.redact(&mut browsed);
+                Ok(Some(browsed))
+            }
+        }
+    }
+
+    fn redact(&self, browsed: &mut Browsed) {
+        if let Some(record) = &mut browsed.message.dead_letter {
+            self.redactor.apply(record);
         }
     }
 }
@@ -90,6 +108,7 @@ impl DeadLetters<'_> {
             Ok(DeadLetterReader {
                 handle: self.handle().clone(),
                 queue: queue.clone(),
+                redactor: redaction::redactor(self.identity()),
             })
         };
         self.perform(BrowseDeadLetters, OnHost, work).await
@@ -104,7 +123,7 @@ impl DeadLetters<'_> {
         client: Option<watch::Receiver<()>>,
     ) -> Result<DeadLettersDone> {
         let work = async {
-            self.check_filter(queue, filter)?;
+            let filter = &self.restricted(queue, filter)?;
             self.handle()
                 .awaited_by(client)
                 .dead_letters()
@@ -125,7 +144,7 @@ impl DeadLetters<'_> {
         filter: &DeadLetterFilter,
     ) -> Result<DeadLettersDone> {
         let work = async {
-            self.check_filter(queue, filter)?;
+            let filter = &self.restricted(queue, filter)?;
             self.handle().dead_letters().discard(queue, filter).await
         };
         self.perform_with(DiscardMessages, OnQueue(queue), work, count)
@@ -176,12 +195,16 @@ impl DeadLetters<'_> {
         self.require_on_exchange(ExchangeRight::Publish, &exchange)
     }
 
-    /// Requires the right `browse` if the filter matches on the handler's error message. Otherwise
-    /// the caller could infer that message from the number of matches.
-    fn check_filter(self, queue: &QueueName, filter: &DeadLetterFilter) -> Result<()> {
+    /// Returns a filter that matches only text that the caller may read, because the number of
+    /// matches would reveal any other. Matching on the handler's error message requires `browse`.
+    fn restricted(self, queue: &QueueName, filter: &DeadLetterFilter) -> Result<DeadLetterFilter> {
         if filter.detail.is_some() || filter.cause.is_some() {
-            return self.require(Right::Browse, queue);
+            self.require(Right::Browse, queue)?;
         }
-        Ok(())
+        Ok(DeadLetterFilter {
+            redactor: redaction::redactor(self.identity()),
+            browsable: self.queues_with(Right::Browse),
+            ..filter.clone()
+        })
     }
 }
