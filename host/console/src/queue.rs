@@ -158,7 +158,7 @@ fn sentence_of(explained: &Explanation, view: &QueueView) -> String {
     let is_paused = conditions.any(|it| it.name == "not-paused" && !it.holds);
     match explained.reason {
         Some("empty") => match unserved(view) {
-            Some((_, warning)) => format!("No messages are waiting, but {warning}."),
+            Some((_, warning)) => format!("No messages are waiting. Warning: {warning}."),
             None if view.running > 0 => format!(
                 "Queue \"{queue}\" has no waiting messages and {} running.",
                 format::of(u64::from(view.running), "task")

@@ -71,7 +71,9 @@ fn dead_letter_commands_follow_the_backout_queue() {
 
     let discarded = json_of(&host, &["dlq", "discard", "--all", "--yes"]);
     assert_eq!(discarded["discarded"], 1);
-    done(&host, &["message", "resend", "failed", &one]);
+    let (code, _, talk) = oncue(&host, &["message", "resend", "failed", &one]);
+    assert_eq!(code, 0, "{talk}");
+    assert!(talk.contains("is marked as resent"), "{talk}");
     let answer = json_of(&host, &["redrive", "--from", "q"]);
     assert_eq!([&answer["redriven"], &answer["skipped-resent"]], [1, 1]);
     assert_eq!((host.depth("q"), host.depth("failed")), (2, 1));

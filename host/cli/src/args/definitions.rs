@@ -190,7 +190,8 @@ pub(crate) struct DeleteQueueArgs {
     /// Name of the queue
     #[arg(value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: QueueName,
-    /// Delete the queue even if it has messages, and delete the messages too
+    /// Delete the queue even if it has messages, and delete the messages too; refused while a
+    /// message is leased or otherwise in flight
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not ask for confirmation

@@ -68,14 +68,33 @@ fn unknown_properties<'a>(context: &Context, args: &'a ResendArgs) -> Vec<&'a St
     if args.unset.is_empty() {
         return Vec::new();
     }
-    let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
-    let request = Request::get(&["queues", queue, "messages", &id]);
-    let request = request.header("accept", "application/json");
-    let Ok(original) = context.client.read::<MessageJson>(request) else {
+    let Some(original) = read_original(context, args) else {
         return Vec::new();
     };
     let is_unknown = |name: &&String| !original.properties.contains_key(name.as_str());
     args.unset.iter().filter(is_unknown).collect()
+}
+
+fn read_original(context: &Context, args: &ResendArgs) -> Option<MessageJson> {
+    let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
+    let request = Request::get(&["queues", queue, "messages", &id]);
+    let request = request.header("accept", "application/json");
+    context.client.read::<MessageJson>(request).ok()
+}
+
+/// Describes an original that was not removed. The response to a resend does not say whether the
+/// original was marked, so it is read again.
+fn kept_original(context: &Context, args: &ResendArgs) -> &'static str {
+    let original = read_original(context, args);
+    match original.map(|it| it.dead_letter.map(|record| record.resent)) {
+        Some(Some(true)) => "stays on its queue and is marked as resent, so a redrive skips it",
+        Some(Some(false)) => {
+            "stays on its queue and is not marked as resent (that needs the right operate), so a \
+             redrive delivers it again"
+        }
+        Some(None) => "stays on its queue and can still be handled",
+        None => "was not removed, and could not be read to check whether it is marked as resent",
+    }
 }
 
 fn read_body(path: &Path, max_size: u64) -> Result<Vec<u8>, Failure> {
@@ -156,9 +175,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     let original = match args.remove {
         true => "is removed".to_owned(),
         false => format!(
-            "stays on its queue and can still be handled. A redrive skips it only if it is a dead \
-             letter and you have the right operate. To remove the original, \
-             run: oncue message remove {queue} {id}"
+            "{}. To remove the original, run: oncue message remove {queue} {id}",
+            kept_original(context, args)
         ),
     };
     context.screen.say(&format!(

@@ -390,11 +390,10 @@ attributes! {
     max_unit = max_unit: u32, "max-unit", UNIT_COUNT, "10000",
         "How many messages a trigger-style handler may get in one unit of work.";
     reuse = reuse: u32, "reuse", Integer { min: 1, max: MAX_REUSE }, "1",
-        "How many messages one instance handles. A higher value is faster, but state may leak \
-         from one \
-         message to the next.";
+        "How many messages one instance handles. If batch is higher, that value applies. A higher \
+         value is faster, but state may leak from one message to the next.";
     batch = batch: u32, "batch", Integer { min: 1, max: MAX_BATCH }, "1",
-        "How many messages of a message-style handler share one commit.";
+        "The maximum number of messages of a message-style handler that share one commit.";
     prefetch = prefetch: u32, "prefetch", Integer { min: 1, max: 256 }, "256",
         "The maximum number of messages sent at once to a task on a worker. A slow handler gets \
          fewer. A handler with an HTTP, socket or database grant gets one message at a time.";

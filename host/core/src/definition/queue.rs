@@ -32,7 +32,7 @@ pub struct Backoff {
 pub struct Retry {
     /// The delay before the first retry, in milliseconds.
     pub initial: u64,
-    /// The longest delay before a retry, in milliseconds.
+    /// The limit on the delay before jitter is applied, in milliseconds.
     pub max: u64,
     /// The random variation of each delay, as a percentage.
     pub jitter: u8,
@@ -270,7 +270,9 @@ attributes! {
         "When the queue starts a task: at the first message, for every message, at a depth, \
          or never.";
     trigger_control = trigger_control: bool, "trigger-control", Switch { yes: "on", no: "off" },
-        "on", "Whether the trigger is enabled. While it is off, messages wait.";
+        "on",
+        "Whether the trigger is enabled. While it is off, no task starts, but gets and AMQP \
+         consumers still receive messages.";
     trigger_depth = trigger_depth: u64, "trigger-depth", Integer { min: 1, max: MAX_DEPTH }, "100",
         "For a depth trigger, the number of eligible messages at which it fires.";
     trigger_max_wait = trigger_max_wait: Option<u64>, "trigger-max-wait",
@@ -295,14 +297,18 @@ attributes! {
     retry_initial = retry.initial: u64, "retry.initial", Millis { min: 0, max: MAX_WINDOW }, "1s",
         "The first delay before a failed message is tried again. It doubles each time.";
     retry_max = retry.max: u64, "retry.max", Millis { min: 0, max: MAX_WINDOW }, "5m",
-        "The longest delay before a failed message is tried again.";
+        "The limit at which the retry delay stops doubling. retry.jitter is applied afterwards, so \
+         a delay can be longer by that percentage. A delay that the handler requests is limited by \
+         defer-max-age instead.";
     retry_jitter = retry.jitter: u8, "retry.jitter", Integer { min: 0, max: MAX_JITTER }, "20",
         "How far the retry delay is varied at random, in percent.";
     backout_threshold = backout_threshold: u32, "backout-threshold",
         Integer { min: 1, max: MAX_BACKOUT_THRESHOLD }, "5",
-        "After this many failed attempts, a message moves to the backout queue.";
+        "After this many failed attempts, a message moves to the backout queue. With \
+         target.breaker on, it can be tried more often.";
     backout_queue = backout_queue: Option<QueueName>, "backout-queue", OptionalName, "",
-        "The queue for messages that failed too often. If empty, the dead-letter queue is used.";
+        "The queue for messages that were rejected or failed too often. If none is set, or it \
+         cannot take the message, the dead-letter queue is used.";
     max_depth = max_depth: u64, "max-depth", Integer { min: 1, max: MAX_DEPTH }, "1000000",
         "The maximum number of messages on the queue. Further puts are refused.";
     max_message_length = max_message_length: u64, "max-message-length",
@@ -333,8 +339,8 @@ attributes! {
         "Raise an alarm when messages wait and none was taken for this long. 0s turns it off.";
     alarm_oldest = alarm_oldest: Option<u64>, "alarm-oldest",
         MillisOrNever { min: 1, max: MAX_AGE }, "5m",
-        "Raise an alarm when the oldest eligible message is older than this and no task has been \
-         started for it.";
+        "Raise an alarm when messages wait, none was taken for this long, and no task or consumer \
+         serves the queue. This is also the time limit of other alarms, such as no-progress.";
     alarm_depth_high = alarm_depth_high: Option<u8>, "alarm-depth-high", PercentOrNever, "80",
         "Raise an alarm when the queue reaches this percentage of max-depth.";
     alarm_depth_low = alarm_depth_low: Option<u8>, "alarm-depth-low", PercentOrNever, "20",

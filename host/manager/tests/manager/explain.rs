@@ -531,3 +531,22 @@ fn a_next_check_that_is_shared_by_all_queues_says_so() {
     let sentence = after(retry()).explain("q").sentence;
     assert!(sentence.contains("another queue"), "{sentence}");
 }
+
+#[test]
+fn a_trigger_that_is_off_says_whether_consumers_still_receive_messages() {
+    for (get, receives) in [("enabled", true), ("disabled", false)] {
+        let mut rig = served(&[("trigger-control", "off"), ("get", get)]);
+        let sentence = rig.explain("q").sentence;
+        assert_eq!(sentence.contains("still receive"), receives, "{sentence}");
+    }
+}
+
+#[test]
+fn an_empty_queue_says_that_its_process_is_undefined() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("process", "typo")]);
+    let explained = rig.explain("q");
+    assert_eq!(explained.reason, Some("empty"));
+    assert!(explained.sentence.contains("\"typo\""), "{explained:?}");
+    assert!(!served(&[]).explain("q").sentence.contains("no handler"));
+}

@@ -90,12 +90,35 @@ impl Manager {
                  messages; set get=enabled"
                     .to_owned()
             }
+            HoldReason::TriggerOffByOperator if self.serves_consumers(entry) => {
+                format!("{reason}; gets and AMQP consumers still receive messages")
+            }
             HoldReason::ConsumerOpen { .. } if self.shared.consumers.count(&entry.name) > 0 => {
                 SUBSCRIBED.to_owned()
             }
             HoldReason::NoProcess(_) => unserved_text(&self.cx.catalog, reason),
             _ => self.store_state.reason_text(reason),
         }
+    }
+
+    /// Returns whether the queue's settings let both gets and AMQP consumers receive messages.
+    fn serves_consumers(&self, entry: &QueueEntry) -> bool {
+        let attributes = &entry.attributes;
+        attributes.get
+            && attributes.usage != Usage::Transmission
+            && attributes.home_elsewhere(&self.shared.name).is_none()
+            && !(entry.paused || self.cx.catalog.host.paused)
+    }
+
+    /// Returns a clause that says why the queue's process could not run if a message arrived.
+    fn unserved_clause(&self, entry: &QueueEntry) -> Option<String> {
+        let why = match self.cx.catalog.unserved(entry)? {
+            HoldReason::NoProcess(None) | HoldReason::ComponentCompiling(_) => return None,
+            reason @ HoldReason::NoProcess(_) => unserved_text(&self.cx.catalog, &reason),
+            // The sentence of an empty queue is not redacted, so it gives only the reason code.
+            reason => reason_code(&reason).to_owned(),
+        };
+        Some(format!("; no handler can run for it: {why}"))
     }
 
     /// Makes the values of unmet conditions agree with [`Self::reason_text`].
@@ -136,7 +159,10 @@ impl Manager {
         let (cx, machines) = (&self.cx, &self.machines);
         let why = self.reason_text(entry, reason);
         let mut sentence = match reason {
-            HoldReason::Empty => format!("queue \"{name}\" is idle: {why}"),
+            HoldReason::Empty => {
+                let unserved = self.unserved_clause(entry).unwrap_or_default();
+                format!("queue \"{name}\" is idle: {why}{unserved}")
+            }
             _ => format!("queue \"{name}\" is held: {why}"),
         };
         sentence.extend(machines.describe(&cx.catalog, name, reason, now));

@@ -254,6 +254,7 @@ async fn an_empty_queue_whose_process_is_not_defined_is_not_shown_as_idle() {
         .await
         .has("badge bad\">no-process<")
         .has("no handler can run for it")
+        .has_not("are waiting, but")
         .has("Turn the trigger off")
         .has_not("The handler can be started");
 }
