@@ -337,3 +337,19 @@ fn a_failure_that_may_be_luck_is_not_cured_without_the_failed_version() {
     let fix = ["late.json", "--plugin", sample("echo").component];
     says(&desk.replay(&fix, "inconclusive")["notes"], "PLUGIN.wasm");
 }
+
+#[test]
+fn a_manifest_is_not_credited_with_the_success_of_another_version() {
+    let desk = Desk::with(&["traps"]);
+    let mut recording = desk.recording(&desk.fails("traps", "x"));
+    // The version that failed is gone, and the current folder has a newer build.
+    recording["component"]["digest"] = json!("0".repeat(64));
+    recording["component"]["plugin"] = json!("rebuilt");
+    desk.write("failure.json", recording.to_string());
+    desk.write("rebuilt.wasm", fs::read(sample("echo").component).unwrap());
+    let manifest = sample("echo").manifest.unwrap();
+    let replay = ["replay", "failure.json", "--manifest", manifest];
+    says(&desk.run(&replay, 3), "--plugin FILE");
+    let named = [&replay[..], &["--plugin", "rebuilt.wasm"]].concat();
+    says(&desk.run(&named, 0), "cured: task");
+}

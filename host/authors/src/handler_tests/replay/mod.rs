@@ -313,6 +313,19 @@ fn load(
         (named, args.manifest.clone())
     };
     let bench = load_component(screen, recorded, &component, manifest.as_deref())?;
+    // A success of the other version would be credited to the manifest.
+    let tries_only_a_manifest = args.plugin.is_none() && args.manifest.is_some();
+    if tries_only_a_manifest && bench.plugin.version.digest != version.digest {
+        let text = format!(
+            "cannot try the manifest, because the version of plugin \"{name}\" that failed \
+             ({digest:.12}) was not found and \"{file}\" is another version; name the component \
+             to run with --plugin FILE",
+            name = version.plugin.as_str(),
+            digest = version.digest,
+            file = component.display()
+        );
+        return Err(Failure::new(Exit::NotFound, text));
+    }
     Ok((bench, has_manifest_file(&component, manifest.as_deref())))
 }
 
