@@ -118,6 +118,8 @@ fn the_rust_kit_does_a_handlers_usual_work() {
     kit.fails("forward", "kit out", "[invalid-name]");
     let told = kit.fails("options", "", "retry: no region").to_string();
     assert!(told.contains("src/lib.rs:"), "{told}");
+    let told = kit.fails("print", "", "rejected: printed").to_string();
+    assert!(told.contains("an unfinished line"), "{told}");
 }
 
 #[test]

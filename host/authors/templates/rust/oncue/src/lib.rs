@@ -50,7 +50,10 @@ macro_rules! handler {
             struct Export;
             impl $crate::wit::exports::oncue::handler::on_message::Guest for Export {
                 fn handle(message: &plain::Message) -> ::std::result::Result<(), plain::Failure> {
-                    ONCUE_HANDLER(&$crate::Message(message)).map_err($crate::Failure::report)
+                    let result = ONCUE_HANDLER(&$crate::Message(message));
+                    // Standard output is line-buffered, and no process exit flushes it.
+                    let _ = ::std::io::Write::flush(&mut ::std::io::stdout());
+                    result.map_err($crate::Failure::report)
                 }
             }
             $crate::wit::export!(Export);
