@@ -67,14 +67,16 @@ impl Task {
     ///
     /// The handler needs a grant for every queue, even the one it consumes, except for:
     /// - the `output` queue in its process definition;
-    /// - a queue manager's reply queue or an AMQP client's server-named queue, if a message in the
-    ///   unit of work names it as its reply-to.
+    /// - a queue manager's reply queue, if a message in the unit of work names it as its reply-to;
+    /// - an AMQP client's server-named queue, if a message of the current call names it.
     pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Route, PortError> {
         let answers = || {
             let unit = self.unit.lock();
-            let mut headers = unit.taken.iter().map(|t| &t.delivered.message.header);
-            (queue.local() == QueueName::replies() || queue.is_server_named())
-                && headers.any(|header| header.reply_to.as_ref() == Some(queue))
+            let names_queue = |header: &Header| header.reply_to.as_ref() == Some(queue);
+            if queue.local() == QueueName::replies() {
+                return (unit.taken.iter()).any(|it| names_queue(&it.delivered.message.header));
+            }
+            queue.is_server_named() && self.headers_of_call(&unit).any(names_queue)
         };
         let attributes = &self.spec.attributes;
         let is_output = attributes.output.as_ref() == Some(queue);
@@ -87,22 +89,43 @@ impl Task {
             .map_err(|error| PortError::UnknownQueue(error.message))
     }
 
+    /// Returns the headers of the current call's message and of the messages that the call has
+    /// received since. The call of a trigger-style handler covers the whole unit of work.
+    fn headers_of_call<'a>(&self, unit: &'a OpenUnit) -> impl Iterator<Item = &'a Header> {
+        // A replay sets no `input`, and its unit of work holds only the replayed call.
+        let is_whole_unit = self.spec.component.style.works_the_queue() || unit.input.is_none();
+        let received = unit.call_reads.gets as usize + unit.call_reads.replies.len();
+        let first_received = unit.taken.len().saturating_sub(received);
+        let taken = unit.taken.iter().enumerate();
+        taken.filter_map(move |(index, taken)| {
+            let header = &taken.delivered.message.header;
+            let is_own = is_whole_unit || index >= first_received || unit.input == Some(header.id);
+            is_own.then_some(header)
+        })
+    }
+
     /// Returns whether a missing queue is the reply queue of an AMQP caller, and records that in
     /// the task's record. Such a queue is deleted when the caller stops waiting, so the reply is
     /// dropped, as on RabbitMQ. Failing the request would only repeat its work.
+    ///
+    /// If several messages of the call name the queue, the put could answer any of them, so all of
+    /// them must come from AMQP callers.
     #[cold]
     pub(super) fn drops_reply_to(&self, queue: &QueueName) -> bool {
-        let is_caller = |header: &Header| {
-            header.reply_to.as_ref() == Some(queue)
-                && header
-                    .amqp
-                    .as_ref()
-                    .is_some_and(Publication::has_properties)
+        let is_from_amqp = |publication: &Publication| {
+            // A dead-letter exchange gives AMQP properties to every message, which hides its
+            // origin. The header `x-death` shows that, even after a forward or a redrive.
+            publication.has_properties()
+                && (queue.is_server_named() || publication.header("x-death").is_none())
         };
-        let unit = self.unit.lock();
-        let mut taken = unit.taken.iter();
-        let drops = !queue.is_remote() && taken.any(|it| is_caller(&it.delivered.message.header));
-        drop(unit);
+        let drops = !queue.is_remote() && {
+            let unit = self.unit.lock();
+            let mut requests = (self.headers_of_call(&unit))
+                .filter(|header| header.reply_to.as_ref() == Some(queue))
+                .peekable();
+            requests.peek().is_some()
+                && requests.all(|header| header.amqp.as_ref().is_some_and(is_from_amqp))
+        };
         if drops {
             self.refused("reply to an AMQP caller whose reply queue no longer exists");
         }

@@ -8,6 +8,7 @@ mod length;
 mod lifetime;
 mod limits;
 mod redrives;
+mod replies;
 mod warnings;
 
 use oncue_core::code::Code;
