@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_missing_definition_is_fixed_by_a_resume_unless_the_queue_is_built_in() {
-        let remark = missing_definition("s").unwrap();
+        let remark = missing_definition("s").expect("a remark");
         assert!(remark.contains("has no definition"), "{remark}");
         assert!(remark.ends_with("oncue resume --queue s"), "{remark}");
         assert_eq!(missing_definition("oncue.dead-letter"), None);
