@@ -180,7 +180,7 @@ fn none_in(holders: &[String], what: &str, damaged: u64) -> String {
     match holders {
         _ if damaged > 0 => String::new(),
         [queue] => format!("queue \"{queue}\" has {what}"),
-        _ => format!("the dead-letter queue and the backout queues have {what}"),
+        _ => format!("the dead-letter and backout queues that you may browse have {what}"),
     }
 }
 
@@ -198,6 +198,7 @@ mod tests {
             "queue \"q\" has no dead letters"
         );
         assert_eq!(none_in(&holders, "no dead letters", 1), "");
+        assert!(none_in(&[], "no dead letters", 0).contains("that you may browse"));
         check_none_damaged(0).expect("complete");
         let failure = check_none_damaged(1).expect_err("incomplete");
         assert!(failure.message.contains("1 damaged message"), "{failure}");
