@@ -357,12 +357,31 @@ pub(super) fn is_case(folder: &Path) -> bool {
 /// [`is_case`], because the outer case may keep a message body there under either file name.
 fn is_nested_case(folder: &Path) -> bool {
     let input = folder.join(INPUT);
-    let has_messages = || {
-        let bytes = whole_file(&input, MAX_FILE).ok()?;
-        let value: Value = serde_json::from_str(&decode(&bytes).ok()?).ok()?;
-        Some(value["messages"].is_array())
+    let has_expected = folder.join(EXPECTED).is_file();
+    match input.is_file() {
+        true => has_expected || has_messages(&input),
+        false => has_expected && has_misnamed_input(folder),
+    }
+}
+
+/// Returns whether `folder` has a file with the contents of a case's input and a similar name.
+fn has_misnamed_input(folder: &Path) -> bool {
+    let mut entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.any(|entry| {
+        let (path, name) = (entry.path(), entry.file_name());
+        let is_similar = nearest(&name.to_string_lossy(), [INPUT]).is_some();
+        is_similar && path.is_file() && has_messages(&path)
+    })
+}
+
+/// Returns whether the file at `path` is a JSON object with a list of `messages`.
+fn has_messages(path: &Path) -> bool {
+    let parse = || -> Option<Value> {
+        let bytes = whole_file(path, MAX_FILE).ok()?;
+        let text = decode(&bytes).ok()?;
+        serde_json::from_str(&text).ok()
     };
-    input.is_file() && (folder.join(EXPECTED).is_file() || has_messages() == Some(true))
+    parse().is_some_and(|value| value["messages"].is_array())
 }
 
 fn gather(
@@ -374,7 +393,7 @@ fn gather(
 ) -> std::io::Result<()> {
     let has_case = match is_nested {
         true => is_nested_case(folder),
-        false => is_case(folder),
+        false => is_case(folder) || has_misnamed_input(folder),
     };
     if has_case {
         let below = folder.strip_prefix(top).unwrap_or(folder);

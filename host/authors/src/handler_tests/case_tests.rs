@@ -46,6 +46,23 @@ fn a_case_without_its_input_is_invalid() {
 }
 
 #[test]
+fn a_misnamed_input_is_reported_with_the_expected_name() {
+    let input = json!({"messages": [{"text": "a"}]});
+    let folder = folder(&[
+        ("a/input.json", input.clone()),
+        ("a/nested/Input.jsn", input.clone()),
+        ("a/nested/expected.json", json!({})),
+        ("b/inputs.json", input),
+        ("bodies/input1.json", json!([1])),
+    ]);
+    let failure = find(folder.path()).expect_err("invalid cases");
+    assert_eq!(failure.exit, Exit::Usage);
+    assert_eq!(failure.faults.len(), 2, "{failure:?}");
+    assert!(failure.faults[0].contains("a/nested/input.json"));
+    assert!(failure.faults[1].contains("b/input.json"));
+}
+
+#[test]
 fn where_no_case_is_that_is_said() {
     let empty = folder(&[]);
     for path in [empty.path(), Path::new("/nowhere")] {
