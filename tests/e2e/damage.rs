@@ -194,10 +194,11 @@ impl Original {
             assert!(text.contains("[store-version]"), "{text}");
             return "refused";
         }
-        assert!(
-            text.contains("damaged-1") && text.contains("is sound"),
-            "{text}"
-        );
+        let state = match text.contains("bindings may have been lost") {
+            true => "was repaired, but data may have been lost",
+            false => "is sound",
+        };
+        assert!(text.contains("damaged-1") && text.contains(state), "{text}");
         let host = home.start_with(FLAGS, &[]);
         host.define("after", json!({"trigger": "none"}));
         assert!(!self.bodies.contains_key(&host.put("after", b"new")));
@@ -276,6 +277,7 @@ fn verify_and_repair_say_what_they_find_and_give_nothing_up_unasked() {
         assert!(fs::read(&log).unwrap() == bytes);
     }
     let (code, text) = home.offline(&["repair", "--accept-loss"]);
-    assert!(code == 0 && text.contains("is sound: 2 messages"), "{text}");
+    let state = "data may have been lost; it now holds 2 messages";
+    assert!(code == 0 && text.contains(state), "{text}");
     assert_eq!(home.start().bodies("q"), ["first body", "third body"]);
 }

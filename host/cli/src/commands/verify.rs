@@ -36,7 +36,7 @@ pub(super) fn verify(context: &Context, cli: &Cli, args: &VerifyArgs) -> Result<
     let config = settings(cli, &args.data)?;
     refuse_other_host(context, &config, "verify", Effect::Keeps)?;
     let store = find_store(&config)?;
-    report(context, &store, check(context, &store)?, &[], REPAIR)
+    report(context, &store, check(context, &store)?, &[], false, REPAIR)
 }
 
 pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<(), Failure> {
@@ -48,7 +48,7 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
     refuse_other_host(context, &config, "repair", effect)?;
     let store = find_store(&config)?;
     if !args.accept_loss {
-        return report(context, &store, check(context, &store)?, &[], REPAIR);
+        return report(context, &store, check(context, &store)?, &[], false, REPAIR);
     }
     context
         .screen
@@ -83,6 +83,7 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
         &store,
         check(context, &store)?,
         &losses,
+        may_have_lost_data,
         "restore a backup",
     )
 }
@@ -150,6 +151,7 @@ fn report(
     store: &Path,
     verdict: Verdict,
     losses: &[String],
+    may_have_lost_data: bool,
     cure: &str,
 ) -> Result<(), Failure> {
     let (screen, store) = (&context.screen, store.display());
@@ -174,5 +176,9 @@ fn report(
         number_of(verdict.messages, "message"),
         number_of(verdict.queues as u64, "queue"),
     );
-    screen.line(&format!("\"{store}\" is sound: {messages} in {queues}"))
+    let state = match may_have_lost_data {
+        true => "was repaired, but data may have been lost; it now holds",
+        false => "is sound:",
+    };
+    screen.line(&format!("\"{store}\" {state} {messages} in {queues}"))
 }
