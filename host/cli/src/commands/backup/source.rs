@@ -21,8 +21,8 @@ use crate::client::{Client, Request, decode};
 /// The delays, in seconds, between attempts to download a chunk of the backup.
 const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 
-const MOVED_STORE: &str = "the host cannot read its store. If the store directory was moved, \
-    stop the host, move the directory back and run oncue verify. Otherwise, ";
+const MOVED_STORE: &str = "before you restore or repair, check whether the store directory was \
+    moved; if it was, stop the host, move the directory back and run oncue verify";
 
 pub(super) enum Source<'a> {
     Host {
@@ -229,10 +229,10 @@ fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// Puts the harmless cause first, because a host reports a store that was moved away as damaged.
+/// Adds a hint below the error, because a host also reports a store that was moved as damaged.
 fn suggest_moved_store(mut failure: Failure) -> Failure {
     if failure.code == Some(Code::StoreCorrupt) {
-        failure.message.insert_str(0, MOVED_STORE);
+        failure.faults.push(MOVED_STORE.to_owned());
     }
     failure
 }
@@ -258,7 +258,8 @@ mod tests {
         let reported = |code| suggest_moved_store(Failure::coded(code, "cause".to_owned()));
         let damaged = reported(Code::StoreCorrupt);
         assert_eq!(damaged.code, Some(Code::StoreCorrupt));
-        assert!(damaged.message.starts_with(MOVED_STORE));
-        assert!(!reported(Code::RateLimited).message.contains(MOVED_STORE));
+        assert!(damaged.message.starts_with("cause"));
+        assert_eq!(damaged.faults, [MOVED_STORE]);
+        assert!(reported(Code::RateLimited).faults.is_empty());
     }
 }
