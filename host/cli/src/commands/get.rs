@@ -1,8 +1,9 @@
 //! The `get` command, which leases messages, prints them and then acknowledges them.
 //!
 //! A message is acknowledged only after its output has been flushed, and synced if it goes to a
-//! file. A closed pipe, a killed process or a power cut therefore loses nothing. If the output
-//! cannot be written, the messages are returned, so that this does not count as a failed attempt.
+//! file. A pipe accepts output before its reader has read it, so a message that is still in the
+//! pipe is lost if the reader exits or the power fails. If the output cannot be written, the
+//! messages are returned, so that this does not count as a failed attempt.
 
 use std::io::{self, IsTerminal};
 use std::time::Instant;
