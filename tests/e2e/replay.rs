@@ -132,9 +132,9 @@ fn another_version_cures_ends_otherwise_or_diverges() {
     let task = desk.host.record_of("traps", &letter)["id"].to_string();
     desk.run(&["task", "export", &task], 0);
     let case = format!("cases/task-{task}");
-    says(&desk.run(&["replay", &task], 0), "same end: task");
+    says(&desk.run(&["replay", &task], 0), "reproduced: task");
     let with = |name| ["replay", &case, "--plugin", sample(name).component];
-    says(&desk.run(&with("traps"), 1), "same end");
+    says(&desk.run(&with("traps"), 1), "reproduced");
     says(
         &desk.run(&with("drain"), 4),
         "was recorded with the \"message\" style",
@@ -146,7 +146,7 @@ fn another_version_cures_ends_otherwise_or_diverges() {
     says(&report["notes"], "grants.put; pass --manifest");
     let manifest = ["--manifest", sample("echo").manifest.unwrap()];
     let cured = desk.run(&[&with("echo")[..], &manifest].concat(), 0);
-    says(&cured, "cured: task");
+    says(&cured, "fixed: task");
     says(&cured, r#"echo.out: {"kind":"book""#);
 
     let report = desk.replay(&with("running-total")[1..], "diverged");
@@ -351,5 +351,5 @@ fn a_manifest_is_not_credited_with_the_success_of_another_version() {
     let replay = ["replay", "failure.json", "--manifest", manifest];
     says(&desk.run(&replay, 3), "--plugin FILE");
     let named = [&replay[..], &["--plugin", "rebuilt.wasm"]].concat();
-    says(&desk.run(&named, 0), "cured: task");
+    says(&desk.run(&named, 0), "fixed: task");
 }

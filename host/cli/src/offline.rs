@@ -125,7 +125,11 @@ fn inspection_table(inspection: &Inspection) -> Table {
         format!("{name} {value}")
     };
     let grants: Vec<String> = inspection.grants.iter().map(granted).collect();
-    rows(&mut fact, "grants asked", grants.iter().map(String::as_str));
+    rows(
+        &mut fact,
+        "grants requested",
+        grants.iter().map(String::as_str),
+    );
     costs(inspection, &mut fact);
     let (exports, imports) = (&inspection.exports, &inspection.imports);
     rows(&mut fact, "exports", exports.iter().map(String::as_str));

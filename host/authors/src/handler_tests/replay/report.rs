@@ -127,13 +127,13 @@ impl Report {
         }
         let (task, queue) = (self.task, &self.queue);
         let (verdict, meaning) = match self.verdict {
-            Verdict::SameEnd => ("same end", "fails again in the same way"),
-            Verdict::Cured => ("cured", "succeeds with this change"),
+            Verdict::SameEnd => ("reproduced", "fails again in the same way"),
+            Verdict::Cured => ("fixed", "succeeds with this change"),
             Verdict::Inconclusive => (
                 "inconclusive",
                 "succeeds, but that does not prove a fix; see the notes",
             ),
-            Verdict::OtherEnd => ("other end", "ends differently"),
+            Verdict::OtherEnd => ("different result", "ends differently"),
             Verdict::Diverged => (
                 "diverged",
                 "makes calls that are not in the recording, so its outcome is unknown",
