@@ -78,14 +78,16 @@ fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Fa
         .map_err(|error| unwritable(&partial.path, error))?;
     let whole = Transfer::new(&mut source, offset, &partial.file, &partial.path)
         .run((&partial.file).take(offset), &context.screen)
-        .map_err(|failure| {
+        .map_err(|mut failure| {
             // Another attempt would stop at the same damage.
             let hint = if failure.code == Some(Code::StoreCorrupt) {
                 ""
             } else {
                 "; run the same command again"
             };
-            failure.with_faults(vec![format!("{}{hint}", describe_unfinished(target))])
+            let unfinished = describe_unfinished(target);
+            failure.faults.push(format!("{unfinished}{hint}"));
+            failure
         })?;
     source.end();
     partial
