@@ -35,7 +35,8 @@ pub(crate) fn wants_page(path: &str, headers: &HeaderMap) -> bool {
     !is_api(path) && accepts(headers, "text/html")
 }
 
-/// Returns whether the `accept` header explicitly lists a media type. Wildcards do not count.
+/// Returns whether the `accept` header explicitly lists a media type. Wildcards and entries with
+/// `q=0` do not count.
 pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
     let accepted = headers.get_all(header::ACCEPT);
     accepted

@@ -21,7 +21,7 @@ pub enum Hop<'a> {
 /// The destinations of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reached {
-    /// The queues of the matching bindings, in order and without duplicates.
+    /// The queues of the matching bindings, sorted by name and without duplicates.
     pub queues: Vec<QueueName>,
     /// Whether the message reached the default exchange. If so, it also goes to the queues that its
     /// routing keys name.

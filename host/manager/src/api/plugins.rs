@@ -79,7 +79,8 @@ impl Plugins<'_> {
     /// afterwards.
     ///
     /// # Errors
-    /// `unknown-plugin`, `no-previous-version`, `plugin-loading`, or no plugins directory.
+    /// `unknown-plugin` (also if there is no plugins directory), `no-previous-version`,
+    /// `plugin-loading`, `plugin-refused`, or `store-full` if the change cannot be saved.
     pub async fn rollback(self, name: PluginName) -> Result<String, ApiError> {
         self.change_version(name, PluginCommand::Rollback).await
     }

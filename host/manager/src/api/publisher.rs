@@ -44,7 +44,8 @@ const LONG_PAUSE: Duration = Duration::from_millis(100);
 /// A message whose result has not been returned yet.
 struct Entry {
     routed: Routed,
-    /// The number and total size of the copies, as counted when the message was pushed.
+    /// The number and total size of the copies, as counted when the message was pushed. A message
+    /// that reaches no queue counts as one copy.
     weight: (usize, u64),
     state: State,
 }

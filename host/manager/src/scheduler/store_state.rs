@@ -39,8 +39,8 @@ impl StoreState {
         )
     }
 
-    /// Recomputes whether the store accepts writes, and reports a change. Returns whether it
-    /// changed.
+    /// Recomputes whether the store accepts writes, and reports a change. Returns whether the
+    /// store stopped, resumed, or is now stopped for a different reason.
     pub(super) fn refresh(&mut self, cx: &mut Context, now: Timestamp) -> bool {
         let is_lapsed = cx.shared.is_lease_lapsed();
         let lapse = is_lapsed.then_some(StopReason::Unconfirmed);
