@@ -113,9 +113,11 @@ mod tests {
             let json = serde_json::json!({
                 "schedule": {"cron": "@daily", "properties": {"a": stored}}
             });
-            let raw: Raw = serde_json::from_str(&json.to_string()).unwrap();
+            let raw: Raw = serde_json::from_str(&json.to_string()).expect("attributes");
             let mut attributes = QueueAttributes::default();
-            QueuePatch::parse(&raw).unwrap().apply(&mut attributes);
+            QueuePatch::parse(&raw)
+                .expect("a patch")
+                .apply(&mut attributes);
             let before = attributes.schedule.as_deref();
             let typed = format!("a={stored}\nc=3");
             let form = Params::of(vec![("properties".to_owned(), typed)]);

@@ -366,7 +366,7 @@ mod tests {
             "t": [0, 84, 0, 0, 0, 0, 0, 0, 0, 9],
         });
         let rule = json!({ "exchange": "x", "queue": "q", "key": "", "arguments": arguments });
-        let rule: BindingRule = serde_json::from_value(rule).unwrap();
+        let rule: BindingRule = serde_json::from_value(rule).expect("a rule");
         assert_eq!(condition(&rule), "d=decimal(1.5) n=5 t=timestamp(9)");
     }
 }
