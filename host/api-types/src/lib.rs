@@ -7,6 +7,7 @@
 #[macro_use]
 mod define;
 
+mod argument_text;
 mod attributes;
 mod audit;
 mod backups;
@@ -33,6 +34,7 @@ mod targets;
 mod tasks;
 mod workers;
 
+pub use argument_text::*;
 pub use attributes::*;
 pub use audit::*;
 pub use backups::*;

@@ -212,7 +212,7 @@ fn table<'a>(fields: impl IntoIterator<Item = (&'a str, Option<Raw>)>) -> Raw {
 
 /// Reads a binding's argument. TOML has no null, so an empty table also means "any value". A list
 /// holds the bytes of a value that only AMQP can express.
-fn argument(raw: &Raw) -> Option<Argument> {
+pub(crate) fn argument(raw: &Raw) -> Option<Argument> {
     let byte = |raw: &Raw| match raw {
         Raw::Integer(number) => u8::try_from(*number).ok(),
         _ => None,
@@ -223,18 +223,9 @@ fn argument(raw: &Raw) -> Option<Argument> {
             .iter()
             .map(byte)
             .collect::<Option<_>>()
-            .map(Argument::Encoded),
+            .and_then(Argument::of_encoded),
         scalar => Argument::of_raw(scalar),
     }
-}
-
-/// Reads a binding's argument from a command line or a form. Text that is a JSON number, boolean,
-/// string or null has that type, and any other text is a string.
-#[must_use]
-pub fn argument_of_text(text: &str) -> Argument {
-    let typed = serde_json::from_str::<Raw>(text).ok();
-    let typed = typed.as_ref().and_then(argument);
-    typed.unwrap_or_else(|| Argument::Text(text.to_owned()))
 }
 
 fn arguments(raw: &Raw) -> Result<Arguments, String> {
@@ -244,12 +235,12 @@ fn arguments(raw: &Raw) -> Result<Arguments, String> {
     let mut read = BTreeMap::new();
     for (name, value) in entries {
         let fault = |why: &str| format!("has \"{}\" {why}", cut_text(name));
-        let value = argument(value);
-        let value = value.ok_or_else(|| {
-            fault(
-                "with a nested value, which is not supported; \
-            use a string or a number",
-            )
+        let value = argument(value).ok_or_else(|| match value {
+            Raw::Float(_) => fault(
+                "with a number that is too large to compare exactly, or is not finite; \
+                 put it in quotes",
+            ),
+            _ => fault("with a nested value, which is not supported; use a string or a number"),
         })?;
         if read.insert(name.clone(), value).is_some() {
             return Err(fault("twice; remove one"));

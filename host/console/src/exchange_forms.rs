@@ -1,10 +1,10 @@
 //! The forms that define, delete, bind and publish to exchanges. Each names its exchange in the
 //! field `name`.
 
-use oncue_api_types::{ExchangeView, argument_of_text, parse_binding};
+use oncue_api_types::{ExchangeView, arguments_to_bind, parse_binding};
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, Raw};
-use oncue_core::exchange::{Arguments, Binding, Destination, ExchangeName};
+use oncue_core::exchange::{Binding, Destination, ExchangeName};
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 use oncue_manager::contract::routing::Publish;
@@ -125,10 +125,10 @@ pub(super) async fn bind(viewer: Viewer, form: Form) -> PageResult {
             "exchange" => Destination::Exchange(ExchangeName::new(to).map_err(ApiError::from)?),
             _ => Destination::Queue(QueueName::new(to.trim()).map_err(Problem::from)?),
         };
-        let arguments = pairs(form.text("arguments"))?.into_iter();
-        let arguments = arguments.map(|(name, value)| (name, argument_of_text(&value)));
+        let arguments = arguments_to_bind(&pairs(form.text("arguments"))?)
+            .map_err(|detail| Problem::new(Code::InvalidParameter, detail))?;
         let binding = Binding {
-            arguments: Arguments(arguments.collect()),
+            arguments,
             ..Binding::new(name.clone(), destination, form.text("key"))
         };
         let result = match viewer.exchanges().bind(binding.clone()).await? {

@@ -4,7 +4,7 @@ use oncue_api_types::client::{
     BindingChanged, BindingRule, BindingView, BindingsPage, ExchangeView, ExchangesPage,
     PublishAnswer, RouteTrace,
 };
-use oncue_api_types::{argument_of_text, binding_to_raw};
+use oncue_api_types::{argument_of_text, arguments_to_bind, binding_to_raw};
 use oncue_core::escape::encode_url_part;
 use oncue_core::exchange::{Argument, Arguments, Binding, Destination, ExchangeName};
 use oncue_core::names::QueueName;
@@ -225,7 +225,7 @@ fn delete(context: &Context, args: &DeleteArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn binding_of(args: &BindArgs) -> Result<Binding, Failure> {
+fn binding_of(args: &BindArgs, arguments: Arguments) -> Result<Binding, Failure> {
     let queue = args.queue.clone().map(Destination::Queue);
     let destination = queue.or_else(|| args.to_exchange.clone().map(Destination::Exchange));
     let missing = || {
@@ -234,18 +234,18 @@ fn binding_of(args: &BindArgs) -> Result<Binding, Failure> {
             "the binding has no destination; name a queue, or use --to-exchange",
         )
     };
-    let given = args.argument.iter();
-    let given = given.map(|(name, value)| (name.clone(), argument_of_text(value)));
     Ok(Binding {
         source: args.source.exchange.clone(),
         destination: destination.ok_or_else(missing)?,
         key: args.key.clone().unwrap_or_default(),
-        arguments: Arguments(given.collect()),
+        arguments,
     })
 }
 
 fn bind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
-    let binding = binding_of(args)?;
+    let arguments = arguments_to_bind(&args.argument);
+    let arguments = arguments.map_err(|message| Failure::new(Exit::Usage, message))?;
+    let binding = binding_of(args, arguments)?;
     let request = Request::post(&["bindings"]).json(&binding_to_raw(&binding));
     let answer = context.client.ask(request)?;
     let BindingChanged { changed, warning } = decode(&answer)?;
@@ -265,7 +265,9 @@ fn bind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
 }
 
 fn unbind(context: &Context, args: &BindArgs) -> Result<(), Failure> {
-    let binding = binding_of(args)?;
+    let given = args.argument.iter();
+    let given = given.map(|(name, value)| (name.clone(), argument_of_text(value)));
+    let binding = binding_of(args, Arguments(given.collect()))?;
     let request = Request::post(&["bindings", "remove"]).json(&binding_to_raw(&binding));
     let answer = context.client.ask(request)?;
     if !decode::<BindingChanged>(&answer)?.changed {

@@ -11,6 +11,9 @@ use crate::definition::Raw;
 /// The argument that selects how the other arguments are compared.
 const MODE: &str = "x-match";
 
+/// The magnitude from which an `f64` can no longer represent every integer.
+const EXACT_LIMIT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+
 /// The value of a binding's argument or of a message's header. Equal numbers are equal values,
 /// whatever their width on the wire.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -28,13 +31,33 @@ pub enum Argument {
 }
 
 impl Argument {
-    /// Returns the argument for a floating-point number.
+    /// Returns the argument for a floating-point number. NaN and numbers outside the range of `i64`
+    /// are encoded, because JSON has no NaN or infinity, and [`Self::of_raw`] refuses the others.
     #[must_use]
     pub fn number(value: f64) -> Self {
-        match value.fract() == 0.0 && value.abs() < i64::MAX as f64 {
-            true => Self::Integer(value as i64),
-            false => Self::Float(value.to_bits()),
+        match (value.abs() < i64::MAX as f64, value.fract() == 0.0) {
+            (true, true) => Self::Integer(value as i64),
+            (true, false) => Self::Float(value.to_bits()),
+            (false, _) => Self::encoded(FieldValue::float(value)),
         }
+    }
+
+    /// Returns the argument for a number that was parsed from text. Returns `None` if it is not
+    /// finite, or so large that the parser may have rounded it to another integer.
+    fn parsed_number(value: f64) -> Option<Self> {
+        (value.abs() < EXACT_LIMIT).then(|| Self::number(value))
+    }
+
+    fn encoded(value: FieldValue) -> Self {
+        Self::Encoded(FieldTable::from_iter([("", value)]).encode())
+    }
+
+    /// Reads the bytes of an [`Argument::Encoded`]. Returns `None` if no AMQP value is stored as
+    /// these bytes, because such an argument could never match.
+    #[must_use]
+    pub fn of_encoded(bytes: Vec<u8>) -> Option<Self> {
+        let argument = Self::of_field(TableRef::new(&bytes).ok()?.get("")?);
+        (argument == Self::Encoded(bytes)).then_some(argument)
     }
 
     /// Converts a value of an AMQP field table.
@@ -49,18 +72,19 @@ impl Argument {
             FieldValue::Bytes(bytes) if str::from_utf8(&bytes).is_ok() => {
                 Self::Text(String::from_utf8_lossy(&bytes).into_owned())
             }
-            other => Self::Encoded(FieldTable::from_iter([("", other)]).encode()),
+            other => Self::encoded(other),
         }
     }
 
-    /// Converts a value from JSON or TOML. Returns `None` for a list or a table.
+    /// Converts a value from JSON or TOML. Returns `None` for a list, a table, or a number that
+    /// is not finite or may have been rounded to another integer.
     #[must_use]
     pub fn of_raw(raw: &Raw) -> Option<Self> {
         match raw {
             Raw::Null => Some(Self::Void),
             Raw::Boolean(value) => Some(Self::Boolean(*value)),
             Raw::Integer(value) => Some(Self::Integer(*value)),
-            Raw::Float(value) => Some(Self::number(*value)),
+            Raw::Float(value) => Self::parsed_number(*value),
             Raw::Text(value) => Some(Self::Text(value.clone())),
             Raw::List(_) | Raw::Table(_) => None,
         }
@@ -88,18 +112,32 @@ impl Argument {
     }
 
     /// Returns whether a property satisfies the argument. Properties are always text, so the
-    /// property `5` satisfies both the number 5 and the text "5".
+    /// property `5` satisfies both the number 5 and the text "5". The property `5.0` satisfies
+    /// only the number.
     #[must_use]
     pub fn accepts_text(&self, property: &str) -> bool {
         match self {
             Self::Void => true,
-            Self::Text(text) => text == property,
+            Self::Text(text) => text == property || quoted_literal(property) == Some(text.as_str()),
             Self::Boolean(value) => property.parse() == Ok(*value),
-            Self::Integer(value) => property.parse() == Ok(*value),
-            Self::Float(bits) => property.parse().map(f64::to_bits) == Ok(*bits),
+            Self::Integer(_) | Self::Float(_) => {
+                let number = match property.parse::<i64>() {
+                    Ok(integer) => Some(Self::Integer(integer)),
+                    Err(_) => property.parse().ok().and_then(Self::parsed_number),
+                };
+                number.as_ref() == Some(self)
+            }
             Self::Encoded(_) => false,
         }
     }
+}
+
+/// Returns the number, boolean or null that `text` has in double quotes. A command line needs the
+/// quotes to bind such a value as a string, so the same spelling must match as a property.
+fn quoted_literal(text: &str) -> Option<&str> {
+    let inner = text.strip_prefix('"')?.strip_suffix('"')?;
+    let is_literal = matches!(inner, "true" | "false" | "null") || inner.parse::<f64>().is_ok();
+    is_literal.then_some(inner)
 }
 
 impl fmt::Display for Argument {
@@ -117,6 +155,9 @@ impl fmt::Display for Argument {
                         write!(formatter, "decimal({text})")
                     }
                     (_, Some(FieldValue::Timestamp(it))) => write!(formatter, "timestamp({it})"),
+                    (_, Some(FieldValue::Float(bits))) => {
+                        write!(formatter, "float({:e})", f64::from_bits(bits))
+                    }
                     _ => write!(formatter, "({} encoded bytes)", bytes.len()),
                 }
             }

@@ -8,6 +8,8 @@ mod export;
 pub(crate) mod fuzzing;
 mod rabbitmq;
 mod reading;
+#[cfg(test)]
+mod round_trip_tests;
 mod topology;
 mod writing;
 

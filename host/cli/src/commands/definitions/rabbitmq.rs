@@ -433,8 +433,8 @@ impl Import {
             |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));
         let arguments = fields(entry, "arguments").iter();
         let arguments = arguments.map(|(name, value)| Some((name.clone(), exact(value)?)));
-        let inexact = "an argument is a list, a table or \"undefined\", which cannot be imported; \
-                       have the client create this binding";
+        let inexact = "an argument is a list, a table, a very large number or \"undefined\", \
+                       which cannot be imported; have the client create this binding";
         let key = text(entry, "routing_key").unwrap_or_default();
         Ok(Some(Binding {
             arguments: Arguments(arguments.collect::<Option<_>>().ok_or(inexact)?),
