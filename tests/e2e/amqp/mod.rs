@@ -12,6 +12,7 @@ mod limits;
 mod operating;
 mod publishing;
 mod raw;
+mod reports;
 mod rights;
 mod routing;
 

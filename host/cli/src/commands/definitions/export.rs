@@ -5,6 +5,7 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::render::values::at;
 use serde_json::{Map, Value, json};
 
+use super::omitted::Omitted;
 use super::writing::{self, HEAD, HEAD_ALL, table};
 use super::{
     AttributeEntry, Context, HostDefinition, ObjectKind, defined, document, nested, topology,
@@ -13,8 +14,9 @@ use crate::args::files::ExportArgs;
 
 /// Writes the host's definitions to stdout as TOML or JSON.
 pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
-    let all = defined(context)?;
-    let topology = topology::fetch(context, &all)?;
+    let mut omitted = Omitted::default();
+    let all = defined(context, &mut omitted)?;
+    let topology = topology::fetch(context, &all, &mut omitted)?;
     let chosen: Vec<(&HostDefinition, Vec<AttributeEntry>)> = all
         .iter()
         .filter(|defined| args.all || defined.is_operator_managed())
@@ -24,7 +26,9 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
     if screen.is_json() {
         let mut json = as_json(&chosen);
         json.extend(topology::tables(&topology));
-        return screen.json(&document(json));
+        screen.json(&document(json))?;
+        omitted.report(context);
+        return Ok(());
     }
     let mut text = if args.all { HEAD_ALL } else { HEAD }.to_owned();
     for (defined, entries) in &chosen {
@@ -32,6 +36,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
     }
     text.push_str(&writing::topology(&topology));
     screen.raw(text.as_bytes())?;
+    omitted.report(context);
     if chosen.is_empty() && topology.count() == 0 {
         screen.say(
             "the export is empty, because no definitions were set by an operator; add --all to \

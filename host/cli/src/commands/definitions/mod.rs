@@ -6,6 +6,7 @@
 mod apply;
 mod export;
 pub(crate) mod fuzzing;
+mod omitted;
 mod rabbitmq;
 mod reading;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Map, Value};
 
+use self::omitted::Omitted;
 use super::Context;
 
 pub(super) use apply::{run as apply, warn_of_queues};
@@ -123,8 +125,8 @@ impl HostDefinition {
 }
 
 /// Fetches all definitions from the host, sorted by kind and then by name. Temporary queues are
-/// left out.
-fn defined(context: &Context) -> Result<Vec<HostDefinition>, Failure> {
+/// left out, and recorded in `omitted`.
+fn defined(context: &Context, omitted: &mut Omitted) -> Result<Vec<HostDefinition>, Failure> {
     let mut all = Vec::new();
     for what in ObjectKind::ALL {
         let views = match context.client.list(what.path(), &[], None) {
@@ -133,11 +135,14 @@ fn defined(context: &Context) -> Result<Vec<HostDefinition>, Failure> {
             }
             views => views?,
         };
-        let mut of_kind: Vec<HostDefinition> = items(&views)
-            .iter()
-            .filter(|view| !topology::is_temporary(view))
-            .map(|view| HostDefinition::of(what, view))
-            .collect();
+        let mut of_kind = Vec::new();
+        for view in items(&views) {
+            if topology::is_temporary(view) {
+                omitted.add_queue(view);
+            } else {
+                of_kind.push(HostDefinition::of(what, view));
+            }
+        }
         of_kind.sort_by(|one, other| one.name.cmp(&other.name));
         all.extend(of_kind);
     }

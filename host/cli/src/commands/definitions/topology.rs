@@ -10,6 +10,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{items, plain};
 use serde_json::{Map, Value, json};
 
+use super::omitted::Omitted;
 use super::{Context, HostDefinition, ObjectKind, is_unknown_route};
 
 /// Fetches a list that older hosts do not have.
@@ -44,11 +45,17 @@ pub(super) fn declaration_of(queue: &Value) -> Option<Value> {
     Some(json!(raw))
 }
 
-/// Returns the part of the topology that is meant to last. `defined` has all lasting queues.
-pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Topology, Failure> {
+/// Returns the part of the topology that is meant to last, and records the rest in `omitted`.
+/// `defined` has all lasting queues.
+pub(super) fn fetch(
+    context: &Context,
+    defined: &[HostDefinition],
+    omitted: &mut Omitted,
+) -> Result<Topology, Failure> {
     let mut exchanges = Map::new();
     for view in list(context, "exchanges")? {
         let name = view["name"].as_str().unwrap_or_default();
+        omitted.non_durable_exchanges += u64::from(view["durable"] == false);
         let is_built_in = name.is_empty() || name.starts_with("amq.");
         if view["durable"] == true && (!is_built_in || !items(&view["subscribers"]).is_empty()) {
             let fields = [
@@ -70,7 +77,10 @@ pub(super) fn fetch(context: &Context, defined: &[HostDefinition]) -> Result<Top
         let is_remote = |queue: &str| QueueName::new(queue).is_ok_and(|name| name.is_remote());
         let is_lasting = |queue: &str| lasting.contains(queue) || is_remote(queue);
         let has_queue = it["queue"].as_str().is_none_or(is_lasting);
-        it["durable"] == true && it["plugin"].is_null() && has_queue
+        let (is_own, lasts) = (it["plugin"].is_null(), it["durable"] == true && has_queue);
+        omitted.manifest_bindings += u64::from(!is_own);
+        omitted.dependent_bindings += u64::from(is_own && !lasts);
+        is_own && lasts
     });
     let fields = ["exchange", "queue", "to-exchange", "key", "arguments"];
     let bindings = Vec::from_iter(bindings.iter().map(|it| pick(it, &fields)));

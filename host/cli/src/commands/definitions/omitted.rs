@@ -1,0 +1,63 @@
+//! Reports the queues, exchanges and bindings that `export` leaves out.
+
+use oncue_terminal::render::time::number_of;
+use oncue_terminal::render::values::plain;
+use serde_json::Value;
+
+use super::Context;
+
+/// The maximum number of queues that the warning names.
+const NAMED: usize = 5;
+
+/// The objects that exist on the host but not in its export.
+#[derive(Default)]
+pub(super) struct Omitted {
+    /// The durable queues that the host named. `apply` cannot create them, because their names are
+    /// reserved.
+    server_named: Vec<String>,
+    non_durable_queues: u64,
+    pub(super) non_durable_exchanges: u64,
+    /// The number of bindings from or to an omitted queue or exchange.
+    pub(super) dependent_bindings: u64,
+    pub(super) manifest_bindings: u64,
+}
+
+impl Omitted {
+    /// Records a declared queue that is left out.
+    pub(super) fn add_queue(&mut self, queue: &Value) {
+        if queue["declaration"]["durable"] == true {
+            self.server_named.push(plain(&queue["name"]));
+        } else {
+            self.non_durable_queues += 1;
+        }
+    }
+
+    /// Prints what is left out. Only durable queues get a warning, because clients and plugins
+    /// create the other objects again.
+    pub(super) fn report(&self, context: &Context) {
+        if !self.server_named.is_empty() {
+            let mut names = Vec::from_iter(self.server_named.iter().take(NAMED).cloned());
+            if self.server_named.len() > NAMED {
+                names.push(format!("and {} more", self.server_named.len() - NAMED));
+            }
+            context.screen.warn_incomplete(&format!(
+                "the export leaves out durable server-named queues and their bindings: {}; a file \
+                 cannot create such a queue, so have the client choose a name, or use \"oncue \
+                 backup\"",
+                names.join(", ")
+            ));
+        }
+        let counts = [
+            (self.non_durable_queues, "non-durable or exclusive queue"),
+            (self.non_durable_exchanges, "non-durable exchange"),
+            (self.dependent_bindings, "dependent binding"),
+            (self.manifest_bindings, "manifest binding"),
+        ];
+        let present = counts.into_iter().filter(|(count, _)| *count > 0);
+        let parts = Vec::from_iter(present.map(|(count, noun)| number_of(count, noun)));
+        if !parts.is_empty() {
+            let note = format!("not exported: {}", parts.join(", "));
+            context.screen.say(&note);
+        }
+    }
+}
