@@ -1,5 +1,6 @@
 //! The connections of AMQP clients.
 
+use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 
 api_types! {
@@ -31,6 +32,19 @@ api_types! {
         pub received_bytes: u64,
         /// The number of bytes sent to the client.
         pub sent_bytes: u64,
+        /// The queues that closing the connection now would delete, the fullest first.
+        pub deleted_on_close: Vec<DeletedQueue>,
+    }
+
+    /// A queue that is deleted when a connection closes.
+    pub struct DeletedQueue {
+        /// The queue's name.
+        pub queue: QueueName as String,
+        /// The number of messages on the queue, including unacknowledged ones.
+        pub messages: u64,
+        /// True for an exclusive queue, and false for an auto-delete queue that has no consumer on
+        /// another connection.
+        pub exclusive: bool,
     }
 
     /// A page of connections.

@@ -19,6 +19,9 @@ const PATH: &str = "/clients";
 /// The maximum number of rows in each table.
 const ROWS: usize = 200;
 
+/// The maximum number of deleted queues that are named for one connection.
+const NAMED: usize = 5;
+
 /// A consumer, formatted for a table.
 pub(super) struct ConsumerRow {
     pub(super) view: ConsumerJson,
@@ -66,6 +69,24 @@ impl ClientsPage {
     }
 }
 
+/// Describes the queues and messages that closing a connection deletes, if there are any.
+fn describe_deletions(connection: &ConnectionView) -> Option<String> {
+    let queues = &connection.deleted_on_close;
+    let named = queues.iter().take(NAMED);
+    let mut names = Vec::from_iter(named.map(|it| format!("{} ({})", it.queue, it.messages)));
+    if queues.len() > NAMED {
+        names.push(format!("and {} more", queues.len() - NAMED));
+    }
+    (!queues.is_empty()).then(|| {
+        format!(
+            "{} with {}: {}",
+            format::of(queues.len() as u64, "queue"),
+            format::of(queues.iter().map(|it| it.messages).sum(), "message"),
+            names.join(", ")
+        )
+    })
+}
+
 /// Shows the clients that match the search, those with the most unacknowledged messages first.
 pub(super) async fn show(viewer: Viewer, params: Params) -> PageResult {
     let search = params.text("search").trim();
@@ -106,12 +127,20 @@ pub(super) async fn close(
     _form: Form,
 ) -> PageResult {
     let ConnectionPath(id) = id?;
+    // A caller that may not list connections can still close one.
+    let connections = viewer.connections().list().unwrap_or_default();
+    let connection = connections.iter().find(|it| it.id == id);
+    let deleted = match connection.and_then(describe_deletions) {
+        Some(deletions) => format!("This deletes {deletions}."),
+        None => "Its exclusive queues, and auto-delete queues that lose their last consumer, are \
+                 deleted with their messages."
+            .to_owned(),
+    };
     let done = viewer.connections().close(id).await;
     let done = done.map(|()| {
         format!(
-            "Connection {id} is closing. Its exclusive queues, and auto-delete queues that lose \
-             their last consumer, are deleted with their messages. On other queues, its \
-             unacknowledged messages are requeued, subject to x-delivery-limit and length limits."
+            "Connection {id} is closing. {deleted} On other queues, its unacknowledged messages \
+             are requeued, subject to x-delivery-limit and length limits."
         )
     });
     Ok(back(&viewer, PATH, done.map_err(Into::into)))

@@ -11,6 +11,7 @@ use oncue_api_types::ConnectionView;
 use oncue_core::code::Code;
 use oncue_core::time::Timestamp;
 use oncue_manager::ApiError;
+use oncue_manager::contract::declared::Connection;
 use tokio::sync::watch;
 
 use crate::error::Result;
@@ -32,6 +33,8 @@ struct Entry {
     /// The fields that never change.
     view: ConnectionView,
     counters: ConnectionCounters,
+    /// The connection as the owner of its exclusive queues.
+    owner: Connection,
     closing: watch::Sender<Option<Disconnect>>,
 }
 
@@ -86,6 +89,11 @@ impl Registry {
             ..entry.view.clone()
         };
         entries.into_iter().map(view).collect()
+    }
+
+    /// Returns an open connection as the owner of its exclusive queues.
+    pub(crate) fn owner_of(&self, id: u64) -> Option<Connection> {
+        self.open.borrow().get(&id).map(|it| it.owner.clone())
     }
 
     /// Asks a connection to close.
@@ -190,10 +198,12 @@ impl Login {
             blocked: false,
             received_bytes: 0,
             sent_bytes: 0,
+            deleted_on_close: Vec::new(),
         };
         let entry = Arc::new(Entry {
             view,
             counters: ConnectionCounters::default(),
+            owner: Connection::default(),
             closing: watch::Sender::default(),
         });
         registry.open.send_modify(|open| {

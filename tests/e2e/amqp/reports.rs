@@ -31,3 +31,56 @@ fn an_export_reports_what_it_leaves_out() {
         "not exported: 1 non-durable or exclusive queue, 2 dependent bindings",
     );
 }
+
+/// Connects a client whose connection has an exclusive queue without a consumer and an auto-delete
+/// queue. Returns the client and the connection's id.
+fn client_with_temporary_queues(host: &Host, address: &str) -> (Client, String) {
+    let mut client = Client::connect(address);
+    client.declare("own", Kind::Exclusive).unwrap();
+    client.declare("auto", Kind::AutoDelete).unwrap();
+    for queue in ["own", "own", "auto"] {
+        client.put(queue, "held");
+    }
+    client.consume("auto", "tag", [false, false]).unwrap();
+    client.expect_deliveries(&["held"]);
+    host.wait_for_depth("own", 2);
+    let id = host.get("/v1/connections").json()["connections"][0]["id"].to_string();
+    (client, id)
+}
+
+fn page(host: &Host, path: &str) -> String {
+    String::from_utf8(host.get(path).expect(200).body).unwrap()
+}
+
+#[test]
+fn a_close_counts_the_messages_of_an_exclusive_queue_without_a_consumer() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let (_client, id) = client_with_temporary_queues(&host, &address);
+    let text = output(&host, &["connection", "close", &id]);
+    assert_has(&text, "exclusive queue \"own\" is deleted with 2 messages");
+    assert_has(
+        &text,
+        "auto-delete queue \"auto\" is deleted with 1 message",
+    );
+}
+
+#[test]
+fn the_console_names_the_queues_that_a_close_deletes() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let (_client, id) = client_with_temporary_queues(&host, &address);
+    let clients = page(&host, "/clients");
+    let (_, csrf) = clients.split_once("name=\"csrf\" value=\"").unwrap();
+    let form = format!("csrf={}", csrf.split('"').next().unwrap());
+    let headers = [("content-type", "application/x-www-form-urlencoded")];
+    let path = format!("/connections/{id}/close");
+    let answer = host
+        .request("POST", &path, &headers, form.as_bytes())
+        .unwrap();
+    let result = match answer.header("location") {
+        Some(location) => page(&host, location),
+        None => String::from_utf8_lossy(&answer.body).into_owned(),
+    };
+    assert_has(&result, "2 queues with 3 messages: own (2), auto (1)");
+}

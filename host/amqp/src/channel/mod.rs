@@ -46,7 +46,7 @@ pub struct Shared {
 impl Shared {
     /// Creates the state of a connection that has just opened.
     pub fn new(client: &Arc<Client>) -> Self {
-        let owner = client.session.declared().owner();
+        let owner = client.session.declared().owner(client.id);
         Self { owner }
     }
 

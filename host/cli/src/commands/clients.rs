@@ -1,10 +1,6 @@
 //! The `connection` and `consumer` commands, which list and disconnect AMQP clients.
 
-use std::collections::BTreeSet;
-
-use oncue_api_types::client::{
-    ConnectionView, ConnectionsPage, ConsumerJson, ConsumersPage, QueuesPage,
-};
+use oncue_api_types::client::{ConnectionView, ConnectionsPage, ConsumerJson, ConsumersPage};
 use oncue_core::names::QueueName;
 use oncue_terminal::cells;
 use oncue_terminal::exit::Failure;
@@ -28,9 +24,9 @@ pub(super) fn connection(context: &Context, command: &ConnectionCommand) -> Resu
     }
 }
 
-/// Closes a connection, and names the queues that it consumes from and that are deleted with it.
+/// Closes a connection, and names the queues that are deleted with it.
 fn close(context: &Context, id: u64) -> Result<(), Failure> {
-    // A caller that may not list consumers and queues can still close the connection.
+    // A caller that may not list connections can still close one.
     let doomed = doomed_queues(context, id).unwrap_or_default();
     context.perform(
         Request::delete(&["connections", &id.to_string()]),
@@ -46,35 +42,21 @@ fn close(context: &Context, id: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns a warning for each queue that a connection consumes from and that its closing deletes.
+/// Returns a warning for each queue that closing a connection deletes.
 fn doomed_queues(context: &Context, id: u64) -> Result<Vec<String>, Failure> {
-    let page: ConsumersPage = decode(&context.client.list("consumers", &[], None)?)?;
-    let (own, others): (Vec<_>, Vec<_>) = page.consumers.iter().partition(|it| it.connection == id);
-    let mut only_own = BTreeSet::from_iter(own.iter().map(|it| it.queue.as_str()));
-    for consumer in others {
-        only_own.remove(consumer.queue.as_str());
-    }
-    if only_own.is_empty() {
-        return Ok(Vec::new());
-    }
-    let page: QueuesPage = decode(&context.client.list("queues", &[], None)?)?;
-    let warnings = page.queues.iter().filter_map(|queue| {
-        let name = only_own.get(queue.name.as_str())?;
-        let declaration = queue.declaration.as_ref()?;
-        // A plugin counts as a consumer, so it keeps an auto-delete queue.
-        let has_plugin = (queue.attributes["process"].as_str()).is_some_and(|it| !it.is_empty());
-        let (kind, hint) = if declaration.exclusive {
-            ("exclusive", "")
-        } else if declaration.auto_delete && !has_plugin {
-            let hint = "; to keep such a queue, run \"oncue consumer cancel\" before closing";
-            ("auto-delete", hint)
+    let page: ConnectionsPage = decode(&context.client.list("connections", &[], None)?)?;
+    let connection = page.connections.iter().filter(|it| it.id == id);
+    let warnings = connection.flat_map(|it| &it.deleted_on_close).map(|it| {
+        let kind = if it.exclusive {
+            "exclusive"
         } else {
-            return None;
+            "auto-delete"
         };
-        Some(format!(
-            "warning: {kind} queue \"{name}\" is deleted with {}{hint}",
-            number_of(queue.depth, "message")
-        ))
+        let messages = number_of(it.messages, "message");
+        format!(
+            "warning: {kind} queue \"{}\" is deleted with {messages}",
+            it.queue
+        )
     });
     Ok(warnings.collect())
 }
@@ -97,7 +79,8 @@ pub(super) fn consumer(context: &Context, command: &ConsumerCommand) -> Result<(
             &format!(
                 "consumer {id} is cancelled; it keeps its unacknowledged messages until its \
                  connection closes, which also deletes that connection's exclusive queues and can \
-                 delete the auto-delete queues of its other consumers"
+                 delete the auto-delete queues of its other consumers; some clients subscribe \
+                 again at once, so check \"oncue consumer list\" before closing"
             ),
         ),
     }

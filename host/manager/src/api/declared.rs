@@ -324,6 +324,24 @@ impl Declared<'_> {
         self.handle.messages().clear(name).await
     }
 
+    /// Returns the name and depth of each exclusive queue of a connection.
+    #[must_use]
+    pub fn exclusive_depths(self, connection: &Connection) -> Vec<(QueueName, u64)> {
+        let names = connection.queues();
+        let queues = names.iter().filter_map(|name| self.find(name));
+        queues.map(|it| (it.name.clone(), it.depth())).collect()
+    }
+
+    /// Returns a queue's depth if the queue is not exclusive, and is deleted when its last consumer
+    /// leaves. A plugin counts as a consumer that never leaves.
+    #[must_use]
+    pub fn auto_delete_depth(self, name: &QueueName) -> Option<u64> {
+        let queue = self.find(name)?;
+        let declaration = queue.declaration()?;
+        let has_plugin = queue.attributes.load().process.is_some();
+        (declaration.auto_delete && !declaration.exclusive && !has_plugin).then(|| queue.depth())
+    }
+
     /// Begins to delete the exclusive queues of a connection that has ended, and returns their
     /// names.
     pub fn close(self, connection: &Connection) -> Vec<QueueName> {

@@ -57,6 +57,11 @@ impl Connection {
         self.0.lock().names.remove(queue);
     }
 
+    /// Returns the names of the connection's exclusive queues.
+    pub(crate) fn queues(&self) -> BTreeSet<QueueName> {
+        self.0.lock().names.clone()
+    }
+
     /// Marks the connection as closed, and returns its exclusive queues.
     pub(crate) fn close(&self) -> BTreeSet<QueueName> {
         let mut queues = self.0.lock();

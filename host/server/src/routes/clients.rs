@@ -45,7 +45,7 @@ async fn list_connections(session: Session, query: Query) -> RouteResult<Json<Co
 /// Closes the connection of an AMQP client.
 ///
 /// Its exclusive queues, and auto-delete queues that lose their last consumer, are deleted with
-/// their messages. To keep an auto-delete queue, cancel its consumer first. On other queues, the
+/// their messages. The connection's field `deleted-on-close` lists them. On other queues, the
 /// unacknowledged messages are requeued shortly after, subject to `x-delivery-limit` and length
 /// limits. Most clients reconnect; revoke the token to keep one out.
 #[utoipa::path(

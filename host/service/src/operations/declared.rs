@@ -72,12 +72,12 @@ impl QueueOwner {
 }
 
 impl Declared<'_> {
-    /// Returns the owner for a new connection.
+    /// Returns the owner for the newly registered connection `id`. Call it once per connection.
     #[must_use]
-    pub fn owner(self) -> QueueOwner {
+    pub fn owner(self, id: u64) -> QueueOwner {
         QueueOwner(Arc::new(Owner {
             handle: self.handle().clone(),
-            connection: Connection::default(),
+            connection: self.service.0.connections.owner_of(id).unwrap_or_default(),
         }))
     }
 
