@@ -100,7 +100,8 @@ api_types! {
     pub struct CountsView as Counts {
         /// The number of messages available for delivery, for each priority from 0 to 9.
         pub ready: Vec<i64>,
-        /// The number of messages held by a task's uncommitted unit of work.
+        /// The number of messages held by a task's uncommitted unit of work, or delivered to an
+        /// AMQP consumer and not yet acknowledged.
         pub in_unit: i64,
         /// The number of messages leased to consumers.
         pub leased: i64,

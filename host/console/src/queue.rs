@@ -21,7 +21,7 @@ use super::message::MessageRow;
 use super::page::{PageResult, page};
 use super::params::Params;
 use super::queue_routing::QueueRouting;
-use super::queues::{TriggerBadge, ago, tone_of, unserved};
+use super::queues::{TriggerBadge, ago, is_for_consumers, tone_of, unserved};
 use super::rates::Window;
 use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
@@ -227,7 +227,7 @@ struct QueuePage {
     paused: bool,
     get: bool,
     put: bool,
-    /// Whether the queue has no trigger, in which case the page omits everything about triggers.
+    /// Whether only applications read the queue, in which case the page omits its trigger.
     is_read_by_applications: bool,
     sentence: String,
     /// The messages at the head of the queue, or `None` if they cannot be browsed.
@@ -368,7 +368,7 @@ fn about(
         paused: view.paused,
         get: view.attributes.get,
         put: view.attributes.put,
-        is_read_by_applications: reason == Some(NO_TRIGGER)
+        is_read_by_applications: (reason == Some(NO_TRIGGER) || is_for_consumers(view))
             && view.running == 0
             && !is_transmission,
         sentence,
@@ -413,7 +413,7 @@ fn counts(view: &QueueView) -> Vec<Count> {
     let ready: i64 = counts.ready.iter().sum();
     let states = [
         ("ready", ready),
-        ("in open units of work", counts.in_unit),
+        ("in flight", counts.in_unit),
         ("leased", counts.leased),
         ("delayed", counts.delayed),
         ("waiting to be retried", counts.retrying),

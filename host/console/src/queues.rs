@@ -89,9 +89,19 @@ impl TriggerBadge {
                 badge("warn", reason)
             }
             Some("trigger-type-none") => badge("calm", "no trigger"),
+            Some("no-process") if is_for_consumers(view) => match view.waiting_inputs {
+                0 => badge("warn", "no-consumer"),
+                _ => badge("calm", "consumer-open"),
+            },
             Some(reason) => badge(tone_of(reason), reason),
         }
     }
+}
+
+/// Returns whether a client declared the queue and it has no process, so that only consumers serve
+/// it.
+pub(super) fn is_for_consumers(view: &QueueView) -> bool {
+    view.declaration.is_some() && view.attributes.process.is_none()
 }
 
 /// Returns the reason code and the warning of a queue that has an explicit trigger but no runnable

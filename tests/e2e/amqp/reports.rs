@@ -3,6 +3,7 @@
 use super::client::{Client, Kind};
 use super::start;
 use crate::host::{Dirs, Host, oncue};
+use crate::wait::until;
 
 /// Runs a command, and returns its stdout followed by its stderr.
 fn output(host: &Host, arguments: &[&str]) -> String {
@@ -83,4 +84,33 @@ fn the_console_names_the_queues_that_a_close_deletes() {
         None => String::from_utf8_lossy(&answer.body).into_owned(),
     };
     assert_has(&result, "2 queues with 3 messages: own (2), auto (1)");
+}
+
+#[test]
+fn a_declared_queue_is_said_to_lack_a_consumer_rather_than_a_process() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let mut client = Client::connect(&address);
+    client.declare("q", Kind::Durable).unwrap();
+    client.put("q", "held");
+    // The queue has no reason at the instant at which its trigger is evaluated again.
+    for (command, wanted) in [
+        (&["queue", "list"][..], "no-consumer"),
+        (&["queue", "show", "q"][..], "no consumer is attached"),
+        (&["check", "queue", "q"][..], "no consumer is attached"),
+    ] {
+        until(wanted, || output(&host, command).contains(wanted));
+    }
+    assert!(!output(&host, &["doctor"]).contains("q (no-process)"));
+    until("the badge", || {
+        page(&host, "/queues/q").contains(">no-consumer<")
+    });
+    assert!(!page(&host, "/queues/q").contains("Latest tasks"));
+
+    client.consume("q", "tag", [false, false]).unwrap();
+    client.expect_deliveries(&["held"]);
+    let wanted = "is in use: 1 message awaiting acknowledgement";
+    for command in [&["queue", "show", "q"][..], &["explain", "q"][..]] {
+        until(wanted, || output(&host, command).contains(wanted));
+    }
 }

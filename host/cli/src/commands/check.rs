@@ -353,7 +353,7 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
     }
     let is_disputed = view.reason.as_deref() == Some("home-disputed");
     if let Some(reason) = reason.filter(|_| depth > 0 || is_disputed) {
-        text.push_str(&format!(", held: {reason}"));
+        text.push_str(&format!(", {}: {reason}", super::queue::hold_word(view)));
     }
     let mut verdict = Verdict {
         state: match is_disputed {

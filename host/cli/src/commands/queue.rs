@@ -125,11 +125,33 @@ fn state(queue: &QueueView) -> Cell {
 /// Returns the reason why a queue starts no task, preceded by the queue's pause if the reason hides
 /// it. The host reports a disabled trigger first, but only a pause also stops AMQP deliveries.
 pub(super) fn hold_reason(queue: &QueueView) -> Option<String> {
-    let reason = queue.reason.as_deref()?;
+    let reason = match queue.reason.as_deref()? {
+        "no-process" if is_for_consumers(queue) => match queue.waiting_inputs {
+            0 => "no-consumer",
+            _ => "consumer-open",
+        },
+        reason => reason,
+    };
     Some(match queue.paused && reason.starts_with("trigger-") {
         true => format!("paused, {reason}"),
         false => reason.to_owned(),
     })
+}
+
+/// Returns whether a client declared the queue and it has no process, so that only consumers serve
+/// it.
+pub(super) fn is_for_consumers(queue: &QueueView) -> bool {
+    let process = queue.attributes["process"].as_str();
+    queue.declaration.is_some() && process.is_none_or(str::is_empty)
+}
+
+/// Returns the word that introduces a queue's reason text. A queue that only consumers serve is not
+/// held while they work on it.
+pub(super) fn hold_word(queue: &QueueView) -> &'static str {
+    match queue.reason.as_deref() {
+        Some("consumer-open" | "in-open-unit") if is_for_consumers(queue) => "in use",
+        _ => "held",
+    }
 }
 
 fn show(context: &Context, args: &QueueArg) -> Result<(), Failure> {
@@ -177,7 +199,7 @@ fn headline(view: &QueueView) -> String {
         Some(reason) if view.reason.as_deref() == Some("empty") => {
             format!("queue \"{}\" is idle: {reason}", view.name)
         }
-        Some(reason) => format!("queue \"{}\" is held: {reason}", view.name),
+        Some(reason) => format!("queue \"{}\" is {}: {reason}", view.name, hold_word(view)),
         None => format!("queue \"{}\": {}", view.name, view.verdict),
     }
 }
@@ -311,7 +333,7 @@ fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
     done(
         context,
         &answer,
-        &format!("queue \"{name}\": {count} removed; any that are leased or in a task are kept"),
+        &format!("queue \"{name}\": {count} removed; any that a task or consumer holds are kept"),
     )
 }
 

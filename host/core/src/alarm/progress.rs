@@ -144,14 +144,18 @@ impl Stall {
             }
         }
         let counts = seen.facts.counts;
+        let pause = seen
+            .facts
+            .paused
+            .map(|by| format!("; the {} is paused", by.as_str()));
         Some(format!(
             "queue \"{queue}\": no message has been completed for at least {duration} ({ready} \
-             ready for delivery, {in_tasks} being handled by tasks, {leased} leased to consumers)",
+             ready for delivery, {in_flight} in flight){pause}",
             queue = seen.queue,
             duration = coarse(lasted),
             ready = counts.counted(0),
-            in_tasks = counts.in_unit,
-            leased = counts.leased
+            in_flight = counts.in_unit + counts.leased,
+            pause = pause.unwrap_or_default()
         ))
     }
 }

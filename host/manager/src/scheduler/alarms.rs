@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use oncue_core::alarm::{Alarm, Change, News};
+use oncue_core::definition::Usage;
 use oncue_core::names::{PluginName, QueueName, TargetName};
 use oncue_core::time::{Millis, Timestamp};
 
@@ -244,7 +245,8 @@ fn alarm_view(
     }
 }
 
-/// Returns the fix for an alarm. Raising `max-depth` is no fix if `x-max-length` limits the queue.
+/// Returns the fix for an alarm. Raising `max-depth` is no fix if `x-max-length` limits the queue,
+/// and a queue without a process has no tasks to check.
 fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
     if let (Subject::Queue(queue), Alarm::DepthHigh | Alarm::QueueFull) = (subject, alarm)
         && let Some(state) = shared.queue_state(queue)
@@ -256,6 +258,20 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
         return "drain the queue faster, or delete it once it is empty and declare it with a \
                 higher x-max-length; raising max-depth does not lift that limit"
             .to_owned();
+    }
+    if let (Subject::Queue(queue), Alarm::NoProgress | Alarm::ServiceInterval) = (subject, alarm)
+        && let Some(state) = shared.queue_state(queue)
+        && state.attributes.load().process.is_none()
+        && state.attributes.load().usage != Usage::Transmission
+    {
+        let limit = match alarm {
+            Alarm::NoProgress => "alarm-oldest",
+            _ => "service-interval",
+        };
+        return format!(
+            "check the applications that consume the queue (oncue explain {queue}); {limit} sets \
+             the time limit"
+        );
     }
     if *subject == Subject::Host && alarm == Alarm::MessagesDropped {
         return "define the alternate exchange as durable, and bind a durable queue to it; the \

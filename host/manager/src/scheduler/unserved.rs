@@ -81,20 +81,33 @@ pub(super) fn awaits_clients(catalog: &Catalog, entry: &QueueEntry) -> bool {
         && (catalog.shared.queue_state(&entry.name)).is_some_and(|it| it.declared.is_some())
 }
 
-/// Rewords the explanation of a declared queue that has no process. Clients consume such a queue,
-/// so its owner needs a consumer rather than a process.
-pub(super) fn explain_declared(catalog: &Catalog, entry: &QueueEntry, view: &mut Explanation) {
+/// Returns the text that replaces the reason `no-process` for a declared queue without a process,
+/// or `None` for any other queue. Clients consume such a queue, so its owner needs a consumer
+/// rather than a process.
+pub(super) fn consumers_text(catalog: &Catalog, entry: &QueueEntry) -> Option<&'static str> {
     let (shared, name) = (&catalog.shared, &entry.name);
     let queue = shared.queue_state(name);
     if entry.attributes.process.is_some() || queue.is_none_or(|it| it.declared.is_none()) {
-        return;
+        return None;
     }
-    let why = match shared.consumers.count(name) {
+    Some(match shared.consumers.count(name) {
         0 => "no consumer is attached; start a client that consumes the queue",
         _ => "its consumers receive the messages",
+    })
+}
+
+/// Rewords the explanation of a declared queue that has no process.
+pub(super) fn explain_declared(catalog: &Catalog, entry: &QueueEntry, view: &mut Explanation) {
+    let Some(why) = consumers_text(catalog, entry) else {
+        return;
     };
-    if view.reason == Some(HoldReason::NoProcess(None).as_str()) {
-        view.sentence = format!("queue \"{name}\" is held: {why}");
+    match view.reason {
+        Some("no-process") => view.sentence = format!("queue \"{}\" is held: {why}", entry.name),
+        // These reasons hold back only tasks, and the queue has none.
+        Some("consumer-open" | "in-open-unit") => {
+            view.sentence = view.sentence.replacen(" is held: ", " is in use: ", 1);
+        }
+        _ => {}
     }
     for condition in view.conditions.iter_mut().filter(|it| !it.holds) {
         if matches!(condition.name.as_str(), "start-not-held" | "process-serves") {

@@ -519,3 +519,24 @@ fn a_paused_queue_whose_subscriber_has_received_nothing_raises_an_alarm() {
     }
     assert!(rig.alarm("no-progress").is_some());
 }
+
+#[test]
+fn the_alarm_and_explanation_of_a_stuck_subscriber_speak_of_no_task() {
+    let mut rig = defined(&[("alarm-oldest", "10s"), ("max-depth", "2")]);
+    let mut receiver = subscribed(&mut rig, request(1));
+    put(&mut rig, "held waits");
+    assert_eq!(received(&mut rig, &mut receiver), "held");
+    let handle = rig.handle.clone();
+    rig.ask(handle.queues().pause(name("in"), true)).unwrap();
+    for _ in 0..12 {
+        rig.advance(5_000);
+    }
+    let alarm = rig.alarm("no-progress").unwrap();
+    let ending = "1 in flight); the queue is paused";
+    assert!(alarm.detail.ends_with(ending), "{}", alarm.detail);
+    assert!(!alarm.cure.contains("task"), "{}", alarm.cure);
+    let explained = rig.explain("in");
+    assert!(explained.sentence.contains("is full (2 of 2 messages)"));
+    let mut values = explained.conditions.iter().map(|it| &it.value);
+    assert!(values.any(|it| it.contains("1 awaiting acknowledgement")));
+}

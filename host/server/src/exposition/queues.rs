@@ -118,9 +118,11 @@ impl QueuesPage {
                 "Messages available for delivery",
                 QueueNumbers::ready,
             ),
-            ("in_unit", "Messages in flight in tasks", |q| {
-                unsigned(q.counts.in_unit)
-            }),
+            (
+                "in_unit",
+                "Messages in flight in tasks or AMQP consumers",
+                |q| unsigned(q.counts.in_unit),
+            ),
             ("leased", "Messages leased to consumers", |q| {
                 unsigned(q.counts.leased)
             }),

@@ -15,6 +15,7 @@ use oncue_terminal::render::time::{format_duration, format_number};
 
 use crate::client::{Request, decode};
 use crate::commands::data_dir::{Effect, conflicting_url};
+use crate::commands::queue::is_for_consumers;
 use crate::commands::{Context, workers};
 
 /// The timeout for contacting the host. It is short because `doctor` has other checks to run.
@@ -214,7 +215,8 @@ fn judge_queues(queues: &[QueueView]) -> Line {
     ];
     let held = |queue: &QueueView| {
         let reason = queue.reason.as_deref().filter(|it| BAD.contains(it))?;
-        (queue.depth > 0).then(|| format!("{} ({reason})", queue.name))
+        let needs_no_process = reason == "no-process" && is_for_consumers(queue);
+        (queue.depth > 0 && !needs_no_process).then(|| format!("{} ({reason})", queue.name))
     };
     let bad: Vec<String> = queues.iter().filter_map(held).collect();
     if bad.is_empty() {

@@ -3,6 +3,7 @@
 use oncue_core::definition::{Origin, Usage};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
+use oncue_core::quantity::number_of;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
@@ -11,7 +12,9 @@ use crate::contract::error::ApiError;
 use crate::contract::status::{ConditionView, Explanation, VisibleQueues};
 use crate::scheduler::homes::holds::explain_home;
 use crate::scheduler::main_loop::Manager;
-use crate::scheduler::unserved::{explain_declared, served_condition, unserved_text};
+use crate::scheduler::unserved::{
+    consumers_text, explain_declared, served_condition, unserved_text,
+};
 
 /// The offset in an explanation at which the last failure's error belongs, that error, and the
 /// outcome of the failed task.
@@ -74,6 +77,7 @@ impl Manager {
                  consumers receive no messages; gets over HTTP are not paused"
             );
         }
+        view.sentence.extend(self.full_clause(entry));
         Ok(view)
     }
 
@@ -96,9 +100,26 @@ impl Manager {
             HoldReason::ConsumerOpen { .. } if self.shared.consumers.count(&entry.name) > 0 => {
                 SUBSCRIBED.to_owned()
             }
-            HoldReason::NoProcess(_) => unserved_text(&self.cx.catalog, reason),
+            HoldReason::NoProcess(_) => match consumers_text(&self.cx.catalog, entry) {
+                Some(text) => text.to_owned(),
+                None => unserved_text(&self.cx.catalog, reason),
+            },
+            HoldReason::InOpenUnit(count) => match self.amqp_holders(entry) {
+                Some(holders) => format!("{} {holders}", number_of(*count, "message")),
+                None => self.store_state.reason_text(reason),
+            },
             _ => self.store_state.reason_text(reason),
         }
+    }
+
+    /// Describes the queue's messages in flight if AMQP consumers hold any of them. The trigger
+    /// rule counts those messages together with the ones in the units of work of tasks.
+    fn amqp_holders(&self, entry: &QueueEntry) -> Option<&'static str> {
+        let holders = match entry.gate.running() {
+            0 => "awaiting acknowledgement by AMQP consumers",
+            _ => "held by tasks or AMQP consumers",
+        };
+        (self.shared.consumers.usage(&entry.name).unacked > 0).then_some(holders)
     }
 
     /// Returns whether the queue's settings let both gets and AMQP consumers receive messages.
@@ -108,6 +129,19 @@ impl Manager {
             && attributes.usage != Usage::Transmission
             && attributes.home_elsewhere(&self.shared.name).is_none()
             && !(entry.paused || self.cx.catalog.host.paused)
+    }
+
+    /// Returns a clause that says that the queue is full, if it is.
+    fn full_clause(&self, entry: &QueueEntry) -> Option<String> {
+        let max = entry.attributes.max_depth;
+        let queue = self.shared.queue_state(&entry.name)?;
+        // Unlike `max-depth`, a declared length limit counts only ready messages.
+        let count = match queue.declaration() {
+            Some(declaration) if declaration.max_depth() == max => entry.counts.counted(0),
+            _ => entry.counts.depth(),
+        };
+        let count = u64::try_from(count).unwrap_or(0);
+        (count >= max).then(|| format!("; the queue is full ({count} of {max} messages)"))
     }
 
     /// Returns a clause that says why the queue's process could not run if a message arrived.
@@ -121,9 +155,14 @@ impl Manager {
         Some(format!("; no handler can run for it: {why}"))
     }
 
-    /// Makes the values of unmet conditions agree with [`Self::reason_text`].
+    /// Makes the values of conditions agree with [`Self::reason_text`].
     fn reword_conditions(&self, entry: &QueueEntry, conditions: &mut [ConditionView]) {
         let unserved = self.cx.catalog.unserved(entry);
+        if let Some(holders) = self.amqp_holders(entry)
+            && let Some(count) = conditions.iter_mut().find(|it| it.name == "messages-count")
+        {
+            count.value = count.value.replace("in open units of work", holders);
+        }
         for condition in conditions.iter_mut().filter(|it| !it.holds) {
             match (condition.name.as_str(), &unserved) {
                 ("no-consumer-open", _) if self.shared.consumers.count(&entry.name) > 0 => {
