@@ -1,6 +1,7 @@
 //! What commands and the console report about the queues of AMQP clients.
 
 use super::client::{Client, Kind};
+use super::frames::Field;
 use super::start;
 use crate::host::{Dirs, Host, oncue};
 use crate::wait::until;
@@ -113,4 +114,38 @@ fn a_declared_queue_is_said_to_lack_a_consumer_rather_than_a_process() {
     for command in [&["queue", "show", "q"][..], &["explain", "q"][..]] {
         until(wanted, || output(&host, command).contains(wanted));
     }
+}
+
+#[test]
+fn deleting_a_dead_letter_destination_names_its_sources() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let mut client = Client::connect(&address);
+    client.declare("dead", Kind::Durable).unwrap();
+    client.bind("dead", "amq.fanout", "").unwrap();
+    for (queue, exchange) in [
+        ("bound", "amq.fanout"),
+        ("named", ""),
+        ("other", "amq.topic"),
+    ] {
+        let arguments = [
+            ("x-dead-letter-exchange", Field::Text(exchange.to_owned())),
+            ("x-dead-letter-routing-key", Field::Text("dead".to_owned())),
+        ];
+        client
+            .declare_with(queue, Kind::Durable, &arguments)
+            .unwrap();
+    }
+    let text = output(&host, &["queue", "delete", "dead"]);
+    assert_has(&text, "led to \"dead\": bound, named;");
+}
+
+#[test]
+fn an_amqp_name_that_looks_remote_gets_the_encoded_name_suggested() {
+    let dirs = Dirs::new();
+    let (host, address) = start(&dirs, &[]);
+    let mut client = Client::connect(&address);
+    client.declare("pay@eu", Kind::Durable).unwrap();
+    let text = output(&host, &["pause", "--queue", "pay@eu"]);
+    assert_has(&text, "did you mean \"pay~40eu\"?");
 }

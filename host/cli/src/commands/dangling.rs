@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use oncue_api_types::client::{BindingsPage, QueuesPage};
+use oncue_core::amqp;
 use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_terminal::exit::{Exit, Failure};
@@ -33,6 +34,32 @@ pub(super) fn warn_of_dead_lettering(context: &Context, exchange: &str) {
     let found = page.and_then(|page| Ok(queues_dead_lettering_to(decode(&page)?, exchange)));
     let problem = format!("these queues still have the dead-letter exchange \"{exchange}\"");
     let fix = "their dead letters cannot be routed until you define and bind the exchange again";
+    warn(context, found, &problem, fix);
+}
+
+/// Returns the exchanges that are bound directly to `queue`, or none if the query fails.
+pub(super) fn exchanges_of(context: &Context, queue: &str) -> BTreeSet<String> {
+    let page = context
+        .client
+        .list("bindings", &[("queue", Some(queue))], None);
+    let page: BindingsPage = page.and_then(|page| decode(&page)).unwrap_or_default();
+    page.bindings
+        .into_iter()
+        .map(|it| it.rule.exchange)
+        .collect()
+}
+
+/// Warns if queues send their dead letters to the deleted `queue` by name, or to one of the
+/// `exchanges` that it was bound to.
+pub(super) fn warn_of_dead_letter_sources(
+    context: &Context,
+    queue: &str,
+    exchanges: &BTreeSet<String>,
+) {
+    let page = context.client.list("queues", &[], None);
+    let found = page.and_then(|page| Ok(dead_letter_sources(decode(&page)?, queue, exchanges)));
+    let problem = format!("these queues have a dead-letter exchange that led to \"{queue}\"");
+    let fix = "their dead letters may be dropped unless that exchange routes them to another queue";
     warn(context, found, &problem, fix);
 }
 
@@ -115,6 +142,24 @@ fn queues_dead_lettering_to(page: QueuesPage, exchange: &str) -> BTreeSet<String
         let arguments = queue.declaration?.arguments;
         let target = arguments.get("x-dead-letter-exchange")?;
         (target == exchange).then_some(queue.name)
+    });
+    found.collect()
+}
+
+fn dead_letter_sources(
+    page: QueuesPage,
+    queue: &str,
+    exchanges: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let address = amqp::names::decode(queue).into_owned();
+    let found = page.queues.into_iter().filter_map(|source| {
+        let arguments = source.declaration?.arguments;
+        let exchange = arguments.get("x-dead-letter-exchange")?;
+        let is_source = match exchange.as_str() {
+            "" => arguments.get("x-dead-letter-routing-key") == Some(&address),
+            name => exchanges.contains(name),
+        };
+        is_source.then_some(source.name)
     });
     found.collect()
 }

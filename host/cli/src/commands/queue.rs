@@ -283,6 +283,8 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
         let what = format!("deleting queue \"{name}\" with all its messages");
         context.screen.confirm(&what, name, args.yes)?;
     }
+    // The bindings are deleted with the queue.
+    let exchanges = dangling::exchanges_of(context, name);
     let request = Request::delete(&["queues", name]).query("force", args.force.then_some(true));
     let answer = bulk::ask(context, request, "deleting", name).map_err(|failure| {
         if args.force || failure.code != Some(Code::QueueNotEmpty) {
@@ -297,6 +299,7 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
     })?;
     done(context, &answer, &format!("queue \"{name}\" is deleted"))?;
     dangling::warn_of_backouts(context, name);
+    dangling::warn_of_dead_letter_sources(context, name, &exchanges);
     Ok(())
 }
 

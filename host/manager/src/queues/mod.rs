@@ -59,7 +59,7 @@ use tokio::sync::{Notify, broadcast};
 use crate::contract::clock::Clock;
 use crate::contract::cluster::Member;
 use crate::contract::database::Databases;
-use crate::contract::error::ApiError;
+use crate::contract::error::{Advice, ApiError, Suggestion};
 use crate::contract::probe::Probe;
 use crate::contract::random::Random;
 use crate::contract::status::HostEvent;
@@ -325,11 +325,17 @@ impl ManagerState {
     #[must_use]
     pub fn unknown_queue(&self, queue: &QueueName) -> ApiError {
         if queue.is_remote() {
-            let text = format!(
-                "queue \"{queue}\" belongs to another queue manager and only accepts puts here; \
-                 send other requests to that queue manager"
-            );
-            return ApiError::new(Code::UnknownQueue, text);
+            // An AMQP client may have declared a local queue whose name contains "@".
+            let encoded = QueueName::from_amqp(queue.as_str()).ok();
+            let meant = encoded.filter(|it| self.queue_state(it).is_some());
+            let advice = Advice {
+                problem: format!(
+                    "queue \"{queue}\" belongs to another queue manager and only accepts puts here"
+                ),
+                suggestion: meant.map(Suggestion::Queue),
+                fix: "send other requests to that queue manager".to_owned(),
+            };
+            return ApiError::with_advice(Code::UnknownQueue, advice);
         }
         let queues = self.queues.read();
         let names = queues
