@@ -114,16 +114,16 @@ impl ExchangeDefinition {
         }
     }
 
-    /// Returns each attribute's name and its value as text.
+    /// Returns each attribute's name, and its value as error messages show it.
     #[must_use]
     pub fn attributes(&self) -> [(&'static str, String); 5] {
         let alternate = self.alternate.as_ref();
-        let alternate = alternate.map_or("none".to_owned(), |name| format!("\"{name}\""));
+        let alternate = alternate.map_or("none".to_owned(), |name| format!("'{name}'"));
         [
-            ("type", self.kind.to_string()),
-            ("durable", self.durable.to_string()),
-            ("auto-delete", self.auto_delete.to_string()),
-            ("internal", self.internal.to_string()),
+            ("type", format!("'{}'", self.kind)),
+            ("durable", format!("'{}'", self.durable)),
+            ("auto-delete", format!("'{}'", self.auto_delete)),
+            ("internal", format!("'{}'", self.internal)),
             ("alternate", alternate),
         ]
     }

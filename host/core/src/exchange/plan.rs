@@ -35,8 +35,8 @@ pub enum RoutingError {
     )]
     Reserved(ExchangeName),
     #[error(
-        "inequivalent arg '{attribute}' for exchange \"{name}\": received '{wanted}' but current \
-         is '{current}'; declare it with its current settings, or delete it first"
+        "inequivalent arg '{attribute}' for exchange \"{name}\": received {wanted} but current \
+         is {current}; declare it with its current settings, or delete it first"
     )]
     Mismatch {
         name: ExchangeName,

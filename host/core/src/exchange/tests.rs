@@ -183,6 +183,23 @@ fn a_pattern_is_charged_for_the_hash_map_of_each_word() {
 }
 
 #[test]
+fn a_mismatch_quotes_an_alternate_once() {
+    let mut table = ExchangeTable::default();
+    let plain = ExchangeDefinition::new(ExchangeKind::Topic);
+    let with_alternate = ExchangeDefinition {
+        alternate: Some(name("none")),
+        ..plain.clone()
+    };
+    declare(&mut table, "a", &with_alternate);
+    let declared = Plan::new(&table).declare(&name("a"), &plain, &Creator::Host);
+    let text = declared.expect_err("a mismatch").to_string();
+    assert!(
+        text.contains("received none but current is 'none';"),
+        "{text}"
+    );
+}
+
+#[test]
 fn invalid_changes_are_refused_and_change_nothing() {
     let mut table = ExchangeTable::default();
     let topic = ExchangeDefinition::new(ExchangeKind::Topic);
