@@ -233,24 +233,36 @@ impl ExchangeTable {
     /// and alternate exchanges.
     #[must_use]
     pub fn upstream(&self, name: &ExchangeName) -> Vec<ExchangeName> {
+        let mut found = self.with_upstream([name]);
+        found.remove(name);
+        found.into_iter().cloned().collect()
+    }
+
+    /// Returns `names` together with all exchanges whose messages can reach one of them.
+    #[must_use]
+    pub fn with_upstream<'a>(
+        &'a self,
+        names: impl IntoIterator<Item = &'a ExchangeName>,
+    ) -> BTreeSet<&'a ExchangeName> {
         let mut by_alternate: BTreeMap<&ExchangeName, Vec<&ExchangeName>> = BTreeMap::new();
         for (from, exchange) in &self.exchanges {
             if let Some(to) = &exchange.entry.definition.alternate {
                 by_alternate.entry(to).or_default().push(from);
             }
         }
-        let (mut found, mut waiting) = (BTreeSet::new(), vec![name]);
+        let mut found = BTreeSet::from_iter(names);
+        let mut waiting = Vec::from_iter(found.iter().copied());
         while let Some(to) = waiting.pop() {
             let mut sources = by_alternate.remove(to).unwrap_or_default();
             let destination = Destination::Exchange(to.clone());
             sources.extend(self.bindings_to(&destination).map(|it| &it.source));
             for source in sources {
-                if source != name && found.insert(source) {
+                if found.insert(source) {
                     waiting.push(source);
                 }
             }
         }
-        found.into_iter().cloned().collect()
+        found
     }
 
     /// Returns whether any exchange or binding has this creator.
