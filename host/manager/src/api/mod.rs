@@ -20,6 +20,7 @@ mod handle;
 mod homes;
 mod hosts;
 mod import;
+mod inflows;
 mod lease_commit;
 mod lease_locks;
 mod lease_settlement;

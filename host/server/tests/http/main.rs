@@ -16,6 +16,7 @@ mod dead_letters;
 mod definition_sets;
 mod definitions;
 mod disclosure;
+mod diversion;
 mod document;
 mod events;
 mod examples;

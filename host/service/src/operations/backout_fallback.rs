@@ -62,7 +62,7 @@ impl Definitions<'_> {
     }
 
     /// Returns whether the caller may read or process the dead-letter queue, but not `queue`.
-    fn gains_from_fallback(self, queue: &QueueName) -> bool {
+    pub(super) fn gains_from_fallback(self, queue: &QueueName) -> bool {
         let dead_letter = QueueName::dead_letter();
         let has_there = |right| self.identity().may_on(right, &dead_letter);
         (self.may_read(&dead_letter) || self.gains_processing(queue, has_there))

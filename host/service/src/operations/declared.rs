@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use oncue_access::audit::Entry;
-use oncue_access::identity::{ExchangeRight, LOCAL, Right};
+use oncue_access::identity::{LOCAL, Right};
 use oncue_access::quota::share_of;
 use oncue_core::amqp::names::{DIRECT_REPLY, SERVER_NAMED};
 use oncue_core::code::Code;
@@ -164,34 +164,6 @@ impl Declared<'_> {
                 let exchange = exchange.map_err(|it| ApiError::new(Code::InvalidDefinition, it))?;
                 self.exchanges().require_publish(&exchange)
             }
-        }
-    }
-
-    /// Checks that the caller may read the queue, if it could read the queue's dead letters at
-    /// their destination.
-    pub(super) fn check_diversion(self, queue: &QueueName, arguments: &Arguments) -> Result<()> {
-        let identity = self.identity();
-        let key = arguments.dead_letter_routing_key.as_deref();
-        let could_read = match (arguments.dead_letter_exchange.as_deref(), key) {
-            (None, _) => false,
-            // `QUEUE@MANAGER` is also read as `QUEUE` if that manager is this one or its home.
-            (Some(""), Some(key)) => QueueName::from_amqp_address(key).is_some_and(|to| {
-                [to.local(), to].iter().any(|to| {
-                    self.may_receive_on(to)
-                        || self.gains_processing(queue, |right| identity.may_on(right, to))
-                })
-            }),
-            // Later bindings and routing keys decide which queues get the dead letters.
-            (Some(_), _) => {
-                identity.may_somewhere(Right::Get)
-                    || identity.may_somewhere(Right::Browse)
-                    || identity.may_on_some_exchange(ExchangeRight::Subscribe)
-                    || self.gains_processing(queue, |right| identity.may_somewhere(right))
-            }
-        };
-        match could_read {
-            true => self.require_read_to_divert(queue),
-            false => Ok(()),
         }
     }
 

@@ -14,6 +14,7 @@ use oncue_manager::contract::definition_set::{Defined, DefinitionChange, Definit
 use oncue_manager::contract::status::QueueView;
 use tokio::sync::MutexGuard;
 
+use super::diversion::can_divert;
 use super::facet::facet;
 use crate::error::{Result, internal};
 use crate::journal::Record;
@@ -153,6 +154,7 @@ impl Definitions<'_> {
         {
             self.require_everywhere(Right::Define)?;
         }
+        self.check_queue_change(queue)?;
         self.check_fallback_of_deletion(queue)
     }
 
@@ -261,8 +263,7 @@ impl Definitions<'_> {
             self.require(Right::Define, queue)?;
             self.declared()
                 .check_dead_lettering(&declaration.arguments)?;
-            self.declared()
-                .check_diversion(queue, &declaration.arguments)?;
+            self.check_diversion(queue, &declaration.arguments)?;
         }
         let patches = set.queues.iter().filter(|(_, patch)| can_restrict(patch));
         let restricted = BTreeSet::from_iter(patches.map(|(queue, _)| queue));
@@ -288,17 +289,28 @@ impl Definitions<'_> {
         };
         attributes
             .iter()
-            .try_for_each(|(name, value)| self.check_attribute(queue, name, value))
+            .try_for_each(|(name, value)| self.check_attribute(queue, name, value))?;
+        match attributes.iter().any(|(name, _)| can_divert(name)) {
+            true => self.check_queue_change(queue),
+            false => Ok(()),
+        }
     }
 
     fn check_changes(self, changes: &[DefinitionChange]) -> Result<()> {
+        let mut diverting = BTreeSet::new();
         for change in changes.iter().filter(|it| it.what == Defined::Queue) {
             if let Some(attribute) = change.attribute {
                 let value = change.to.as_ref().unwrap_or(&Raw::Null);
-                self.check_attribute(&queue_name(&change.name)?, attribute, value)?;
+                let queue = queue_name(&change.name)?;
+                self.check_attribute(&queue, attribute, value)?;
+                if can_divert(attribute) {
+                    diverting.insert(queue);
+                }
             }
         }
-        Ok(())
+        diverting
+            .iter()
+            .try_for_each(|queue| self.check_queue_change(queue))
     }
 
     /// Checks that moving the failed messages of `queue` to `backout` would let the caller neither
@@ -315,7 +327,10 @@ impl Definitions<'_> {
             self.require(Right::Put, backout)?;
         }
         let has_there = |right| identity.may_on(right, backout);
-        if self.may_receive_on(backout) || self.gains_processing(queue, has_there) {
+        if self.may_receive_on(backout)
+            || self.gains_processing(queue, has_there)
+            || self.could_read_past(queue, backout)
+        {
             self.require_read_to_divert(queue)?;
         }
         Ok(())

@@ -125,6 +125,7 @@ impl Exchanges<'_> {
     /// Deletes an exchange with its bindings. Returns whether it existed.
     pub async fn delete(self, name: &ExchangeName, if_unused: bool) -> Result<bool> {
         let rights = self.require_on_exchange(ExchangeRight::Define, name);
+        let rights = rights.and_then(|()| self.check_exchange_change(name));
         let name = name.clone();
         let change = RoutingChange::Delete { name, if_unused };
         self.change(DeleteExchange, change, rights).await
@@ -240,6 +241,16 @@ impl Session {
         subscribers: &[Pattern],
     ) -> Result<()> {
         self.check_definition(name, definition)?;
+        self.check_exchange_change(name).or_else(|error| {
+            // Repeating the current definition moves no message.
+            let change =
+                RoutingChange::Define(name.clone(), definition.clone(), subscribers.to_vec());
+            let creator = self.exchanges().creator();
+            match self.handle().exchanges().preview(&change, &creator) {
+                Ok(Impact::Nothing) => Ok(()),
+                _ => Err(error),
+            }
+        })?;
         match subscribers.is_empty() {
             true => Ok(()),
             false => self.require_on_exchange(ExchangeRight::Subscribe, name),

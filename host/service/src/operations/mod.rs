@@ -12,6 +12,7 @@ mod databases;
 mod dead_letters;
 mod declared;
 mod definitions;
+mod diversion;
 mod exchange_requests;
 mod exchanges;
 mod facet;

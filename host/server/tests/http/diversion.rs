@@ -1,0 +1,176 @@
+//! The rights `define` and `define-exchange` reveal no messages through dead-letter exchanges or
+//! alternate exchanges.
+
+use oncue_access::identity::{Grants, Role};
+use oncue_core::definition::QUEUE_ATTRIBUTES;
+use serde_json::{Value, json};
+
+use crate::guarded::{Guarded, patterns};
+
+const DEAD_LETTER: &str = "oncue.dead-letter";
+const SETS: &str = "/v1/definitions";
+
+/// Returns the grants to define everything and to put anywhere, plus the given rights to read.
+fn definer(browse: &[&str], subscribe: &[&str]) -> Grants {
+    Grants {
+        define: patterns(&["*"]),
+        define_exchange: patterns(&["*"]),
+        put: patterns(&["*"]),
+        browse: patterns(browse),
+        subscribe: patterns(subscribe),
+        ..Grants::default()
+    }
+}
+
+/// Starts a server with the definitions in `set`, and returns it with a token for each of `grants`.
+async fn start(set: Value, grants: [Grants; 3]) -> (Guarded, Vec<String>) {
+    let named = ["first", "second", "third"].into_iter().zip(grants);
+    let tokens = Vec::from_iter(named.map(|(name, it)| (name, Role::Application, it)));
+    let (guarded, admin, made) = Guarded::with(&tokens).await;
+    guarded.json(&admin, "POST", SETS, set).await.is(200);
+    (guarded, made)
+}
+
+fn to_queue(queue: &str) -> Value {
+    json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue})
+}
+
+#[tokio::test]
+async fn only_harmless_attributes_can_change_if_the_caller_could_read_the_dead_letters() {
+    let set = json!({"declared": {"cards": {"x-dead-letter-exchange": "amq.fanout"}}});
+    let grants = [
+        definer(&[], &["amq.fanout"]),
+        definer(&["cards"], &["amq.fanout"]),
+        definer(&[], &[]),
+    ];
+    let (guarded, made) = start(set, grants).await;
+    let (path, mut allowed) = ("/v1/queues/cards", Vec::new());
+    for name in QUEUE_ATTRIBUTES.iter().map(|it| it.name) {
+        let reset = json!({name: null});
+        let answer = guarded.json(&made[0], "PATCH", path, reset).await;
+        if answer.json()["code"] != "not-permitted" {
+            answer.is(200);
+            allowed.push(name);
+        }
+    }
+    let harmless = "description service-interval alarm-oldest alarm-depth-high alarm-depth-low";
+    assert_eq!(allowed.join(" "), harmless);
+
+    let expiry = json!({"default-expiry": "1ms"});
+    let set = json!({"queue": {"cards": {"default-expiry": "1ms"}}});
+    for (method, path, body) in [("PUT", path, expiry.clone()), ("POST", SETS, set)] {
+        let answer = guarded.json(&made[0], method, path, body).await;
+        answer.problem(403, "not-permitted");
+    }
+    guarded.call(&made[0], "DELETE", path).await.is(403);
+    for token in &made[1..] {
+        let answer = guarded.json(token, "PATCH", path, expiry.clone()).await;
+        answer.is(200);
+    }
+}
+
+#[tokio::test]
+async fn a_definer_cannot_make_a_destination_refuse_dead_letters() {
+    let set = json!({
+        "queue": {"named": {}, "bound": {}},
+        "exchange": {"outer": {"type": "fanout"}, "inner": {"type": "fanout"}},
+        "declared": {"one": to_queue("named"), "two": {"x-dead-letter-exchange": "outer"}},
+        "binding": [
+            {"exchange": "outer", "to-exchange": "inner"},
+            {"exchange": "inner", "queue": "bound"},
+        ],
+    });
+    let grants = [
+        definer(&[DEAD_LETTER], &[]),
+        definer(&[DEAD_LETTER, "one", "two"], &[]),
+        definer(&["b"], &[]),
+    ];
+    let (guarded, made) = start(set, grants).await;
+    let disable = || json!({"put": "disabled"});
+    for path in ["/v1/queues/named", "/v1/queues/bound"] {
+        guarded.call(&made[0], "DELETE", path).await.is(403);
+        for (token, status) in made.iter().zip([403, 200, 200]) {
+            guarded
+                .json(token, "PATCH", path, disable())
+                .await
+                .is(status);
+        }
+    }
+    for name in ["outer", "inner"] {
+        let path = format!("/v1/exchanges/{name}?force=true");
+        guarded.call(&made[0], "DELETE", &path).await.is(403);
+    }
+    // No dead letters are routed to this queue.
+    let answer = guarded
+        .json(&made[0], "PATCH", "/v1/queues/a", disable())
+        .await;
+    answer.is(200);
+}
+
+#[tokio::test]
+async fn a_definer_cannot_send_messages_to_an_alternate_exchange() {
+    let set = json!({
+        "exchange": {
+            "outer": {"type": "fanout", "alternate": "amq.fanout"},
+            "inner": {"type": "fanout"},
+        },
+        "binding": [
+            {"exchange": "outer", "to-exchange": "inner"},
+            {"exchange": "inner", "queue": "a"},
+        ],
+    });
+    let grants = [
+        definer(&[], &["amq.fanout"]),
+        definer(&[], &["amq.fanout", "outer"]),
+        definer(&[], &[]),
+    ];
+    let (guarded, made) = start(set, grants).await;
+    let (queue, exchange) = ("/v1/queues/a", "/v1/exchanges/inner?force=true");
+    for path in [queue, exchange] {
+        let answer = guarded.call(&made[0], "DELETE", path).await;
+        answer.problem(403, "not-permitted");
+    }
+    for (auto_delete, status) in [(true, 403), (false, 200)] {
+        let set = json!({"exchange": {"inner": {"type": "fanout", "auto-delete": auto_delete}}});
+        guarded.json(&made[0], "POST", SETS, set).await.is(status);
+    }
+    guarded.call(&made[1], "DELETE", queue).await.is(204);
+    guarded.call(&made[2], "DELETE", exchange).await.is(204);
+}
+
+#[tokio::test]
+async fn a_definer_cannot_read_dead_letters_beyond_their_first_destination() {
+    let set = json!({
+        "queue": {"mine": {}, "failing": {"backout-queue": "mine"}},
+        "declared": {"relay": to_queue("mine")},
+    });
+    let grants = [
+        definer(&["mine"], &[]),
+        definer(&[DEAD_LETTER], &[]),
+        definer(&[], &[]),
+    ];
+    let (guarded, made) = start(set, grants).await;
+    for (set, statuses) in [
+        (
+            json!({"declared": {"new": to_queue("relay")}}),
+            [403, 403, 200],
+        ),
+        (
+            json!({"declared": {"new": to_queue("failing")}}),
+            [403, 403, 200],
+        ),
+        (json!({"declared": {"new": to_queue("b")}}), [200, 403, 200]),
+        (
+            json!({"queue": {"a": {"backout-queue": "relay"}}}),
+            [403, 403, 200],
+        ),
+    ] {
+        for (token, status) in made.iter().zip(statuses) {
+            let path = "/v1/definitions/changes";
+            guarded
+                .json(token, "POST", path, set.clone())
+                .await
+                .is(status);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Keeps `define` and `define-exchange` from revealing messages through dead-letter exchanges and
+//! alternate exchanges. [`super::backout_fallback`] does the same for backout queues.
+//!
+//! The checks do not work out what a change would do. They ask whether the object's messages have
+//! another way to go that the caller could read, and if so refuse every change that is not known to
+//! be harmless. A new attribute is therefore guarded without a change here.
+
+use oncue_access::identity::{ExchangeRight, Right};
+use oncue_core::code::Code;
+use oncue_core::declared::Arguments;
+use oncue_core::exchange::{Destination, ExchangeName};
+use oncue_core::names::QueueName;
+use oncue_manager::ApiError;
+
+use crate::error::Result;
+use crate::session::Session;
+
+/// The queue attributes that affect neither whether a message arrives, nor when or how it leaves.
+const HARMLESS_ATTRIBUTES: [&str; 5] = [
+    "alarm-depth-high",
+    "alarm-depth-low",
+    "alarm-oldest",
+    "description",
+    "service-interval",
+];
+
+/// The rights on a queue through which a caller can obtain its messages.
+const READING_RIGHTS: [Right; 4] = [Right::Get, Right::Browse, Right::Work, Right::Bind];
+
+/// Returns whether a change to a queue attribute needs [`Session::check_queue_change`].
+pub(super) fn can_divert(attribute: &str) -> bool {
+    !HARMLESS_ATTRIBUTES.contains(&attribute)
+}
+
+impl Session {
+    /// Checks that altering or deleting a queue cannot reveal messages to the caller.
+    pub(super) fn check_queue_change(&self, queue: &QueueName) -> Result<()> {
+        if self.may_receive_on(queue) || !self.could_read_elsewhere(queue) {
+            return Ok(());
+        }
+        let mut could_gain = false;
+        if let Some(declaration) = self.handle().declared().declaration(queue) {
+            self.check_diversion(queue, &declaration.arguments)?;
+            // A deletion with `if-empty` moves late arrivals to the dead-letter queue.
+            could_gain = self.definitions().gains_from_fallback(queue);
+        }
+        if could_gain || self.could_read_rerouted(&Destination::Queue(queue.clone())) {
+            let right = format!("\"get\" or \"browse\" on queue \"{queue}\"");
+            return Err(self.diversion_refusal(&right));
+        }
+        Ok(())
+    }
+
+    /// Checks that altering or deleting an exchange cannot reveal messages to the caller.
+    pub(super) fn check_exchange_change(&self, name: &ExchangeName) -> Result<()> {
+        let identity = self.identity();
+        let reads_somewhere = READING_RIGHTS.iter().any(|it| identity.may_somewhere(*it))
+            || identity.may_on_some_exchange(ExchangeRight::Subscribe);
+        if reads_somewhere
+            && !identity.may_on_exchange(ExchangeRight::Subscribe, name)
+            && self.handle().exchanges().get(name).is_ok()
+            && self.could_read_rerouted(&Destination::Exchange(name.clone()))
+        {
+            let right = format!("\"subscribe\" on exchange \"{name}\"");
+            return Err(self.diversion_refusal(&right));
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller may read a queue that has these arguments, if it could read the
+    /// queue's dead letters.
+    pub(super) fn check_diversion(&self, queue: &QueueName, arguments: &Arguments) -> Result<()> {
+        let key = arguments.dead_letter_routing_key.as_deref();
+        let could_read = match (arguments.dead_letter_exchange.as_deref(), key) {
+            (None, _) => false,
+            // `QUEUE@MANAGER` is also read as `QUEUE` if that manager is this one or its home.
+            (Some(""), Some(key)) => QueueName::from_amqp_address(key).is_some_and(|to| {
+                [to.local(), to]
+                    .iter()
+                    .any(|to| self.could_read_at(queue, to))
+            }),
+            // Later bindings and routing keys decide which queues get the dead letters.
+            (Some(_), _) => self.could_read_elsewhere(queue),
+        };
+        match could_read {
+            true => self.require_read_to_divert(queue),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether the caller could read messages of `queue` after they have moved to `to` and
+    /// from there to a dead-letter exchange.
+    pub(super) fn could_read_past(&self, queue: &QueueName, to: &QueueName) -> bool {
+        let declaration = self.handle().declared().declaration(to);
+        declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
+            && self.could_read_elsewhere(queue)
+    }
+
+    /// Returns whether the caller could read dead letters of `queue` that are addressed to `to`,
+    /// either there or wherever `to` sends the messages that it refuses, fails or discards.
+    fn could_read_at(&self, queue: &QueueName, to: &QueueName) -> bool {
+        let has_backout_queue = self.handle().dead_letters().backout_queue(to).is_some();
+        self.may_receive_on(to)
+            || self.gains_processing(queue, |right| self.identity().may_on(right, to))
+            || self.definitions().gains_from_fallback(queue)
+            || self.could_read_past(queue, to)
+            || (has_backout_queue && self.could_read_elsewhere(queue))
+    }
+
+    /// Returns whether there is any place at which the caller could read messages of `queue`.
+    fn could_read_elsewhere(&self, queue: &QueueName) -> bool {
+        let identity = self.identity();
+        identity.may_somewhere(Right::Get)
+            || identity.may_somewhere(Right::Browse)
+            || identity.may_on_some_exchange(ExchangeRight::Subscribe)
+            || self.gains_processing(queue, |right| identity.may_somewhere(right))
+    }
+
+    /// Returns whether a caller that may read somewhere could gain the messages that a destination
+    /// no longer takes. They go to an alternate exchange or, if they are dead letters, to the
+    /// dead-letter queue.
+    fn could_read_rerouted(&self, to: &Destination) -> bool {
+        let (identity, exchanges) = (self.identity(), self.handle().exchanges());
+        let is_closed = |it: &ExchangeName| !identity.may_on_exchange(ExchangeRight::Subscribe, it);
+        if exchanges.upstream_with_alternate(to).iter().any(is_closed) {
+            return true;
+        }
+        // Finding the sources visits every queue, which most callers can be spared.
+        let dead_letter = QueueName::dead_letter();
+        let gains = |source: &QueueName| self.definitions().gains_from_fallback(source);
+        READING_RIGHTS
+            .iter()
+            .any(|it| identity.may_on(*it, &dead_letter))
+            && exchanges.dead_letter_sources(to).iter().any(gains)
+    }
+
+    /// Returns the refusal for a missing right. It names only the object of the request, because
+    /// the caller may not see the others.
+    fn diversion_refusal(&self, right: &str) -> ApiError {
+        let text = format!(
+            "token \"{token}\" lacks the right {right}, and this change could send its messages \
+             to an alternate exchange or the dead-letter queue, where the token may be able to \
+             read them; ask an administrator to make this change, or for a token that has the \
+             right",
+            token = self.identity().name
+        );
+        ApiError::new(Code::NotPermitted, text)
+    }
+}
