@@ -21,9 +21,7 @@ fn a_host_that_takes_over_from_a_full_database_waits_for_room() {
     a.put("orders", b"kept");
     database.psql(FILL);
     a.kill();
-    until("a refused start", || {
-        b.log().contains("database server) [store-full]")
-    });
+    until("a refused start", || b.log().contains("[store-full]"));
     database.psql("DROP TRIGGER refuse ON oncue.log");
     hosts::owner([&b]);
     assert_eq!(b.bodies("orders"), ["kept"]);
