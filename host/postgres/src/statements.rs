@@ -23,7 +23,7 @@ const LOOK: &str = "
     SELECT origin, lease.epoch, beat, nonce, name, url, lease.version, length_ms, acknowledged,
         successor, id, begun, base.number, base.checksum, base.start, parts, bytes, message_bytes,
         parts_checksum, coalesce(last.number, base.number) AS end_number,
-        coalesce(last.checksum, base.checksum) AS end_checksum,
+        coalesce(last.checksum, base.checksum) AS end_checksum, last.previous AS end_previous,
         coalesce(last.start + octet_length(last.batch), 0) AS end_offset,
         (SELECT convert_from(body, 'UTF8') FROM documents WHERE documents.name = 'loss') AS loss,
         coalesce((SELECT encode(body, 'escape')::bigint FROM documents
@@ -112,6 +112,7 @@ const ACCEPT_LOSS: &str = "
 impl Connection for Session {
     fn look(&mut self) -> io::Result<State> {
         let row = self.one(LOOK, &[])?;
+        let end_previous: Option<i64> = row.get("end_previous");
         let base = BaseSnapshot {
             id: number(&row, "id"),
             position: position(&row, "number", "checksum"),
@@ -133,6 +134,7 @@ impl Connection for Session {
                 successor: row.get("successor"),
             },
             end: position(&row, "end_number", "end_checksum"),
+            end_previous: end_previous.map(|checksum| checksum.cast_unsigned() as u32),
             end_offset: number(&row, "end_offset"),
             base: (base.id != 0).then_some(base),
             is_base_begun: number(&row, "begun") != 0,

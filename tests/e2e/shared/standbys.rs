@@ -1,5 +1,6 @@
 //! The database fails over to a standby that is missing recent commits.
 
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use oncue_store::Store as _;
@@ -251,6 +252,51 @@ fn a_second_loss_is_recorded_after_the_first_was_accepted() {
         expect_loss(machine.follow());
         assert_eq!(marks(), "1");
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_stale_copy_just_behind_an_unacknowledged_entry_does_not_record_an_accepted_loss_again() {
+    let database = Database::start();
+    let [mut first, mut stale]: [Machine; 2] =
+        std::array::from_fn(|_| Machine::new(&database.url(), LEASE));
+    let marks = || database.psql("SELECT count(*) FROM oncue.documents WHERE name = 'loss'");
+    let end = || -> u64 {
+        let number = database.psql("SELECT max(number) FROM oncue.log");
+        number.parse().unwrap()
+    };
+    let (store, mut follower) = (first.own(), stale.follow());
+    let kept = end();
+    (1..=4).for_each(|number| commit(&store, number).unwrap());
+    first.beat(&store);
+    catch_up(&mut follower, &store);
+    let high_water = end();
+    // Stopping flushes the copy, so that the next start has no entries to read again and compare.
+    follower.run(&AtomicBool::new(true)).unwrap();
+    store.close();
+    drop(store);
+    database.psql(&format!(
+        "DELETE FROM oncue.log WHERE number > {kept}; UPDATE oncue.lease SET acknowledged = 0"
+    ));
+    stale.restart();
+    expect_loss(stale.follow());
+    assert_eq!(marks(), "1");
+
+    first.accept_loss = true;
+    first.restart();
+    let store = first.own();
+    (end()..=high_water).for_each(|number| commit(&store, number).unwrap());
+    assert_eq!(end(), high_water + 1);
+    // A heartbeat may have acknowledged the last entry.
+    database.psql(&format!(
+        "UPDATE oncue.lease SET acknowledged = {high_water}"
+    ));
+
+    stale.restart();
+    let step = stale.follow().step();
+    assert!(matches!(step, Err(OpenError::Diverged { .. })), "{step:?}");
+    assert_eq!(marks(), "0");
+    assert_eq!(commit(&store, 100), Ok(()));
 }
 
 /// Promotes the standby, has `host` go on there, and starts the old primary again.

@@ -133,6 +133,8 @@ pub struct State {
     pub lease: Lease,
     /// The position of the last log entry, or of the base snapshot if the log is empty.
     pub end: Position,
+    /// The checksum of the entry that precedes the last log entry, or `None` if the log is empty.
+    pub end_previous: Option<u32>,
     /// The byte offset of the end of the log, or 0 if the log is empty.
     pub end_offset: u64,
     pub base: Option<BaseSnapshot>,

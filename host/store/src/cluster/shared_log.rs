@@ -155,6 +155,12 @@ impl SharedLog {
             return Err(Mismatch::Lost(what).into());
         }
         agree(mark.position, state.end)?;
+        // The last entry may not be readable yet. A copy that ends just before it would then count
+        // as caught up without having been compared with the database.
+        if let Some(checksum) = state.end_previous {
+            let number = end.saturating_sub(1);
+            agree(mark.position, Position { number, checksum })?;
+        }
         // An entry is only appended once its predecessor is durable.
         let mut followed = end.saturating_sub(1);
         if canary("follow-unacknowledged") {

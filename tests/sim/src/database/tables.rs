@@ -42,6 +42,7 @@ impl Tables {
             origin: 7 + self.number,
             lease: self.lease.clone(),
             end: last.map_or(self.base.unwrap_or_default().position, |it| it.position),
+            end_previous: last.map(|it| it.previous),
             end_offset: last.map_or(0, |it| it.offset + it.batch.len() as u64),
             base: self.base,
             is_base_begun: self.begun.is_some(),
