@@ -43,6 +43,7 @@ use crate::scheduler::due::DueMessages;
 use crate::scheduler::inheritance::Inheritance;
 use crate::scheduler::machines::{HostMachine, Machines};
 use crate::scheduler::main_loop::Manager;
+use crate::scheduler::recent_losses;
 use crate::scheduler::retention::{RecordRetention, Retention};
 use crate::scheduler::rollouts::Rollouts;
 use crate::scheduler::stale_marks::StaleMarks;
@@ -229,6 +230,7 @@ impl Manager {
         let timeout = config.worker_timeout;
         let handle = Handle::new(shared, plugins, config.awaits_plugins, timeout);
         let mut manager = Self::new(config, task_host, checkpoint.alarms, rollouts, &handle);
+        recent_losses::restore(&mut manager.cx, &mut manager.stalls, checkpoint.losses);
         manager.take_over(&recovered, &suspects).await?;
         Ok((manager, handle, plugin_commands))
     }
@@ -271,6 +273,7 @@ impl Manager {
                 tasks: Default::default(),
                 ready: Default::default(),
                 alarms: Alarms::after(alarms),
+                losses: Default::default(),
                 commits: Commits::new(Arc::clone(&shared)),
                 ran: 1,
             },

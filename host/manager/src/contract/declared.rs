@@ -6,6 +6,7 @@ use std::sync::Arc;
 use oncue_core::declared::{DeathReason, Declaration};
 use oncue_core::names::QueueName;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::command::Answer;
 use super::error::ApiError;
@@ -110,8 +111,9 @@ pub struct Discarded {
     pub dropped: u64,
 }
 
-/// Why a message was dropped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// Why a message was dropped. The checkpoint stores the names of these variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Loss {
     /// The private queues of the queue's token are full.
     OverShare,

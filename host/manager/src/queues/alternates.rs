@@ -35,6 +35,16 @@ impl AlternateLosses {
         exchanges.len() < MAX_EXCHANGES && exchanges.insert(exchange.clone(), now).is_none()
     }
 
+    /// Returns the losses, to be saved for the next run.
+    pub(crate) fn snapshot(&self) -> BTreeMap<ExchangeName, Timestamp> {
+        self.0.lock().clone()
+    }
+
+    /// Continues from the previous run's [`Self::snapshot`].
+    pub(crate) fn restore(&self, saved: BTreeMap<ExchangeName, Timestamp>) {
+        *self.0.lock() = saved;
+    }
+
     /// Returns the description of the host's alarm `messages-dropped`, if it must be raised.
     pub(crate) fn alarm(&self, now: Timestamp) -> Option<String> {
         let mut exchanges = self.0.lock();

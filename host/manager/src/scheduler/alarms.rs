@@ -1,8 +1,8 @@
 //! The list of raised alarms. [`oncue_core::alarm`] defines the alarms themselves.
 //!
-//! Every alarm is computed from the current state, and only the time at which it was raised
-//! survives a restart. Each change is reported once: as an event, in the log, in the metrics, and
-//! to the queues that receive alarms.
+//! Every alarm is computed from the current state or from [`super::recent_losses`], so this list
+//! carries only start times across a restart. Each change is reported once: as an event, in the
+//! log, in the metrics, and to the queues that receive alarms.
 
 use std::collections::BTreeMap;
 

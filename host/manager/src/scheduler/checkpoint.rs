@@ -1,8 +1,9 @@
-//! The checkpoint, which stores the current time and the raised alarms for the next start.
+//! The checkpoint, which stores the time, the raised alarms and recent losses for the next start.
 //!
 //! It is written at startup, after a jump of the wall clock, at shutdown and once a minute. If the
 //! machine loses power and boots with its clock unset, a message's delay is therefore extended by
-//! at most a minute.
+//! at most a minute. A periodic check also writes it early after an alarm was sent to a queue, or
+//! after a new loss.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::alarms::RaisedTimes;
 use super::context::Context;
+use super::recent_losses::{self, SavedLosses};
 use super::rows::{find, read, row};
 use crate::contract::error::ApiError;
 use crate::contract::time::TimeNote;
@@ -24,12 +26,14 @@ pub(super) const ROW: &str = "checkpoint";
 /// The interval between checkpoints, in milliseconds.
 const PERIOD: Millis = 60_000;
 
-/// The clock state and alarm start times that are saved for the next run.
+/// The clock state, alarm start times and recent losses that are saved for the next run.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Checkpoint {
     pub(crate) time: TimeNote,
     pub(crate) alarms: RaisedTimes,
+    #[serde(deserialize_with = "SavedLosses::or_none")]
+    pub(crate) losses: SavedLosses,
 }
 
 impl Checkpoint {
@@ -68,6 +72,7 @@ impl Checkpoints {
         let checkpoint = Checkpoint {
             time: cx.shared.time.note(cx.shared.clock.as_ref()),
             alarms: cx.alarms.raised_times(),
+            losses: recent_losses::save(cx, now),
         };
         row(RecordKind::Host, ROW, &checkpoint)
     }
@@ -88,7 +93,8 @@ impl Checkpoints {
     /// Submits a checkpoint if one is due, and lets the store forget expired idempotency keys.
     pub(super) fn write_if_due(&mut self, cx: &mut Context, now: Timestamp) {
         // After a crash, the next run has to know which sent alarms are still to be cleared.
-        if now >= cx.alarms.receivers.last_sent.unwrap_or(self.next) {
+        let is_due = now >= cx.alarms.receivers.last_sent.unwrap_or(self.next);
+        if is_due || recent_losses::has_unsaved(cx) {
             // The store learns the time only from `claim_due`, which is not otherwise called if no
             // message is due.
             if let Err(error) = cx.shared.store.claim_due(OwnerId(0), now, 0) {

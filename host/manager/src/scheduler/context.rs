@@ -13,6 +13,7 @@ use oncue_core::unit_of_work::RecordKind;
 use super::alarms::{Alarms, Subject};
 use super::catalog::Catalog;
 use super::commits::Commits;
+use super::recent_losses::RecentLosses;
 use super::rows::row;
 use super::task_table::TaskTable;
 use crate::contract::status::HostEvent;
@@ -27,6 +28,7 @@ pub(crate) struct Context {
     /// The queues whose trigger is to be evaluated in this iteration of the scheduler loop.
     pub(crate) ready: Fairness,
     pub(crate) alarms: Alarms,
+    pub(crate) losses: RecentLosses,
     pub(crate) commits: Commits,
     /// The monotonic clock's reading ([`crate::Clock::ran`]) at the start of this iteration of the
     /// scheduler loop.

@@ -165,7 +165,7 @@ impl Manager {
         self.channels.sweep(cx);
         self.schedules.check_alarms(cx, now);
         self.targets.sweep(cx, now);
-        if self.databases.is_used() {
+        if self.databases.is_used() || cx.losses.has_lost_commits() {
             self.databases.sweep(cx, now);
         }
         self.homes.sweep(cx, now);

@@ -32,6 +32,7 @@ pub mod main_loop;
 pub(crate) mod notes;
 pub mod plugins;
 pub(crate) mod progress_alarms;
+pub(crate) mod recent_losses;
 pub mod recovery;
 pub mod retention;
 pub(crate) mod rollouts;

@@ -2,7 +2,7 @@
 //!
 //! State is kept only for queues that have work and have completed no message since the last check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::alarm::Alarm;
 use oncue_core::alarm::progress::{Observation, Stall};
@@ -17,6 +17,8 @@ use crate::queues::QueueState;
 #[derive(Default)]
 pub(crate) struct Stalls {
     by_queue: BTreeMap<QueueName, Stall>,
+    /// The queues on which a failed message has expired since their last check.
+    newly_expired: BTreeSet<QueueName>,
 }
 
 /// The alarms that already explain why a queue's messages are not being processed. They take
@@ -54,6 +56,9 @@ impl Stalls {
             was_stalled: state.removals() == 0 && cx.alarms.was_raised(queue, Alarm::NoProgress),
         };
         let mut stall = self.by_queue.remove(queue).unwrap_or_default();
+        if self.newly_expired.remove(queue) {
+            cx.losses.note_expiry(queue, now);
+        }
         let changes = stall.check(&seen, cx.ran);
         if !stall.is_empty() {
             self.by_queue.insert(queue.clone(), stall);
@@ -82,6 +87,12 @@ impl Stalls {
 
     /// Records that a message of `queue` expired after failed attempts.
     pub(super) fn failed_message_expired(&mut self, ran: Millis, queue: &QueueName) {
+        self.newly_expired.insert(queue.clone());
+        self.remember_expiry(ran, queue);
+    }
+
+    /// Keeps a queue failing for the next hour, unless one of its messages succeeds.
+    pub(super) fn remember_expiry(&mut self, ran: Millis, queue: &QueueName) {
         let stall = self.by_queue.entry(queue.clone()).or_default();
         stall.failed_message_expired(ran);
     }
@@ -93,6 +104,8 @@ impl Stalls {
 
     fn end(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
         if let Some(stall) = self.by_queue.remove(queue) {
+            self.newly_expired.remove(queue);
+            cx.losses.forget_expiries(queue);
             cx.report_alarms(queue, stall.end(), now);
         }
     }

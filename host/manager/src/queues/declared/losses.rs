@@ -59,6 +59,16 @@ impl Losses {
         }
     }
 
+    /// Returns the losses, to be saved for the next run.
+    pub(crate) fn snapshot(&self) -> BTreeMap<QueueName, (u64, Loss, Timestamp)> {
+        self.0.lock().clone()
+    }
+
+    /// Continues from the previous run's [`Self::snapshot`].
+    pub(crate) fn restore(&self, saved: BTreeMap<QueueName, (u64, Loss, Timestamp)>) {
+        *self.0.lock() = saved;
+    }
+
     /// Returns each queue with the description of its alarm. A queue whose alarm must be cleared is
     /// returned once with `None`.
     pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {

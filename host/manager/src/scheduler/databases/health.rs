@@ -146,8 +146,7 @@ impl Health {
         let messages = number_of(in_doubt, "message");
         let doubts = (cause.filter(|_| in_doubt > 0))
             .map(|why| format!("database \"{name}\" has {messages} in doubt: {why}"));
-        let lost = (shared.databases.pools.as_ref()).and_then(|it| it.lost_commits(name));
-        (outage.map(str::to_owned), doubts.or(lost))
+        (outage.map(str::to_owned), doubts)
     }
 
     /// Returns when an attempt is due during an outage.

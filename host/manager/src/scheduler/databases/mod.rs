@@ -289,6 +289,7 @@ impl DatabaseTable {
                 || !(database.running.is_empty() && database.health.is_idle())
         });
         let (mut down, mut in_doubt) = (Vec::new(), restores::changed_inboxes(&cx.catalog));
+        let mut lost = Vec::new();
         for (name, database) in &mut self.by_name {
             if database.health.is_down() {
                 // An unusable inbox table stops being an outage when no process needs it any more.
@@ -300,8 +301,11 @@ impl DatabaseTable {
             let (outage, doubts) = database.health.alarms(&cx.shared, name, now);
             down.extend(outage);
             in_doubt.extend(doubts);
+            let loss = (cx.shared.databases.pools.as_ref()).and_then(|it| it.lost_commits(name));
+            lost.extend(loss.map(|detail| (name.clone(), detail)));
             database.admit_next(cx);
         }
+        in_doubt.extend(cx.losses.update_lost_commits(lost, now));
         for (alarm, texts) in [
             (Alarm::HandlerDatabaseDown, down),
             (Alarm::MessagesInDoubt, in_doubt),

@@ -5,6 +5,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::exchange::{Argument, Binding, Creator, Destination, ExchangeName};
 use oncue_core::unit_of_work::Unit;
+use oncue_manager::ManagerConfig;
 use oncue_manager::contract::amqp::{for_consumer, options_of};
 use oncue_manager::contract::declared::DeleteIf;
 use oncue_manager::contract::port::PutOptions;
@@ -125,6 +126,28 @@ fn only_a_drop_that_no_client_asked_for_raises_an_alarm() {
         assert!(loss(&mut rig).is_some_and(|it| it.contains(cause)));
     }
     rig.advance(3_600_000);
+    assert_eq!(loss(&mut rig), None);
+}
+
+#[test]
+fn the_alarm_for_a_drop_lasts_its_hour_across_crashes() {
+    let mut rig = Rig::new();
+    let exchange = ("x-dead-letter-exchange", Text("missing"));
+    declare(&mut rig, "q", &[("x-max-length", Integer(0)), exchange]);
+    for count in 1..=2 {
+        rig.put("q", "x");
+        let detail = loss(&mut rig).expect("an alarm");
+        assert!(detail.contains(&format!("({count} in all)")), "{detail}");
+        let since = rig.alarm("messages-dropped").unwrap().since;
+        rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        assert_eq!(loss(&mut rig), Some(detail));
+        assert_eq!(rig.alarm("messages-dropped").unwrap().since, since);
+        rig.advance(3_500_000);
+        assert!(loss(&mut rig).is_some());
+    }
+    rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    assert!(loss(&mut rig).is_some());
+    rig.advance(100_000);
     assert_eq!(loss(&mut rig), None);
 }
 

@@ -277,6 +277,24 @@ fn a_subscribers_time_to_live_does_not_fail_a_delayed_publish() {
 }
 
 #[test]
+fn the_alarm_for_an_unusable_alternate_survives_a_crash() {
+    let mut rig = Rig::new();
+    let front = ExchangeDefinition {
+        alternate: Some(exchange("rest")),
+        ..ExchangeDefinition::new(ExchangeKind::Direct)
+    };
+    declare(&mut rig, "front", front);
+    let accepted = message("front", "key", "x");
+    rig.handle.exchanges().report_dropped(&accepted);
+    rig.advance(2_000);
+    let mut rig = rig.reopen(Default::default(), Vec::new());
+    rig.advance(2_000);
+    assert!(rig.alarm("messages-dropped").is_some());
+    rig.advance(3_600_000);
+    assert!(rig.alarm("messages-dropped").is_none());
+}
+
+#[test]
 fn a_message_that_an_alternate_cannot_keep_raises_an_alarm() {
     let mut rig = Rig::new();
     let front = ExchangeDefinition {

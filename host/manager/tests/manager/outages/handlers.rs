@@ -120,6 +120,25 @@ fn messages_that_all_wait_for_a_retry_raise_an_alarm() {
 }
 
 #[test]
+fn the_alarm_for_failed_messages_that_expired_returns_after_a_crash() {
+    let mut rig = served(&[]);
+    let options = PutOptions {
+        expiry: Some(2_000),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", "m", options);
+    fail_all(&mut rig, retry);
+    pass(&mut rig, 10, &mut |_| {});
+    let since = rig.alarm("queue-failing").expect("an alarm").since;
+    assert_eq!(rig.depth("q"), 0);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    pass(&mut rig, 10, &mut |_| {});
+    assert_eq!(rig.alarm("queue-failing").map(|it| it.since), Some(since));
+    rig.advance(3_600_000);
+    assert!(rig.alarm("queue-failing").is_none());
+}
+
+#[test]
 fn messages_that_fail_until_they_expire_raise_an_alarm() {
     let mut rig = served(&[]);
     let options = PutOptions {

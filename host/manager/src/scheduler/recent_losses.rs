@@ -1,0 +1,199 @@
+//! Carries the alarms that report a loss across a restart or a failover.
+//!
+//! Other alarms are computed again from the host's state, but a lost message leaves no state
+//! behind. The checkpoint therefore includes the losses of the last hour.
+
+use std::collections::BTreeMap;
+
+use oncue_core::alarm::Alarm;
+use oncue_core::exchange::ExchangeName;
+use oncue_core::names::{DatabaseName, QueueName};
+use oncue_core::time::{Millis, Timestamp};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::alarms::Subject;
+use super::context::Context;
+use super::progress_alarms::Stalls;
+use crate::contract::declared::Loss;
+
+/// How long a loss is remembered, in milliseconds.
+const REMEMBERED: Millis = 3_600_000;
+
+/// How much later than its saved time a loss must recur to cause an early checkpoint, in
+/// milliseconds. It is longer than the interval of checkpoints, so continuous losses cause none.
+const MAX_LAG: Millis = 120_000;
+
+/// The maximum number of queues whose expired messages are remembered.
+const MAX_QUEUES: usize = 1_000;
+
+/// The stored form of the recent losses. Each entry has the time of its last loss.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SavedLosses {
+    /// The declared queues that dropped messages, with the number and the last cause.
+    queues: BTreeMap<QueueName, (u64, Loss, Timestamp)>,
+    /// The exchanges that dropped messages because of an unusable alternate.
+    exchanges: BTreeMap<ExchangeName, Timestamp>,
+    /// The queues on which messages expired after failed attempts.
+    expiries: BTreeMap<QueueName, Timestamp>,
+    /// The databases that lost commits.
+    databases: BTreeMap<DatabaseName, LostCommits>,
+}
+
+impl SavedLosses {
+    /// Reads the losses of a checkpoint. Unreadable losses are ignored, because a cause that only
+    /// a newer version knows must not prevent a start.
+    pub(super) fn or_none<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let value = serde_json::Value::deserialize(from)?;
+        Ok(serde_json::from_value(value).unwrap_or_default())
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct LostCommits {
+    detail: String,
+    /// When the database's connection pool last reported the loss.
+    reported: Timestamp,
+    /// Whether the pool reported the loss in this run, and so decides when the alarm clears.
+    #[serde(skip)]
+    is_current: bool,
+}
+
+/// The recent losses that only the scheduler knows, and the content of the last checkpoint.
+#[derive(Default)]
+pub(crate) struct RecentLosses {
+    expiries: BTreeMap<QueueName, Timestamp>,
+    databases: BTreeMap<DatabaseName, LostCommits>,
+    saved: SavedLosses,
+}
+
+impl RecentLosses {
+    /// Records that a message of `queue` expired after failed attempts.
+    pub(super) fn note_expiry(&mut self, queue: &QueueName, now: Timestamp) {
+        if self.expiries.len() < MAX_QUEUES || self.expiries.contains_key(queue) {
+            self.expiries.insert(queue.clone(), now);
+        }
+    }
+
+    /// Forgets a queue's expired messages, after a message has succeeded or the queue was deleted.
+    pub(super) fn forget_expiries(&mut self, queue: &QueueName) {
+        self.expiries.remove(queue);
+    }
+
+    pub(super) fn has_lost_commits(&self) -> bool {
+        !self.databases.is_empty()
+    }
+
+    /// Records the losses that the connection pools report now. Returns their descriptions,
+    /// together with those of recent losses from before the restart.
+    pub(super) fn update_lost_commits(
+        &mut self,
+        reports: Vec<(DatabaseName, String)>,
+        now: Timestamp,
+    ) -> Vec<String> {
+        self.databases
+            .retain(|_, it| !it.is_current && now.since(it.reported) < REMEMBERED);
+        for (database, detail) in reports {
+            let loss = LostCommits {
+                detail,
+                reported: now,
+                is_current: true,
+            };
+            self.databases.insert(database, loss);
+        }
+        Vec::from_iter(self.databases.values().map(|it| it.detail.clone()))
+    }
+}
+
+/// Restores the losses of the previous run. The periodic checks then raise their alarms again.
+pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLosses) {
+    let (now, ran) = (cx.shared.now(), cx.shared.clock.ran());
+    let is_recent = |time: Timestamp| now.since(time) < REMEMBERED;
+    saved.expiries.retain(|_, time| is_recent(*time));
+    for queue in saved.expiries.keys() {
+        stalls.remember_expiry(ran, queue);
+    }
+    cx.shared.declared.losses.restore(saved.queues.clone());
+    cx.shared.alternate_losses.restore(saved.exchanges.clone());
+    cx.losses = RecentLosses {
+        expiries: saved.expiries.clone(),
+        databases: saved.databases.clone(),
+        saved,
+    };
+}
+
+/// Returns the losses for a new checkpoint.
+pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
+    let losses = &mut cx.losses;
+    losses
+        .expiries
+        .retain(|_, time| now.since(*time) < REMEMBERED);
+    losses.saved = SavedLosses {
+        queues: cx.shared.declared.losses.snapshot(),
+        exchanges: cx.shared.alternate_losses.snapshot(),
+        expiries: losses.expiries.clone(),
+        databases: losses.databases.clone(),
+    };
+    losses.saved.clone()
+}
+
+/// Returns whether a crash would now clear the alarm for a loss, or shorten it noticeably.
+pub(super) fn has_unsaved(cx: &Context) -> bool {
+    let saved = &cx.losses.saved;
+    let queues = cx.shared.declared.losses.snapshot();
+    let exchanges = cx.shared.alternate_losses.snapshot();
+    // On a queue where other messages succeed, an expiry raises no alarm and is soon forgotten.
+    let mut expiries = cx.losses.expiries.clone();
+    expiries.retain(|queue, _| {
+        let key = (Subject::Queue(queue.clone()), Alarm::QueueFailing);
+        cx.alarms.is_listed(&key)
+    });
+    is_ahead(&queues, &saved.queues, |it| it.2)
+        || is_ahead(&exchanges, &saved.exchanges, |it| *it)
+        || is_ahead(&expiries, &saved.expiries, |it| *it)
+        || is_ahead(&cx.losses.databases, &saved.databases, |it| it.reported)
+}
+
+/// Returns whether an entry of `current` is missing from `saved`, or is much newer.
+fn is_ahead<K: Ord, V>(
+    current: &BTreeMap<K, V>,
+    saved: &BTreeMap<K, V>,
+    time: impl Fn(&V) -> Timestamp,
+) -> bool {
+    current.iter().any(|(key, new)| {
+        let old = saved.get(key);
+        old.is_none_or(|old| time(new).since(time(old)) > MAX_LAG)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scheduler::checkpoint::Checkpoint;
+
+    #[test]
+    fn lost_commits_are_reported_after_a_restart_although_the_pool_has_forgotten_them() {
+        let report = || vec![("bank".parse().expect("a name"), "lost".to_owned())];
+        let mut before = RecentLosses::default();
+        assert_eq!(before.update_lost_commits(report(), Timestamp(5)), ["lost"]);
+        let stored = serde_json::to_vec(&before.databases).expect("plain data");
+        assert!(before.update_lost_commits(vec![], Timestamp(6)).is_empty());
+
+        let mut after = RecentLosses {
+            databases: serde_json::from_slice(&stored).expect("stored losses"),
+            ..RecentLosses::default()
+        };
+        let mut at = |time| after.update_lost_commits(vec![], Timestamp(time));
+        assert_eq!(at(REMEMBERED), ["lost"]);
+        assert!(at(REMEMBERED + 5).is_empty());
+    }
+
+    #[test]
+    fn an_unknown_cause_does_not_make_a_checkpoint_unreadable() {
+        for (cause, kept) in [("no-exchange", 1), ("of-a-newer-version", 0)] {
+            let json = format!(r#"{{"losses":{{"queues":{{"q":[1,"{cause}",5]}}}}}}"#);
+            let checkpoint: Checkpoint = serde_json::from_str(&json).expect("a checkpoint");
+            assert_eq!(checkpoint.losses.queues.len(), kept);
+        }
+    }
+}
