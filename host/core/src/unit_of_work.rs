@@ -203,6 +203,37 @@ pub struct IdempotencyKey {
     pub until: Timestamp,
 }
 
+/// Replaces the end of a key's digest if the sender asked for a non-persistent message.
+const NON_PERSISTENT_MARK: &[u8; 8] = b"volatile";
+
+/// The number of bytes of a digest that precede [`NON_PERSISTENT_MARK`].
+const MARK_START: usize = 32 - NON_PERSISTENT_MARK.len();
+
+impl IdempotencyKey {
+    /// Records that the sender asked for a non-persistent message, so that no persistent put can
+    /// pass as its repeat. A queue's default must not cause this mark, because the default may
+    /// change before a retry.
+    pub fn mark_non_persistent(&mut self) {
+        if let Some(digest) = &mut self.body_digest {
+            digest[MARK_START..].copy_from_slice(NON_PERSISTENT_MARK);
+        }
+    }
+
+    /// Returns whether a put with this key is no repeat of the put that stored the digest `first`.
+    /// Either their contents differ, or this put `is_persistent` and the first asked not to be.
+    #[must_use]
+    pub fn conflicts_with(&self, first: Option<[u8; 32]>, is_persistent: bool) -> bool {
+        let Some((first, own)) = first.zip(self.body_digest) else {
+            return false;
+        };
+        match [first, own].map(|it| it.ends_with(NON_PERSISTENT_MARK)) {
+            [false, false] => first != own,
+            [true, false] if is_persistent => true,
+            _ => first[..MARK_START] != own[..MARK_START],
+        }
+    }
+}
+
 /// An idempotency key, and the message that was put under it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsedKey {

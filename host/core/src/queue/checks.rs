@@ -208,10 +208,7 @@ fn answer_puts<'a, L: Lookup>(
                 return Err(RefusedUnit::Conflict(key.key.clone()).into());
             }
             if let Some((first, digest)) = committed.or_else(|| of_unit.get(&place).copied()) {
-                if digest
-                    .zip(key.body_digest)
-                    .is_some_and(|(one, other)| one != other)
-                {
+                if key.conflicts_with(digest, put.header.persistent) {
                     let (queue, key) = (put.queue.clone(), key.key.clone());
                     return Err(RefusedUnit::KeyReused { queue, key }.into());
                 }

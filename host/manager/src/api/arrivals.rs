@@ -175,6 +175,8 @@ impl<'a> Arrivals<'a> {
             shared.require_amqp()?;
         }
         let salvaged = salvage(&mut options);
+        // The persistence may be a queue's default, so it must not mark the idempotency key.
+        options.persistent = None;
         let request = PutRequest {
             queue: shared.localized(&carried.to),
             body: carried.body.clone(),
@@ -185,6 +187,7 @@ impl<'a> Arrivals<'a> {
         put.header.put_time = Timestamp(now.0.saturating_sub(carried.age));
         put.header.expires = carried.expiry.map(|left| now.after(left));
         put.header.hop_count = carried.hop_count;
+        put.header.persistent = carried.persistent;
         let delay = carried.delay.filter(|left| *left > 0);
         put.due = delay.map(|left| now.after(left.min(put::MAX_DELAY)));
         if let Some((mut record, age)) = carried.dead_letter.clone() {
@@ -418,7 +421,8 @@ impl<'a> Arrivals<'a> {
             .find(|it| it.key == key.key);
         match stored.or(earlier.map(|it| it.body_digest)) {
             None => Ok(()),
-            Some(digest) if digest.is_none() || digest == key.body_digest => Err(Obstacle::Repeat),
+            // A channel may make a message persistent, so only the content is compared.
+            Some(digest) if !key.conflicts_with(digest, false) => Err(Obstacle::Repeat),
             Some(_) => {
                 let (queue, key) = (put.queue.clone(), key.key.clone());
                 Err(ApiError::from(CommitError::KeyReused { queue, key }).into())

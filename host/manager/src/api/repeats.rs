@@ -4,11 +4,11 @@ use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
-use oncue_store::KnownKey;
+use oncue_store::{CommitError, KnownKey};
 
 use super::handle::{Handle, Messages};
 use crate::contract::error::ApiError;
-use crate::contract::idempotency::body_digest;
+use crate::contract::idempotency::key_for;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::queues::route::Route;
@@ -17,12 +17,20 @@ impl Handle {
     /// Returns relaxed queue attributes for a retried put, which must get its original result even
     /// if the queue's limits were tightened since. With `max_depth` set to 0, the put can match its
     /// idempotency key but never create a message.
+    ///
+    /// # Errors
+    /// `duplicate-key` if a persistent put has the key of a non-persistent message, `put-disabled`
+    /// if a put that may only be a repeat is none, or a failed read.
     #[inline]
     pub(super) fn attributes_of_repeat(
         &self,
         request: &PutRequest,
         route: &mut Route,
     ) -> Result<Option<Box<QueueAttributes>>, ApiError> {
+        if let Some(key) = self.shared.non_persistent_key(&request.options, route)? {
+            let queue = route.queue.name.clone();
+            return Err(CommitError::KeyReused { queue, key }.into());
+        }
         let is_repeat_only = request.options.is_repeat_only;
         if let Some(key) = put::valid_key(&request.options)
             && (is_repeat_only || put::is_refused_by(request, &route.attributes))
@@ -74,7 +82,8 @@ impl Messages<'_> {
         };
         let earlier = self.handle.earlier_put(key, &mut route)?;
         let digest = earlier.and_then(|known| known.body_digest);
-        Ok(digest.map(|digest| digest == body_digest(request)))
+        let own = key_for(request, 0, self.shared.now()).filter(|_| digest.is_some());
+        Ok(own.map(|own| !own.conflicts_with(digest, false)))
     }
 
     /// Returns how long this manager remembers the idempotency keys of puts to a queue, or `None`

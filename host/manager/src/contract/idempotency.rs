@@ -40,15 +40,15 @@ pub fn body_digest(request: &PutRequest) -> [u8; 32] {
 
 /// Builds the stored idempotency key for a put, if the request has a key.
 pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Option<IdempotencyKey> {
-    request
-        .options
-        .idempotency_key
-        .as_ref()
-        .map(|key| IdempotencyKey {
-            key: key.clone(),
-            body_digest: Some(body_digest(request)),
-            until: now.after(window),
-        })
+    let mut key = IdempotencyKey {
+        key: request.options.idempotency_key.clone()?,
+        body_digest: Some(body_digest(request)),
+        until: now.after(window),
+    };
+    if request.options.persistent == Some(false) {
+        key.mark_non_persistent();
+    }
+    Some(key)
 }
 
 /// Makes the idempotency key of a resend match only earlier resends of `original`. If it matched

@@ -10,10 +10,12 @@ use oncue_core::definition::{QueueAttributes, Usage, nearest};
 use oncue_core::message::Message;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{IdempotencyKey, Put};
+use oncue_store::StoreError;
 
 use super::{ManagerState, QueueState};
 use crate::contract::error::{Advice, ApiError, Suggestion};
 use crate::contract::port::PutOptions;
+use crate::contract::put::valid_key;
 
 /// The resolved destination of a put.
 pub(crate) struct Route {
@@ -108,6 +110,30 @@ impl Route {
 }
 
 impl ManagerState {
+    /// Returns the stored idempotency key of a put that asks for persistence, if the key belongs to
+    /// a message that the queue's default made non-persistent. The store cannot refuse such a put,
+    /// because that key has no [mark](IdempotencyKey::mark_non_persistent).
+    #[inline]
+    pub(crate) fn non_persistent_key(
+        &self,
+        options: &PutOptions,
+        route: &Route,
+    ) -> Result<Option<String>, StoreError> {
+        if route.attributes.default_persistent || options.persistent != Some(true) {
+            return Ok(None);
+        }
+        let Some(key) = valid_key(options).map(|key| route.key(key)) else {
+            return Ok(None);
+        };
+        let queue = &route.queue.name;
+        let Some(known) = self.store.key(queue, &key, self.now())? else {
+            return Ok(None);
+        };
+        let first = self.store.find(queue, known.id)?;
+        let is_non_persistent = first.is_some_and(|it| !it.message.header.persistent);
+        Ok(is_non_persistent.then(|| key.into_owned()))
+    }
+
     /// Resolves the route for a put to `name`.
     ///
     /// # Errors

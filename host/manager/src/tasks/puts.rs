@@ -152,17 +152,16 @@ impl Task {
             ))
             .into());
         }
-        let own = unit
-            .puts
-            .iter()
-            .filter(|put| put.queue == queue_state.name)
-            .count() as u64;
+        let own = unit.puts.iter().filter(|put| put.queue == queue_state.name);
+        let own = own.count() as u64;
         let depth = queue_state.depth() + own;
+        let is_persistent = self.persistence(&request.options, route)?;
         // A repeated put needs no room, and must succeed even if the queue was altered since.
         if valid_key(&request.options).is_some()
             && (depth >= attributes.max_depth || is_refused_by(&request, attributes))
             && let Some(key) = key_for(&request, attributes.idempotency_window, self.shared.now())
-            && let Some(known) = self.known_key(&unit, &queue_state.name, &route.scoped(key))?
+            && let key = route.scoped(key)
+            && let Some(known) = self.known_key(&unit, &queue_state.name, &key, is_persistent)?
         {
             return Ok(known);
         }
@@ -182,7 +181,7 @@ impl Task {
             put.max_depth = Some(attributes.max_depth);
         }
         if let Some(key) = &put.key
-            && let Some(known) = self.known_key(&unit, &put.queue, key)?
+            && let Some(known) = self.known_key(&unit, &put.queue, key, is_persistent)?
         {
             return Ok(known);
         }
@@ -308,6 +307,17 @@ impl Task {
         }
     }
 
+    /// Returns whether a put is persistent. Fails if it would repeat a message that the queue's
+    /// default made non-persistent.
+    fn persistence(&self, options: &PutOptions, route: &Route) -> Result<bool, PutError> {
+        let taken = self.shared.non_persistent_key(options, route);
+        if let Some(key) = taken.map_err(PutError::Store)? {
+            return Err(duplicate_key(&route.queue.name, &key));
+        }
+        let default = route.attributes.default_persistent;
+        Ok(options.persistent.unwrap_or(default))
+    }
+
     /// Returns the message that already has this idempotency key, in the unit of work or in the
     /// store.
     fn known_key(
@@ -315,16 +325,13 @@ impl Task {
         unit: &OpenUnit,
         queue: &QueueName,
         key: &IdempotencyKey,
+        is_persistent: bool,
     ) -> Result<Option<MessageId>, PutError> {
         let same = |digest: &Option<[u8; 32]>, id: MessageId| {
-            if *digest == key.body_digest {
+            if digest.is_some() && !key.conflicts_with(*digest, is_persistent) {
                 return Ok(Some(id));
             }
-            Err(PutError::DuplicateKey(format!(
-                "idempotency key \"{key}\" was used in queue \"{queue}\" for another message; use \
-                 a new key [duplicate-key]",
-                key = key.key
-            )))
+            Err(duplicate_key(queue, &key.key))
         };
         let earlier = unit.puts.iter().find(|other| {
             other.queue == *queue && other.key.as_ref().is_some_and(|k| k.key == key.key)
@@ -428,6 +435,14 @@ impl Task {
             options,
         }
     }
+}
+
+#[cold]
+fn duplicate_key(queue: &QueueName, key: &str) -> PutError {
+    PutError::DuplicateKey(format!(
+        "idempotency key \"{key}\" was used in queue \"{queue}\" for another message; use a new \
+         key [duplicate-key]"
+    ))
 }
 
 /// Returns whether a message put to this queue could be part of an endless loop of handlers. That

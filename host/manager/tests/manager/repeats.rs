@@ -50,6 +50,52 @@ fn an_applications_repeat_gets_the_first_answer_from_an_altered_queue() {
     }
 }
 
+fn with_persistence(key: &str, persistent: Option<bool>) -> PutRequest {
+    let mut put = keyed(key, "body");
+    put.options.persistent = persistent;
+    put
+}
+
+#[test]
+fn a_persistent_put_is_no_repeat_of_a_non_persistent_message() {
+    let (yes, no) = (Some(true), Some(false));
+    // The queue's default and the persistence of each put, then whether the second is a repeat.
+    for (default, first, second, is_repeat) in [
+        ("persistent", no, yes, false),
+        ("persistent", no, None, false),
+        ("non-persistent", None, yes, false),
+        ("persistent", no, no, true),
+        ("persistent", yes, no, true),
+        ("non-persistent", no, None, true),
+        ("non-persistent", yes, yes, true),
+    ] {
+        let mut rig = with_handler();
+        rig.define("q", &[("default-persistence", default)]);
+        let id = rig.put_all(vec![with_persistence("k", first)]).unwrap();
+        let again = rig.put_all(vec![with_persistence("k", second)]);
+        let expected = if is_repeat {
+            Ok(id)
+        } else {
+            Err(Code::DuplicateKey)
+        };
+        let case = format!("{default} {first:?} {second:?}");
+        assert_eq!(again.map_err(|it| it.code), expected, "{case}");
+        let task = rig.next_task();
+        let of_handler = task.put(with_persistence("k", second));
+        assert_eq!(of_handler.is_ok(), is_repeat, "{case}");
+        assert_eq!(rig.depth("q"), 1);
+    }
+}
+
+#[test]
+fn a_retry_is_a_repeat_although_the_default_persistence_has_changed() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("default-persistence", "non-persistent")]);
+    let first = rig.put_all(vec![keyed("k", "body")]).unwrap();
+    rig.define("q", &[("default-persistence", "persistent")]);
+    assert_eq!(rig.put_all(vec![keyed("k", "body")]).unwrap(), first);
+}
+
 fn with_handler() -> Rig {
     let mut rig = Rig::new();
     rig.define("q", &[]);

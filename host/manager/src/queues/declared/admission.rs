@@ -71,6 +71,14 @@ impl ManagerState {
         if queue.is_deleting() {
             return Admission::Missing;
         }
+        // A publish without a delivery mode is non-persistent too. Its key is marked first, because
+        // a retry may skip the steps below.
+        if let (Some(key), Some(own)) = (&mut put.key, &put.header.amqp)
+            && own.has_properties()
+            && own.properties().delivery_mode != Some(PERSISTENT)
+        {
+            key.mark_non_persistent();
+        }
         if !fits_share(declared, put) {
             return match self.pass_as_repeat(queue, declared, put) {
                 true => Admission::Accept,

@@ -52,14 +52,15 @@ pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreErro
             .key(&put.queue, &key.key, put.header.put_time)?,
         None => None,
     };
-    let digest = put.key.as_ref().and_then(|key| key.body_digest);
-    let digests = known.and_then(|known| known.body_digest).zip(digest);
+    let (first, is_persistent) = (known.and_then(|it| it.body_digest), put.header.persistent);
+    let is_reused = (put.key.as_ref()).is_some_and(|it| it.conflicts_with(first, is_persistent));
     let problem = match shared.queue_state(&put.queue) {
         _ if put.dead_letter.is_some() => return Ok(put),
         None => "its queue is no longer defined",
         Some(queue) if !queue.attributes.load().put => "put is disabled for its queue",
-        Some(_) if digests.is_some_and(|(first, own)| first != own) => {
-            "its idempotency key was already used for another message with a different body"
+        Some(_) if is_reused => {
+            "its idempotency key was already used for another message with a different body or \
+             persistence"
         }
         Some(_) => return Ok(put),
     };

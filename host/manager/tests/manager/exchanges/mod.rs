@@ -277,6 +277,28 @@ fn a_subscribers_time_to_live_does_not_fail_a_delayed_publish() {
 }
 
 #[test]
+fn a_persistent_publish_is_no_repeat_of_one_without_a_delivery_mode() {
+    let rig = &mut Rig::new();
+    crate::declared::declare(rig, "q", &[]);
+    bind(rig, "amq.topic", "q", "#");
+    let mut send = |delivery_mode| {
+        let properties = Properties {
+            delivery_mode,
+            ..Properties::default()
+        };
+        let publication = Publication::new("amq.topic", "k", &properties.encode()).unwrap();
+        let mut keyed = message("amq.topic", "k", "x");
+        keyed.options = options_of(publication).expect("valid properties");
+        keyed.options.idempotency_key = Some("once".to_owned());
+        publish(rig, keyed).map(drop).map_err(|error| error.code)
+    };
+    assert_eq!(send(None), Ok(()));
+    assert_eq!(send(None), Ok(()));
+    assert_eq!(send(Some(2)), Err(Code::DuplicateKey));
+    assert_eq!(rig.depth("q"), 1);
+}
+
+#[test]
 fn the_alarm_for_an_unusable_alternate_survives_a_crash() {
     let mut rig = Rig::new();
     let front = ExchangeDefinition {
