@@ -114,7 +114,7 @@ impl ExchangeDefinition {
         }
     }
 
-    /// Returns each attribute's name, and its value as error messages show it.
+    /// Returns each attribute's name and value, as errors about AMQP declarations show them.
     #[must_use]
     pub fn attributes(&self) -> [(&'static str, String); 5] {
         let alternate = self.alternate.as_ref();
@@ -124,7 +124,7 @@ impl ExchangeDefinition {
             ("durable", format!("'{}'", self.durable)),
             ("auto-delete", format!("'{}'", self.auto_delete)),
             ("internal", format!("'{}'", self.internal)),
-            ("alternate", alternate),
+            ("alternate-exchange", alternate),
         ]
     }
 }

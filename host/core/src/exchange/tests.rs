@@ -197,6 +197,7 @@ fn a_mismatch_quotes_an_alternate_once() {
         text.contains("received none but current is 'none';"),
         "{text}"
     );
+    assert!(text.contains("arg 'alternate-exchange' "), "{text}");
 }
 
 #[test]
