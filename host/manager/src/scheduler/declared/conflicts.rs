@@ -6,29 +6,34 @@ use oncue_core::names::QueueName;
 
 use crate::queues::ManagerState;
 
+/// Why a queue that a restart deletes can be neither defined nor taken over, and the fix.
+const NON_DURABLE: &str = "a client declared the queue as non-durable or exclusive, so a restart \
+    deletes it with its messages; drain and delete the queue, define it again, and have the client \
+    declare it as durable";
+
 /// Returns why a queue cannot be defined, if the host is going to delete it anyway. An operator who
 /// defines a queue relies on it to keep persistent messages across a restart.
 pub(crate) fn lifetime_fault(shared: &ManagerState, queue: &QueueName) -> Option<Fault> {
     let state = shared.queue_state(queue)?;
     let message = if state.is_deleting() {
-        "cannot be defined while the queue is being deleted; try again"
+        "cannot be defined while the queue is being deleted; try again".to_owned()
     } else if state.declaration()?.durable {
         return None;
     } else {
-        "cannot be defined, because a client declared the queue as non-durable or exclusive, so a \
-         restart deletes it with its messages; drain and delete the queue, define it again, and \
-         have the client declare it as durable"
+        format!("cannot be defined, because {NON_DURABLE}")
     };
     Some(Fault {
         path: Vec::new(),
-        message: message.to_owned(),
+        message,
     })
 }
 
 /// Returns why a manifest cannot take over a client's queue. A queue that is being deleted is no
 /// fault, because that state is brief and a refused manifest is not tried again.
 pub(crate) fn adoption_fault(shared: &ManagerState, queue: &QueueName) -> Option<Fault> {
-    lifetime_fault(shared, queue).filter(|_| shared.may_exist(queue))
+    let fault = lifetime_fault(shared, queue).filter(|_| shared.may_exist(queue))?;
+    let message = format!("cannot be applied, because {NON_DURABLE}");
+    Some(Fault { message, ..fault })
 }
 
 /// Restores the declared `x-message-ttl` as the `default-expiry` of `definition`, if `patch` has
