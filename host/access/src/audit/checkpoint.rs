@@ -29,8 +29,9 @@ pub(super) fn record(directory: &Path, file: &File, length: u64) -> io::Result<(
     checkpoint.write_all_at(text.as_bytes(), 0)
 }
 
-/// Returns whether there is a checkpoint that no audit file reaches. All files are searched,
-/// because the log may have been rotated since the checkpoint.
+/// Returns whether the audit log has lost entries, that is, whether no audit file still contains
+/// the bytes that the last checkpoint recorded. All files are searched, because the log may have
+/// been rotated since then. Returns false if there is no checkpoint.
 pub(super) fn is_lost(directory: &Path) -> bool {
     let Some((length, hash)) = read(directory) else {
         return false;

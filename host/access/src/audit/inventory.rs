@@ -19,7 +19,8 @@ type Fingerprints = [u64; FILES - 1];
 /// The fingerprint of a file number that is not in use.
 const UNUSED: u64 = 0;
 
-/// The rotated files that the audit log should have. No rotation may run during a method call.
+/// The list of rotated audit files that should exist, which is used to detect lost files. The log
+/// must not be rotated while one of these methods runs.
 #[derive(Debug)]
 pub(super) struct Inventory {
     directory: PathBuf,
@@ -119,7 +120,8 @@ fn read_fingerprints(path: &Path) -> (Fingerprints, bool) {
     (known, !parsed.contains(&None))
 }
 
-/// Returns the fingerprints of the rotated files, except those that an unfinished merge replaces.
+/// Returns the fingerprints of the rotated audit files on disk. If the two oldest files are about
+/// to be replaced by their merged file, they are left out.
 fn scan(directory: &Path) -> io::Result<Fingerprints> {
     let [_, newer] = oldest_two(directory);
     let count = match retention::is_unfinished(&newer)? {
@@ -138,7 +140,9 @@ fn scan(directory: &Path) -> io::Result<Fingerprints> {
     Ok(found)
 }
 
-/// Returns the former numbers of the `known` files that are missing from `found` or out of order.
+/// Returns the rotation numbers of the audit files that were lost. A file counts as lost if its
+/// fingerprint in `known` is missing from `found`, or appears there out of order. The numbers are
+/// those that the files had in `known`.
 fn lost_numbers(known: &Fingerprints, found: &Fingerprints) -> Vec<usize> {
     // An earlier version of oncue rotates without updating the list, and drops the oldest files.
     if !found.contains(&UNUSED) && !known.contains(&found[0]) && found.contains(&known[0]) {

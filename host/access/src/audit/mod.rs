@@ -161,7 +161,8 @@ impl Audit {
         })))
     }
 
-    /// Reports it if entries that were on disk have disappeared from the end of the log.
+    /// Checks whether entries that were already on disk have disappeared from the end of the audit
+    /// log. If so, logs an error and writes an `entries-lost` audit entry.
     fn note_lost(&self) {
         if checkpoint::is_lost(self.directory()) {
             tracing::error!(
@@ -342,7 +343,8 @@ fn open(path: &Path) -> io::Result<Open> {
     })
 }
 
-/// Opens the current audit file again, because no reader would find entries in the displaced one.
+/// Reopens the current audit file at `path` after the open file was deleted, moved or replaced.
+/// Readers would never find entries that were written to the old file.
 fn reopen(directory: &Path, path: &Path) -> io::Result<Open> {
     // A missing data directory is not created, because the next start would take it for a new one.
     match std::fs::create_dir(directory) {

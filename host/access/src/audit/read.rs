@@ -71,8 +71,11 @@ impl AuditFilter {
     }
 }
 
-/// A position in the audit log. The file is identified by a hash of its inode, which rotation does
-/// not change, and of its content at the position, because a later file can reuse the inode.
+/// A position in the audit log, used for pagination.
+///
+/// `file` is a hash that identifies the audit file. It covers the inode, because rotation changes
+/// the file's name but not its inode. It also covers the content at the position, because a later
+/// file can reuse the inode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub(super) file: u64,
@@ -144,7 +147,8 @@ pub(super) struct AuditFile {
     inode: u64,
     pub(super) length: u64,
     changed: u64,
-    /// Whether the host no longer writes to the file, so that a partial last line is damage.
+    /// Whether the file has been rotated. The host no longer writes to such a file, so a partial
+    /// last line means damage rather than a write in progress.
     pub(super) is_rotated: bool,
 }
 
@@ -156,8 +160,9 @@ impl AuditFile {
         self.cursor(start + bytes.len() as u64)
     }
 
-    /// Returns the cursor for a byte offset in this file. The hash covers the bytes before the
-    /// offset or, at the start of the file, the first line. Appending changes neither.
+    /// Returns the cursor for a byte offset in this file. The cursor identifies the file by a hash
+    /// of its inode and the bytes just before the offset. For offset 0, the first line is hashed
+    /// instead. Appending to the file therefore does not invalidate the cursor.
     pub(super) fn cursor(&self, offset: u64) -> io::Result<Cursor> {
         let end = match offset {
             0 => self.length.min(MAX_LINE_BYTES),

@@ -67,8 +67,8 @@ struct AuthInner {
     stamp: Mutex<Option<Stamp>>,
     /// The error from the last attempt to load the tokens file, if that attempt failed.
     fault: ArcSwapOption<String>,
-    /// The tokens from the database that several hosts share. They replace the local tokens file
-    /// while that file cannot be updated.
+    /// The tokens from a shared store's database. They are set only while the local tokens file
+    /// cannot be updated, and are then used instead of that file.
     shared: ArcSwapOption<tokens::shared::TokenSet>,
     rate: Option<NonZeroU32>,
     local: Arc<Identity>,

@@ -20,7 +20,8 @@ const HEAD: &str = "# The tokens of this host, written by \"oncue token\". Only 
 /// A token's entry in the tokens file.
 ///
 /// The field order matters, because a file that is truncated between two lines is still valid TOML.
-/// A restriction is written before whatever it restricts, so truncation never widens a token.
+/// A restriction, such as `expires`, is written before the fields that it restricts. Truncation
+/// therefore never gives a token more access.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct TokenEntry {

@@ -44,7 +44,8 @@ impl TokenSet {
         &self.revoked
     }
 
-    /// Adds the revocations of a store that was backed up. The next merge removes those tokens.
+    /// Adds the token revocations from a backup that is being restored. The revoked tokens are
+    /// removed the next time that a host merges its tokens file with this set.
     pub fn add_revoked(&mut self, revoked: BTreeSet<String>) {
         self.revoked.extend(revoked);
     }
@@ -136,7 +137,8 @@ pub fn was_shared(path: &Path) -> bool {
     merged_set_path(path).exists()
 }
 
-/// Returns whether the tokens file at `path` is missing although the host's shared store had one.
+/// Returns whether the tokens file at `path` has been lost. It has if the file is missing although
+/// this host's cached copy of the shared token set shows that tokens were in use.
 #[must_use]
 pub fn is_lost(path: &Path) -> bool {
     let set = remembered(path).ok().flatten();
