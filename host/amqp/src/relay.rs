@@ -21,7 +21,8 @@ use crate::server::Server;
 use crate::socket::{Socket, connection_method};
 use crate::{Exception, ReplyCode};
 
-/// The owner's frames can exceed the negotiated size, because a content header cannot be split.
+/// The largest frame that the relay accepts from the host that owns the store. That host's frames
+/// can exceed the negotiated frame size, because a content header cannot be split.
 const OWNER_FRAME_MAX: u32 = 16 << 20;
 
 /// What the frames in one direction have shown so far.
@@ -32,8 +33,8 @@ struct Seen {
     heartbeat: Option<u16>,
     /// Whether `connection.close` or `connection.close-ok` has passed.
     close: bool,
-    /// Whether a frame was malformed. The bytes then pass unparsed, and the owner reports the
-    /// error.
+    /// Whether a malformed frame was seen. From then on, the relay forwards bytes without parsing
+    /// them, and leaves it to the host that owns the store to report the error.
     malformed: bool,
 }
 
@@ -141,8 +142,9 @@ async fn finish(
     }
 }
 
-/// Returns the frame that reports a disconnected client. If a tunnel ends without this frame, the
-/// owner assumes that the follower failed, and counts nothing against the client's messages.
+/// Returns the frame with which this follower tells the store's owner that the client has
+/// disconnected. If the tunnel ends without this frame, the owner assumes that the follower failed.
+/// It then counts no failed attempt for the client's unacknowledged messages.
 fn client_lost_frame() -> BytesMut {
     connection_frame(&Method::ConnectionClose(ConnectionClose {
         reply_code: CLIENT_LOST,

@@ -28,7 +28,8 @@ use crate::{Exception, ReplyCode, relay};
 /// The host allows this many channels for each connection that it allows.
 const CHANNELS_PER_CONNECTION: usize = 8;
 
-/// The host allows at least this many channels, so that one connection can use all of its own.
+/// The minimum for the host-wide limit on open channels. It ensures that a single connection can
+/// open as many channels as it may negotiate.
 const MIN_CHANNELS: usize = 4_096;
 
 /// The number of sockets beyond [`Options::max_connections`] that the server may open, for clients
@@ -70,15 +71,16 @@ pub enum Route {
 pub type Router =
     Arc<dyn Fn(SocketAddr) -> Pin<Box<dyn Future<Output = Route> + Send>> + Send + Sync>;
 
-/// The AMQP server of one host. It outlives the host's terms as a shared store's owner. Cheap to
-/// clone.
+/// The AMQP server of one host. With a shared store, the same server keeps running while the host
+/// gains or loses ownership of the store. Cheap to clone.
 #[derive(Clone)]
 pub struct Server(Arc<Inner>);
 
 struct Inner {
     options: Options,
     pools: Pools,
-    /// Each connection holds a receiver, so the channel closes when the last one has ended.
+    /// Notifies the connections that the server is stopping. Each connection holds a receiver, so
+    /// this watch channel closes when the last connection has ended.
     is_stopping: watch::Sender<bool>,
     warnings: Throttle,
 }
@@ -238,8 +240,9 @@ impl Server {
         let _ = self.0.is_stopping.subscribe().wait_for(|it| *it).await;
     }
 
-    /// Logs a problem with a connection. Only some are warnings, so that a client which reconnects
-    /// in a loop cannot flood the log.
+    /// Logs a problem with a connection. Warnings are rate-limited, so that a client which
+    /// reconnects in a loop cannot flood the log. Problems beyond the limit are logged at debug
+    /// level.
     pub(crate) fn report(&self, address: SocketAddr, what: &str, reason: &dyn Display) {
         let reason = reason.to_string();
         if self.0.warnings.is_due() {

@@ -3,8 +3,9 @@
 use crate::codec::Method;
 use crate::codec::methods::{BasicAck, BasicNack};
 
-/// The confirms of one channel. Results are recorded in the order of the publishes, so consecutive
-/// equal results can always share one confirm with the `multiple` flag.
+/// Tracks the publisher confirms of one channel. Results (ack or nack) are recorded in publish
+/// order. Consecutive publishes with the same result can therefore be confirmed by one method with
+/// the `multiple` flag.
 #[derive(Default)]
 pub(super) struct Confirms {
     /// The sequence number of the last publish whose result is recorded.
@@ -16,8 +17,9 @@ pub(super) struct Confirms {
 }
 
 impl Confirms {
-    /// Records the next publish's result. If it differs from the unsent results, returns their
-    /// confirm.
+    /// Records whether the next publish was accepted. One confirm cannot both ack and nack. If this
+    /// result differs from that of the earlier unconfirmed publishes, the call therefore returns
+    /// the confirm to send for those publishes.
     pub(super) fn record(&mut self, accepted: bool) -> Option<Method> {
         let earlier = (accepted != self.accepted).then(|| self.take()).flatten();
         self.accepted = accepted;

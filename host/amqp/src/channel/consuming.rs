@@ -70,8 +70,8 @@ impl Consuming {
         self.subscribe(Consumer { tag, queue }, &method).map(drop)
     }
 
-    /// Starts the consumer for direct reply-to. Its queue is an ordinary exclusive one, so a reply
-    /// is a put that handlers and HTTP clients can make too.
+    /// Starts a consumer on the direct reply-to pseudo-queue. The consumer gets an ordinary
+    /// exclusive queue, so handlers and HTTP clients can also reply, with a normal put.
     pub(super) async fn consume_replies(&mut self, method: BasicConsume) -> Result {
         let tag = self.unused_tag(&method.consumer_tag)?;
         if !method.no_ack {
@@ -229,7 +229,9 @@ impl Consuming {
         reported
     }
 
-    /// Sends a delivery or the response to a get. `remaining` is only for the latter.
+    /// Sends a message to the client, as `basic.deliver` for a consumer or as `basic.get-ok` for a
+    /// get. `remaining` is the number of messages left on the queue, which only `basic.get-ok`
+    /// reports.
     fn send(&self, delivery: &Delivery, remaining: u64) -> Result {
         let Body::Whole(body) = &delivery.message.body else {
             let detail = "internal error: the host cannot deliver the message, because it did \
@@ -320,12 +322,14 @@ impl Consuming {
         wait_for_store(&self.context, flushed).await
     }
 
-    /// Returns whether a submitted outcome is waiting for a temporary refusal to end.
+    /// Returns whether submitted acknowledgements or rejections are being retried after a temporary
+    /// failure, for example because the store is busy or full.
     pub(super) fn is_stalled(&self) -> bool {
         self.receiver.is_stalled()
     }
 
-    /// Applies the staged outcomes and publishes the messages, in one unit of work.
+    /// Commits an AMQP transaction. Applies the staged acknowledgements and rejections, and
+    /// publishes `messages`, in one unit of work.
     pub(super) async fn commit(&mut self, messages: Vec<Publish>) -> Result<Vec<Published>> {
         let committed = wait_for_store(&self.context, self.receiver.commit(messages)).await?;
         committed.map_err(|error| refusal::exception(&error))

@@ -113,7 +113,8 @@ pub(super) async fn remove_binding(context: &Context, binding: Binding) -> Resul
     Ok(())
 }
 
-/// Parses the name of an exchange other than the default one, which can only be published to.
+/// Parses an exchange name, and rejects the default exchange. Clients may only publish to that
+/// exchange.
 fn named(name: &str) -> Result<ExchangeName> {
     let name = names::exchange(&names::without_line_breaks(name))?;
     if name.is_default() {

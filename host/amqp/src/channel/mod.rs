@@ -34,8 +34,8 @@ use crate::{Exception, ReplyCode};
 
 type Result<T = ()> = std::result::Result<T, Exception>;
 
-/// The number of methods that a channel handles before it submits them and turns to its confirms
-/// and deliveries.
+/// The maximum number of methods that a channel handles in one batch. After a batch, the channel
+/// submits the pending publishes and acknowledgements, and sends its confirms and deliveries.
 const BATCH: usize = 512;
 
 /// The state that the channels of one connection share.
@@ -151,14 +151,18 @@ impl Channel {
         }
     }
 
-    /// Submits the pending publishes, and the acknowledgements that need not wait for them.
+    /// Submits the pending publishes. Also submits the pending acknowledgements, unless
+    /// [`Self::submit_acks`] has to hold them back.
     fn submit(&mut self) {
         self.publishing.submit();
         self.submit_acks();
     }
 
-    /// Submits the staged outcomes if every publish is complete. A client often acknowledges a
-    /// message after publishing its successor, and a crash must not lose both.
+    /// Submits the pending acknowledgements and rejections, unless the channel is transactional or
+    /// a publish is still incomplete.
+    ///
+    /// A client often consumes a message, publishes a follow-up, and then acknowledges the
+    /// original. If the acknowledgement were stored first, a crash could lose both messages.
     fn submit_acks(&mut self) {
         if self.transaction.is_none() && self.publishing.is_complete() {
             self.has_waiting_acks = false;
@@ -319,8 +323,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Finishes the publishes and acknowledgements that were accepted, and returns the channel's
-    /// other deliveries to their queues.
+    /// Closes the channel. Completes the publishes and acknowledgements that it has already
+    /// accepted, and returns its unacknowledged deliveries to their queues.
     async fn close(mut self, end: End) -> Result {
         self.submit();
         let mut reported = Ok(());

@@ -25,8 +25,8 @@ pub(super) const STALL: Duration = Duration::from_secs(2);
 pub(super) const STALL_REASON: &str = "the broker is waiting for its message store, which is \
     slow, full or unreachable";
 
-/// The number of stalls after which the publishes of a disconnected client are abandoned. None of
-/// them has been confirmed.
+/// How many [`STALL`] periods a channel keeps waiting for the store after its client has
+/// disconnected. The pending publishes are then abandoned. None of them has been confirmed.
 const STALLS_WHEN_GONE: u32 = 5;
 
 pub(super) struct Publishing {
@@ -36,8 +36,9 @@ pub(super) struct Publishing {
     in_flight: VecDeque<Receipt>,
     /// The confirms, from `confirm.select` on.
     confirms: Option<Confirms>,
-    /// When the current wait for results becomes a stall. It is kept here because each event of the
-    /// channel cancels that wait.
+    /// The time at which the pending publishes count as stalled if the store has not returned their
+    /// results. The deadline is kept in this field because each event on the channel cancels and
+    /// restarts the wait.
     stalls_at: Option<Instant>,
     blocked: Option<Blocked>,
     /// Whether a refused publish has been logged, which is done once per channel.
@@ -185,8 +186,11 @@ impl Publishing {
         reported
     }
 
-    /// Logs that a full queue refused a message, if no nack tells the client. The channel stays
-    /// open, because one full reply queue must not stop a server from answering its other callers.
+    /// Logs a warning, once per channel, that a full queue refused a publish. Does nothing if
+    /// publisher confirms are on, because the client then receives a nack.
+    ///
+    /// The channel stays open, because one full reply queue must not stop an RPC server from
+    /// answering its other callers.
     #[cold]
     fn note_rejection(&mut self, queue: &QueueName) {
         if self.confirms.is_none() && !std::mem::replace(&mut self.has_logged_refusal, true) {
@@ -199,8 +203,9 @@ impl Publishing {
         }
     }
 
-    /// Makes the reason for a refusal known. Without confirms, only closing the channel can tell
-    /// the client. A nack has no room for a reason, so that goes to the log.
+    /// Reports why a publish was refused. Without publisher confirms, the only way to notify the
+    /// client is to close the channel, so this returns the exception. With confirms the client gets
+    /// a nack, which cannot carry a reason, so the reason is logged.
     fn note_refusal(&mut self, error: &ApiError) -> Result {
         let exception = refusal::exception(error).during(BasicPublish::ID);
         if self.confirms.is_none() || exception.code == ReplyCode::ConnectionForced {

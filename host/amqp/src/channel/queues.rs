@@ -120,8 +120,9 @@ impl Queues {
     }
 }
 
-/// Removes line breaks from a name. A name that has nothing else is kept, so that it matches no
-/// queue. An empty name would refer to the queue that the channel declared last.
+/// Removes line breaks from a queue name. A name that consists only of line breaks is returned
+/// unchanged, so that it matches no queue. Stripping it would leave an empty name, which refers to
+/// the queue that the channel declared last.
 fn stripped(name: &str) -> Cow<'_, str> {
     let rest = names::without_line_breaks(name);
     if rest.is_empty() { name.into() } else { rest }

@@ -17,7 +17,8 @@ pub(super) struct Transaction {
     /// One entry for each message.
     returnable: Vec<Option<Box<Returnable>>>,
     bytes: usize,
-    /// The caller's share of the memory for request bodies, which all its transactions draw on.
+    /// The memory reserved for this transaction's messages. It comes from the pool for request
+    /// bodies, where all of a caller's transactions count against the same quota.
     memory: Share,
 }
 

@@ -52,7 +52,8 @@ pub(super) struct Reader<'a> {
     rest: &'a [u8],
     /// The byte that consecutive bit fields share.
     bits: u8,
-    /// The mask of the next bit field in `bits`, or zero if that field starts a new byte.
+    /// The mask that selects the next boolean field in `bits`. AMQP packs consecutive booleans into
+    /// one byte. Zero means that the next boolean starts a new byte.
     mask: u8,
 }
 
@@ -90,7 +91,8 @@ impl<'a> Reader<'a> {
 /// Appends the fields of one frame to a buffer.
 pub(super) struct Writer<'a> {
     out: &'a mut BytesMut,
-    /// The mask of the next bit field in the last byte, or zero if that field starts a new byte.
+    /// The mask that selects the next boolean field in the last byte written. AMQP packs
+    /// consecutive booleans into one byte. Zero means that the next boolean starts a new byte.
     mask: u8,
 }
 

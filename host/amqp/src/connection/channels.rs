@@ -82,8 +82,9 @@ impl Channels {
         }
     }
 
-    /// Ends every channel after the events that it has been sent, and then releases what the
-    /// connection owns. Returns the first error that a channel found meanwhile.
+    /// Ends all channels, and waits for each to process the events already in its inbox. Then
+    /// deletes the connection's exclusive queues. Returns the first error with which a channel
+    /// ended.
     pub(super) async fn release(mut self, end: End) -> Option<Exception> {
         for number in self.inboxes.keys() {
             self.send(*number, Event::End(end), None);

@@ -30,14 +30,17 @@ pub(super) enum Ending {
     /// The client missed two heartbeats.
     Silent,
     Lost(io::Error),
-    /// The tunnel from a follower ended, and the follower did not report that its client had left.
+    /// The connection was relayed by a follower host, and the tunnel from that host ended without a
+    /// report that the client had disconnected. The follower is assumed to have failed.
     FollowerLost(io::Error),
     /// Neither heartbeats nor the follower's report of a silent client have arrived.
     FollowerSilent,
 }
 
 impl Ending {
-    /// Returns the ending for a `connection.close` from the client, or from its follower.
+    /// Returns the `Ending` for a received `connection.close`. The method comes from the client, or
+    /// from the follower host that relays the connection. A follower uses `reply_code` to report
+    /// that the client disconnected or that the follower is stopping.
     pub(super) fn requested(reply_code: u16) -> Self {
         Self::Requested(if reply_code == CLIENT_LOST {
             End::Lost
@@ -127,7 +130,7 @@ impl Connection<'_> {
         }
     }
 
-    /// Logs why the connection ends, and returns what that means for its channels.
+    /// Logs why the connection is ending, and returns the [`End`] to pass to its channels.
     fn log_ending(&self, ending: &Ending) -> End {
         let address = self.address;
         match ending {

@@ -7,7 +7,8 @@ use std::time::Duration;
 /// The longest time between two ticks.
 const MAX_PERIOD: Duration = Duration::from_secs(30);
 
-/// How long large messages may stay unfinished while they hold memory of the host's pool.
+/// How long a connection may go without completing a message while its partly received messages
+/// hold memory from the host's shared pool.
 pub(super) const CONTENT_TIME: Duration = Duration::from_secs(60);
 
 /// How long a follower may take to report that its client has gone silent.
@@ -42,8 +43,9 @@ impl Liveness {
         }
     }
 
-    /// Gives the follower that relays this connection time to report a silent client first. If the
-    /// silence lasts even longer, the follower itself has failed.
+    /// Extends the heartbeat timeout of a connection that a follower host relays. The follower also
+    /// checks the client's heartbeats, and needs time to report a silent client first. If the
+    /// extended timeout expires too, the follower itself has failed.
     pub(super) fn wait_for_follower(&mut self) {
         self.grace = self.period() + REPORT_TIME;
     }
@@ -71,12 +73,15 @@ impl Liveness {
         self.silent = Duration::ZERO;
     }
 
-    /// Records that a message was finished, or that the host is the reason why none was.
+    /// Resets the timeout for partly received messages ([`CONTENT_TIME`]). Call this when a message
+    /// has been received completely, or when the client is not to blame for the delay.
     pub(crate) fn finished_message(&mut self) {
         self.unfinished = Duration::ZERO;
     }
 
-    /// Counts one period. The first period after an event is only partly over, so it is not judged.
+    /// Checks the heartbeat timeout and the timeout for partly received messages, and then advances
+    /// both timers by one period. The check comes first because the first tick after a timer's
+    /// reset follows less than a full period.
     pub(crate) fn tick(&mut self) -> Verdict {
         if self.has_heartbeats() && self.silent >= self.heartbeat * 2 + self.grace {
             return Verdict::Silent;

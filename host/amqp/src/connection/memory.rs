@@ -9,11 +9,13 @@ use crate::link::{Backlog, Held};
 /// The connection stops reading while its channels have this many bytes to work on.
 const BACKLOG_LIMIT: usize = 4 << 20;
 
-/// The bytes that a connection may use without the host's pool. A client can therefore acknowledge
-/// and publish small messages however much memory other clients hold.
+/// The number of bytes that a connection may use without reserving them from the host's shared
+/// memory pool. A client can therefore acknowledge and publish small messages even if other clients
+/// have exhausted the pool.
 pub(super) const ALLOWANCE: usize = 32 << 10;
 
-/// The unit in which memory is taken from the pool, so that few messages need its lock.
+/// The number of bytes by which a reservation from the host's memory pool grows or shrinks. Large
+/// steps mean that most messages do not need the pool's lock.
 const STEP: usize = 64 << 10;
 
 /// The memory that a method or message occupies besides its encoded fields and content.
@@ -41,7 +43,8 @@ impl Memory {
         }
     }
 
-    /// Reserves `cost` bytes for a frame. `assembling` is the size of the unfinished messages.
+    /// Reserves `cost` bytes for a frame. `assembling` is the total size of the connection's partly
+    /// received messages.
     pub(super) fn reserve(&mut self, cost: usize, assembling: usize) -> Result<(), Shortage> {
         let backlog = self.backlog.bytes();
         if backlog >= BACKLOG_LIMIT {
@@ -67,7 +70,9 @@ impl Memory {
         }
     }
 
-    /// Returns the backlog below which the connection should look at its memory again, if any.
+    /// Returns the backlog size, in bytes, below which the connection should wake up to resume
+    /// reading or to return memory to the pool. Returns `None` if there is nothing to wait for.
+    /// `shortage` is the reason why reading is paused, if it is.
     pub(super) fn threshold(&self, shortage: Option<Shortage>) -> Option<usize> {
         let backlog = self.backlog.bytes();
         match shortage {
@@ -77,7 +82,8 @@ impl Memory {
         }
     }
 
-    /// Resolves when the backlog is below a threshold. It never resolves without one.
+    /// Resolves when the backlog is below `threshold` bytes. Never resolves if `threshold` is
+    /// `None`.
     pub(super) async fn below(&self, threshold: Option<usize>) {
         match threshold {
             Some(limit) => self.backlog.below(limit).await,

@@ -32,7 +32,8 @@ const RETRY: Duration = Duration::from_millis(10);
 /// How long a connection waits for free memory before it sends `connection.blocked` to the client.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
-/// After a read of this size, the channels run before the connection reads again.
+/// After reading at least this many bytes at once, the connection yields, so that its channels'
+/// tasks can run before the next read.
 const LARGE_READ: usize = 32 << 10;
 
 /// Why the connection is not reading.
@@ -56,11 +57,12 @@ pub(super) struct Connection<'a> {
     /// Resolves when the host must close the connection.
     pub(super) disconnected: Pin<Box<dyn Future<Output = Disconnect> + Send>>,
     pub(super) machine: Machine,
-    /// The frames that the machine has produced and that are not in `output` yet.
+    /// The reply frames from the protocol state machine that have not been moved to `output` yet.
     replies: BytesMut,
     frame_max: u32,
     liveness: Liveness,
-    /// When the connection began to wait for the host's memory, and the notice to the client.
+    /// Set while the connection waits for memory from the host's pool. It holds the time at which
+    /// the wait began and, once the client has been notified, the `connection.blocked` guard.
     starved: Option<(Instant, Option<Blocked>)>,
 }
 

@@ -38,8 +38,9 @@ impl From<Exception> for Failure {
     }
 }
 
-/// Serves a client whose protocol header has been read. `activity` is the client's slot in the
-/// listener, unless a follower relays the connection.
+/// Performs the handshake with a client and then serves its connection. The protocol header must
+/// already have been read. `activity` tells the listener whether the connection is in use. It is
+/// `None` if a follower host relays the connection.
 pub(crate) async fn serve(
     server: &Server,
     service: &Service,
@@ -71,8 +72,9 @@ pub(crate) async fn serve(
     }
 }
 
-/// Refuses a client whose protocol header has been read. The refusal follows `connection.open`,
-/// because clients report an earlier one as a wrong password and stop reconnecting.
+/// Refuses a client whose protocol header has been read. The handshake runs up to `connection.open`
+/// before the refusal is sent. Clients would report an earlier refusal as a wrong password, and
+/// stop reconnecting.
 pub(crate) async fn refuse(
     server: &Server,
     mut socket: Socket,

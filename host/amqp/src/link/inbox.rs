@@ -47,7 +47,9 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// Creates an inbox. Its size is bounded by the [`Held`] that accompanies each method.
+    /// Creates an inbox. Although `events` is unbounded, the inbox cannot grow without limit. Each
+    /// method carries a [`Held`] that counts it in the connection's [`Backlog`], and the connection
+    /// stops reading while the backlog is too large.
     pub fn new(events: mpsc::UnboundedReceiver<(Event, Option<Held>)>) -> Self {
         Self { events }
     }
@@ -98,10 +100,10 @@ impl Backlog {
     }
 }
 
-/// Counts a method or message in its connection's [`Backlog`] until it is dropped.
+/// A guard that counts a method or message in its connection's [`Backlog`] until it is dropped.
 ///
-/// Do not keep it while waiting for the client, as a transaction does. The connection might stop
-/// reading before the awaited method arrives.
+/// Drop the guard before waiting for a later method from the client, such as `tx.commit`. Otherwise
+/// the backlog could make the connection stop reading before that method arrives.
 pub struct Held {
     backlog: Arc<Backlog>,
     bytes: usize,

@@ -40,7 +40,8 @@ pub struct Client {
     pub accepts_cancel: bool,
     /// Becomes true when the connection can no longer send to the client.
     pub is_gone: watch::Sender<bool>,
-    /// Why the connection ends, for a channel that fails before it reads this from its inbox.
+    /// The reason why the connection is ending. Channels normally receive the reason through their
+    /// inboxes. This copy is for a channel that fails before it gets that far.
     pub end: OnceLock<End>,
 }
 

@@ -192,8 +192,9 @@ impl Outbox {
         }
     }
 
-    /// Returns how many bytes of messages may be delivered now. One message may exceed it, unless
-    /// it is zero. It stays zero once the connection has closed.
+    /// Returns how many bytes of messages may be delivered now. If the result is above zero, one
+    /// message may be sent even if it is larger than that. The result is always zero once the
+    /// connection has closed.
     pub fn free_bytes(&self) -> usize {
         let state = self.output.state.lock();
         if state.is_closed {

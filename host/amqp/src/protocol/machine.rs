@@ -9,7 +9,9 @@ use crate::codec::methods::{BasicPublish, ChannelClose, ConnectionOpen};
 use crate::codec::{self, ContentHeader, Frame, FrameKind, LongStr, Method};
 use crate::{Exception, ReplyCode};
 
-/// The number of messages of the maximum size that a client may send interleaved.
+/// The limit on a connection's partly received messages, as a multiple of the maximum message size.
+/// Several messages can be incomplete at once, because a client may interleave the frames of
+/// different channels.
 const INTERLEAVED: usize = 4;
 
 /// The state of an open connection.
@@ -35,8 +37,9 @@ enum Channel {
     },
     /// The task has ended and the server has sent `channel.close`. Frames are discarded.
     Closing {
-        /// Whether the client's own `channel.close` has been answered. Such a client may reopen the
-        /// channel without sending `channel.close-ok`.
+        /// Whether the client sent its own `channel.close` at the same time as the server, and the
+        /// server has answered it. Such a client may reopen the channel without sending
+        /// `channel.close-ok`.
         has_crossed: bool,
     },
 }
@@ -58,7 +61,8 @@ pub enum Step {
     UpdateSecret(LongStr),
     /// End every channel, and send `connection.close-ok`.
     Close {
-        /// A follower uses this code to report why a connection that it relays has ended.
+        /// The reply code of the `connection.close`. A follower host that relays the connection
+        /// uses this code to report why the connection has ended.
         reply_code: u16,
     },
 }
@@ -79,8 +83,9 @@ impl Machine {
         self.assembling
     }
 
-    /// Returns an error that this machine found on a channel whose task has not ended yet. The
-    /// client has not been notified of it.
+    /// Returns a channel error that has not been sent to the client yet, if there is one. When the
+    /// state machine detects an error on a channel, it reports the error only after the channel's
+    /// task has ended.
     pub fn unreported_error(&self) -> Option<Exception> {
         self.channels.values().find_map(|channel| match channel {
             Channel::Ending { error, .. } => error.clone(),
