@@ -5,8 +5,11 @@ use oncue_core::exchange::{Argument, Arguments};
 
 use crate::routing_input::argument;
 
-/// Reads one argument. JSON that is a valid argument has its JSON type, and any other text is a
-/// string. Unlike [`arguments_to_bind`], it can name any existing argument, as unbinding must.
+/// Parses the text of a binding argument. Text that is a valid argument in JSON, such as `1` or
+/// `true`, gets that JSON type. Any other text is a string.
+///
+/// Unlike [`arguments_to_bind`], this rejects nothing, because removing a binding must work for any
+/// argument that the binding has.
 #[must_use]
 pub fn argument_of_text(text: &str) -> Argument {
     let json = serde_json::from_str::<Raw>(text).ok();
@@ -16,10 +19,11 @@ pub fn argument_of_text(text: &str) -> Argument {
     typed.unwrap_or_else(|| Argument::Text(text.to_owned()))
 }
 
-/// Reads the names and values of a new binding's arguments.
+/// Parses the names and values of a new binding's arguments.
 ///
 /// # Errors
-/// Fails if a name is repeated, or if an argument would not match the same text as a property.
+/// Fails if a name is repeated. Also fails if a parsed value would not match a message property
+/// with the same text, as happens with a quoted string.
 pub fn arguments_to_bind(pairs: &[(String, String)]) -> Result<Arguments, String> {
     let mut read = Arguments::default();
     for (name, text) in pairs {

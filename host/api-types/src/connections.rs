@@ -42,8 +42,8 @@ api_types! {
         pub queue: QueueName as String,
         /// The number of messages on the queue, including unacknowledged ones.
         pub messages: u64,
-        /// True for an exclusive queue, and false for an auto-delete queue that has no consumer on
-        /// another connection.
+        /// Why the queue is deleted. True means that the queue is exclusive to the connection.
+        /// False means that it is an auto-delete queue and no other connection consumes from it.
         pub exclusive: bool,
     }
 

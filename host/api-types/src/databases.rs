@@ -33,8 +33,8 @@ api_types! {
         pub commits: u64,
         /// The number of transactions that ended without a confirmed commit since the host started.
         pub rollbacks: u64,
-        /// The number of messages that were settled from the inbox table, without calling their
-        /// handler again, since the host started.
+        /// The number of messages, since the host started, that the database's inbox table showed
+        /// to be already handled. They were completed without calling their handler again.
         pub recovered: u64,
         /// The database's attributes.
         pub attributes: DatabaseAttributes as DatabaseAttributesJson,
@@ -43,7 +43,8 @@ api_types! {
         pub origins: BTreeMap<String, Origin> as BTreeMap<String, String>,
     }
     internal {
-        /// Whether some process commits its messages with the database, and so needs the inbox.
+        /// Whether the database needs an inbox table, which records the handled messages. It does
+        /// if any process commits its messages together with this database's transactions.
         pub needs_inbox: bool,
     }
 

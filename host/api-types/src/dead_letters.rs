@@ -68,9 +68,10 @@ api_types! {
         /// The number of selected messages that were not moved, because their original queue no
         /// longer exists or they are in flight.
         pub stayed: u64,
-        /// The part of `stayed` that waits for an older dead letter of the same message group on
-        /// another dead-letter or backout queue. Redrive that queue, then repeat this request.
-        /// Absent if zero.
+        /// The number of messages that were held back to keep their message group in order. An
+        /// older dead letter of the group is on another dead-letter or backout queue. Redrive that
+        /// queue, then repeat this request. These messages are included in `stayed`. Absent if
+        /// zero.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub held_back: Option<u64>,
         /// The time at which the redrive started. To redrive several queues as one operation, send

@@ -49,8 +49,11 @@ impl DefinitionChange {
         }
     }
 
-    /// Returns the changes to the named `attributes` of the definition that `self` adds. They begin
-    /// with `self` if `before` is `None`, which stands for a new definition.
+    /// Compares the given `attributes` of a definition in `before` and `after`, and returns one
+    /// change for each attribute that differs.
+    ///
+    /// `self` is the change that would create the definition. If `before` is `None`, the definition
+    /// is new, and `self` is returned as the first change.
     #[must_use]
     pub fn compare(
         self,

@@ -94,7 +94,8 @@ api_types! {
     pub struct RouteTrace {
         /// The matching bindings and the alternate exchanges, in the order that they are followed.
         pub steps: Vec<RouteStep>,
-        /// The queues that would each get one copy, as far as the caller may see them.
+        /// The queues that would each get one copy of the message. Queues that the caller may not
+        /// see are omitted.
         pub queues: Vec<QueueName> as Vec<String>,
         /// The number of further queues that would get a copy but are not listed.
         pub unlisted: u64,

@@ -46,8 +46,8 @@ api_types! {
         /// group, in milliseconds. It is present only when a single queue is read.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub oldest_message_age: Option<u64>,
-        /// True if the oldest message could not be read, so that `oldest-message-age` covers only
-        /// ready messages. Absent otherwise.
+        /// True if the host failed to read the queue's oldest message. In that case,
+        /// `oldest-message-age` considers only ready messages. Absent otherwise.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub oldest_message_unread: Option<bool>,
         /// How long the queue has had messages to process without finishing any, in milliseconds.
@@ -73,7 +73,8 @@ api_types! {
         /// How a client declared the queue, or null if an operator or a manifest defined it.
         pub declaration: Option<DeclarationView>,
     } internal {
-        /// The reason code, if the first of `warnings` explains why no handler can run.
+        /// A code for the reason why no handler can run for this queue. When it is set, the first
+        /// entry of `warnings` describes that reason.
         pub unserved: Option<&'static str>,
     }
 
@@ -217,7 +218,8 @@ api_types! {
         /// `sentence`. The error may reveal message content, so it stays hidden until
         /// [`Self::reveal_cause`] is called.
         pub cause: Option<(usize, String)>,
-        /// Whether `cause` is the host's error from a failed start, which can name a secret.
+        /// Whether `cause` is the host's error from failing to start a task, rather than the
+        /// handler's error. Such an error can contain the name of a secret.
         pub is_start_failure: bool,
         /// The reason code, if the condition `process-serves` is not met.
         pub unserved: Option<&'static str>,

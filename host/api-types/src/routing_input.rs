@@ -210,8 +210,9 @@ fn table<'a>(fields: impl IntoIterator<Item = (&'a str, Option<Raw>)>) -> Raw {
     ))
 }
 
-/// Reads a binding's argument. TOML has no null, so an empty table also means "any value". A list
-/// holds the bytes of a value that only AMQP can express.
+/// Converts a JSON or TOML value to a binding argument. Null means "any value". An empty table
+/// means the same, because TOML has no null. A list holds the encoded bytes of an AMQP value that
+/// JSON and TOML cannot express.
 pub(crate) fn argument(raw: &Raw) -> Option<Argument> {
     let byte = |raw: &Raw| match raw {
         Raw::Integer(number) => u8::try_from(*number).ok(),
@@ -322,7 +323,8 @@ pub fn declaration_argument(raw: &Raw) -> ArgumentValue<'_> {
     }
 }
 
-/// Reads the declaration of a durable queue. Unlike a client's, it may have no unknown arguments.
+/// Parses a durable queue's declaration from a definitions file. Unknown arguments are rejected
+/// here, although an AMQP client's declaration may have them.
 fn parse_declaration(raw: &Raw) -> Parsed<Declaration> {
     let names = Declaration::default()
         .arguments
@@ -428,8 +430,8 @@ impl Topology {
         }
     }
 
-    /// Returns the tables as [`Self::read`] takes them. Empty ones are left out, because older
-    /// hosts refuse them.
+    /// Converts the topology to the tables of a definitions file, in the form that [`Self::read`]
+    /// accepts. Empty tables are left out, because older hosts reject these table names.
     #[must_use]
     pub fn to_tables(&self) -> Vec<(&'static str, Raw)> {
         let exchanges = self.exchanges.iter();
