@@ -81,7 +81,8 @@ pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// The error of a refused call. The handler's work is rolled back only if it returns this error.
+/// The error that a call returns if it is refused. A refusal does not itself roll back the
+/// handler's work. That happens only if the handler returns the error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// `full`, `not-granted`, `unknown-queue`, `too-large` or `other`.

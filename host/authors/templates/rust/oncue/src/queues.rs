@@ -97,8 +97,9 @@ pub fn put_with<B: Body>(queue: &str, body: B, options: PutOptions) -> Result<St
     Ok(queues::put(queue, &content, &options)?)
 }
 
-/// Puts the next step of a long job. The message starts a new hop count, so the queue's `hop-limit`
-/// does not end the chain, and the handler must end it itself.
+/// Puts a message for the next step of a long job, and resets its hop count. The queue's
+/// `hop-limit` therefore never stops the chain of messages, so the handler must decide when to
+/// stop.
 pub fn put_restarting_hops(
     queue: &str,
     body: impl Body,

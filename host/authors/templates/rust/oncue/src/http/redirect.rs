@@ -2,7 +2,8 @@
 
 use super::{Request, Response};
 
-/// Prefixes of the headers that are passed on to another origin. Any other may be a credential.
+/// Name prefixes of the headers that are kept when a redirect leads to another origin. All other
+/// headers are dropped, because they may contain credentials.
 const PORTABLE: [&str; 5] = [
     "accept",
     "content-",

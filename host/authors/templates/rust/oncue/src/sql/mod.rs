@@ -28,7 +28,8 @@ pub type Parameters<'a> = &'a [&'a dyn Parameter];
 /// Why a call failed.
 #[derive(Clone, Debug)]
 pub enum Error {
-    /// PostgreSQL rejected the statement. To continue after that, run it in a [`transaction`].
+    /// PostgreSQL rejected the statement. A handler that needs to continue after such an error must
+    /// run the statement in a [`transaction`].
     Server(Box<ServerError>),
     /// The host refused the call, with the code `not-granted`, `refused`, `too-large` or `other`.
     Refused(Refusal),

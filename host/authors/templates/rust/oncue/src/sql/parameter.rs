@@ -7,7 +7,8 @@ use crate::Json;
 use crate::wit::oncue::sql::postgres::{Scalar, Value};
 
 /// A value that can be a statement's parameter. `None` is `NULL`, bytes are `bytea`, and any other
-/// `Vec` or slice is an array. A string is accepted for any type whose text form it has.
+/// `Vec` or slice is an array. A string can be passed for a parameter of any type, if it is in that
+/// type's text format.
 #[diagnostic::on_unimplemented(note = "pass its `to_string()`, or `oncue_kit::Json(value)`")]
 pub trait Parameter {
     /// Converts the value to the type of the low-level interface.

@@ -46,7 +46,8 @@ impl Row<'_> {
     }
 }
 
-/// Implements methods that deserialize a row of one column as that column's value.
+/// Implements `Deserializer` methods for a row with a single column, by forwarding them to that
+/// column's value.
 macro_rules! forward_to_only_field {
     ($($method:ident($($argument:ident: $kind:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(
@@ -128,7 +129,8 @@ fn parse_json(text: &str) -> Result<serde_json::Value, Error> {
     serde_json::from_str(text).map_err(Error::custom)
 }
 
-/// Implements methods that also accept `numeric`, which is the type of `sum` and `avg`.
+/// Implements the `Deserializer` methods for numbers so that they also accept PostgreSQL's
+/// `numeric` type, which `sum` and `avg` return.
 macro_rules! numbers {
     ($($method:ident $visit:ident $kind:ty,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
