@@ -10,7 +10,8 @@ use clap::error::ErrorKind;
 
 use super::Command;
 
-/// Fails if the body of `command` looks like an option and does not follow `--` in `line`.
+/// Fails if the message body given to `put` or `publish` looks like a mistyped option. Such a body
+/// is accepted only if it follows `--` in the command line `line`.
 pub(super) fn check(command: &Command, line: &[OsString]) -> Result<(), clap::Error> {
     let body = match command {
         Command::Put(args) => args.source.body.as_deref(),
@@ -44,8 +45,8 @@ fn looks_like_option(text: &str) -> bool {
     (name.strip_prefix("--")).is_some_and(|name| name.split('-').all(is_word))
 }
 
-/// Returns whether `text` is a short option with its value attached, such as `-ojson`. In the place
-/// of the body, clap does not recognise these.
+/// Returns whether `text` is a short option with its value attached, such as `-ojson`. Where a
+/// message body is expected, clap would take such an argument for the body.
 fn has_attached_value(text: &str) -> bool {
     let Some(options) = text.strip_prefix('-') else {
         return false;

@@ -50,8 +50,9 @@ pub(super) fn problem(answer: &HttpResponse) -> Failure {
     }
 }
 
-/// Returns whether a response is a server error that is not a host's own. A proxy sends one if it
-/// loses or times out its connection to the host, even if the host has processed the request.
+/// Returns whether a response is a 5xx error that did not come from an oncue host, so that the
+/// request's outcome is unknown. A proxy sends such an error if its connection to the host is lost
+/// or times out, even if the host has processed the request.
 pub(super) fn hides_outcome(answer: &HttpResponse) -> bool {
     let json: Value = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
     let text = |field: &str| json.get(field).and_then(Value::as_str).unwrap_or_default();

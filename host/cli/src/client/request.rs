@@ -11,7 +11,7 @@ use ureq::http;
 
 use super::limits::MAX_DOCUMENT;
 
-/// The default note for a lost response to a request other than `GET`.
+/// The default note in the error message when a request other than `GET` receives no response.
 const MAY_HAVE_CHANGED: &str = "the change may have been made";
 
 /// An HTTP request to a host.
@@ -140,8 +140,8 @@ impl Request {
     }
 
     /// Marks a request that is not safe to repeat. A lost response is then reported as
-    /// `commit-unknown` instead of `unreachable`, on which scripts retry. `text` should say that
-    /// the outcome is unknown and how to retry safely.
+    /// `commit-unknown` instead of `unreachable`, because scripts retry after `unreachable`. `text`
+    /// should say that the outcome is unknown and how to retry safely.
     pub(crate) fn when_unknown(mut self, text: impl Into<String>) -> Self {
         self.when_unknown = Some(text.into());
         self

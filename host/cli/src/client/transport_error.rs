@@ -17,7 +17,8 @@ pub(super) struct RequestTarget<'a> {
     pub(super) ca_file: Option<&'a str>,
     /// The message to show if it is unknown whether the host processed the request.
     pub(super) when_unknown: Option<&'a str>,
-    /// The note to add if the response is lost and there is no `when_unknown`.
+    /// The note to add to the `unreachable` error if the response is lost. It is ignored if
+    /// `when_unknown` is set.
     pub(super) when_lost: Option<&'a str>,
 }
 

@@ -41,7 +41,8 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
     show(context, &page, false, &none)
 }
 
-/// Describes a queue whose listing is empty. It may still hold expired messages, for example while
+/// Returns the text to print when browsing a queue shows no messages. The queue is not necessarily
+/// empty, because browsing omits expired messages. Those can stay on the queue, for example while
 /// they are in doubt.
 fn describe_unlisted(context: &Context, name: &str) -> String {
     // The caller may lack the right to see the queue.
@@ -65,7 +66,9 @@ pub(super) fn search(context: &Context, args: &SearchArgs) -> Result<(), Failure
     show(context, &page, true, &none)
 }
 
-/// Names the messages that a search covered, so that an empty result does not deny the others.
+/// Returns the noun for the "nothing found" text of a search, such as "ready message". The noun
+/// says which messages were searched, so that the text does not imply that no other message
+/// matches.
 fn searched(has_cursor: bool, is_ready_only: bool) -> &'static str {
     match (has_cursor, is_ready_only) {
         (false, false) => "message",

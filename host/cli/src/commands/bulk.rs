@@ -90,8 +90,9 @@ pub(super) fn ask(
     }
 }
 
-/// Returns the warning that ends the error for a lost response, or an empty string if repeating the
-/// operation deletes nothing unexpected.
+/// Returns a warning that repeating the operation `doing` would also delete messages that have
+/// arrived since. It is appended to the error for a lost response. Returns an empty string if the
+/// operation has no such risk.
 fn risk_of_repeat(doing: &str) -> &'static str {
     match doing {
         CLEARING => "; a repeat also deletes the messages that have arrived since",
@@ -100,8 +101,9 @@ fn risk_of_repeat(doing: &str) -> &'static str {
     }
 }
 
-/// Returns the words that follow the queue's depth in a progress line. The depth is the remaining
-/// work only for a clear, because a retry removes nothing and a filter selects only some messages.
+/// Returns the words that follow the queue's depth in a progress line. Only clearing a queue uses
+/// "left". For other operations the depth is not the remaining work, because a retry removes no
+/// messages and a filter selects only some.
 fn depth_label(doing: &str) -> &'static str {
     match doing {
         CLEARING => "left",

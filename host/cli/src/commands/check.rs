@@ -147,8 +147,9 @@ fn failed(failure: &Failure) -> Verdict {
     }
 }
 
-/// Converts a failed request that needs the store's owner into a check result. A shared store
-/// without an owner is an outage, and has no list of alarms, so the host is asked for the cause.
+/// Converts the failure of a request that needs the store's owner into a check result. If no host
+/// owns the shared store, the result is critical. Alarms cannot be listed without an owner, so the
+/// cause is read from `/v1/hosts` instead.
 fn unanswered(context: &Context, failure: &Failure) -> Verdict {
     let mut verdict = failed(failure);
     if failure.code == Some(Code::StoreMoved) {
@@ -257,9 +258,11 @@ fn judge_alarms(AlarmsView { active, mut alarms }: AlarmsView) -> Verdict {
     }
 }
 
-/// Returns the Nagios status of a queue whose messages wait for the given hold reason. The alarm
-/// about an outage may belong to the host or to another object, so the queue need not list it. The
-/// reason code, in contrast, is shown to every caller who may see the queue.
+/// Returns the Nagios status for `reason`, the code that says why a queue is not starting tasks.
+///
+/// The check uses this code because the queue's alarms are not enough to detect an outage. The
+/// alarm may belong to the host or to another object. The reason code, in contrast, is shown to
+/// every caller who may see the queue.
 fn outage_state(reason: &str) -> CheckState {
     match reason {
         "store-stopped" => CheckState::Critical,
@@ -370,7 +373,8 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
     verdict
 }
 
-/// Reports that the age limits could not be checked. A known problem keeps its own state.
+/// Adds a note that the message age limits could not be checked. An OK status becomes UNKNOWN, but
+/// a warning or critical status is kept.
 fn add_unknown_age(verdict: &mut Verdict) {
     let note = ", age unknown (the host is busy or could not read the oldest message)";
     verdict.text.push_str(note);

@@ -33,8 +33,9 @@ pub(super) fn refuse_other_host(
     Err(Failure::new(Exit::Usage, message))
 }
 
-/// Returns where the `url` setting comes from, if it may name a host with another data directory.
-/// `is_local` is whether that URL is a loopback address.
+/// Checks whether the `url` setting may refer to a different host from the one that uses the
+/// configured data directory. If so, returns the setting's origin, such as a flag or the
+/// environment. `is_local` is whether the URL is a loopback address.
 pub(super) fn conflicting_url(config: &Config, is_local: bool, effect: Effect) -> Option<Origin> {
     let origin = |name: &str| {
         let found = config.all().iter().find(|it| it.setting.name == name);

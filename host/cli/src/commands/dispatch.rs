@@ -58,7 +58,7 @@ fn must_finish(command: &Command) -> bool {
     }
 }
 
-/// Warns if the command runs with the token in the environment although a flag names another one.
+/// Warns if `--token-file` is ignored because a token is set in the environment.
 fn warn_of_ignored_token_file(context: &Context, cli: &Cli) {
     let has_variable = std::env::var(TOKEN_VARIABLE).is_ok_and(|it| !it.trim().is_empty());
     let flags = cli.globals.flags();

@@ -43,7 +43,8 @@ pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     done(context, &answer, &sentence)
 }
 
-/// Describes the result of `drain --undo`, which also succeeds for a machine that is switched off.
+/// Returns the success message for `drain --undo`. The command also succeeds for a machine that is
+/// switched off, so the message does not promise that a remote machine is running.
 fn describe_undo(name: &str) -> String {
     match name {
         HOST => format!("\"{name}\" is back in service"),

@@ -107,8 +107,9 @@ pub(super) fn body_of(message: &MessageJson) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Prints a body followed by a newline. A binary body is printed as base64, with a warning that
-/// `--quiet` keeps, because nothing in the output distinguishes base64 from text.
+/// Prints a body followed by a newline. A binary body is printed as base64, with a warning. The
+/// warning appears even with `--quiet`, because nothing in the output distinguishes base64 from
+/// text.
 pub(super) fn print_body(screen: &Screen, id: &str, body: &[u8]) -> Result<(), Failure> {
     match BodyText::of(body) {
         BodyText::Text(text) => screen.line(&text),

@@ -69,7 +69,9 @@ impl BackupInfo {
     }
 }
 
-/// Explains what a restore means for the databases of handlers, if the backup defines any.
+/// Prints a note if the backup defines databases for handlers. The note explains that their
+/// contents are not in the backup, and how the host treats restored messages whose transactions had
+/// already committed.
 fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
     if reader.databases() > 0 {
         screen.say(&format!(

@@ -102,8 +102,9 @@ pub(in crate::commands) fn run(
     Ok(())
 }
 
-/// Applies the revocations in a shared store's backup to the tokens in `data`, and warns if that
-/// host may have missed other changes. Warnings are printed even with --quiet.
+/// Removes the tokens that a shared store's backup lists as revoked from the tokens file in `data`.
+/// Also warns if the tokens and plugins in `data` may be older than the backup. Warnings are
+/// printed even with `--quiet`.
 fn check_shared_files(context: &Context, data: &Path, versions: &FileVersions) {
     let path = Tokens::path(data);
     match remove_revoked(&path, &versions.revoked) {

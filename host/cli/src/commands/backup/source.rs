@@ -229,7 +229,8 @@ fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// Adds a hint below the error, because a host also reports a store that was moved as damaged.
+/// Adds a hint to a `store-corrupt` error that the store may have been moved. A host reports the
+/// same error for a moved store as for a damaged one.
 fn suggest_moved_store(mut failure: Failure) -> Failure {
     if failure.code == Some(Code::StoreCorrupt) {
         failure.faults.push(MOVED_STORE.to_owned());

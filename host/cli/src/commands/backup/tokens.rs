@@ -28,8 +28,9 @@ pub(super) fn of_directory(data: &Path) -> TokenSummary {
     }
 }
 
-/// Names the tokens that work again if the restored store gets a tokens file from the time of the
-/// backup.
+/// Warns that tokens revoked after the backup will work again if the restored host's tokens file
+/// still has them. The warning lists the tokens that existed at the time of the backup, if the
+/// backup records them.
 pub(super) fn warn_of_revocations(screen: &Screen, backup: &Summary) {
     let time = format_timestamp(backup.time.0);
     let fact = match &backup.tokens {

@@ -76,7 +76,8 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
     check_none_damaged(damaged)
 }
 
-/// Adds a hint to a refusal of the grouped counts, which need more rights than the messages do.
+/// Adds a hint to use `--messages` if the caller was not permitted to read the dead-letter summary.
+/// Listing the individual messages needs only the right `browse`.
 fn suggest_messages(mut failure: Failure) -> Failure {
     if failure.code == Some(Code::NotPermitted) {
         let hint = "to list dead letters with only the right \"browse\", add --messages";

@@ -33,14 +33,16 @@ pub(super) fn warn_of_unknown_names(context: &Context, filter: &FilterArgs) {
     explain_unmatched_detail(context, filter);
 }
 
-/// Explains why a `--detail` that was copied from a table may have matched nothing.
+/// Prints a hint on why the `--detail` filter, if given, may have matched nothing. Text that was
+/// copied from a table can differ from the stored error message.
 pub(super) fn explain_unmatched_detail(context: &Context, filter: &FilterArgs) {
     if filter.detail.is_some() {
         explain_stored_text(context, "--detail is case-sensitive and");
     }
 }
 
-/// Prints a hint that an option matches the stored detail. `subject` starts the sentence.
+/// Prints a hint that a filter is compared with a dead letter's stored error message, and not with
+/// the shortened form in tables. `subject` starts the sentence and names the option.
 pub(super) fn explain_stored_text(context: &Context, subject: &str) {
     context.screen.say(&format!(
         "hint: {subject} matches the stored text, which tables shorten and, for a panic, reorder; \

@@ -19,11 +19,14 @@ use crate::commands::{Context, dangling, messages};
 /// `--max` messages have been affected.
 ///
 /// `send` makes the request for one queue. `count` is the name of the response field that says how
-/// many messages were affected. A queue is visited again if it held back dead letters behind older
-/// ones on another queue, for as long as messages move.
+/// many messages were affected.
+///
+/// The host holds back a dead letter while an older one of the same message group is on another
+/// queue. Queues with such dead letters are tried again until a pass makes no progress.
 ///
 /// # Errors
-/// Also fails, after printing the result, if a selected dead letter stays on its queue.
+/// Fails if a request fails. Also fails, after printing the result, if a selected dead letter stays
+/// on its queue.
 pub(super) fn settle_all(
     context: &Context,
     holders: &[String],
@@ -81,9 +84,11 @@ pub(super) fn settle_all(
     require_complete(context, selection, &total, count)
 }
 
-/// Fails if a selected dead letter stayed. A name or id that matched nothing is only a warning, so
-/// that repeating a command succeeds. `total` is the sum of the host's responses, and `verb` names
-/// its count of affected messages.
+/// Fails if a selected dead letter is still on its queue. A queue name or message id that matched
+/// nothing causes only a warning, so that repeating a command succeeds.
+///
+/// `total` is the sum of the host's responses. `verb` is the name of the field in `total` that
+/// counts the affected messages.
 fn require_complete(
     context: &Context,
     selection: &SelectionArgs,
@@ -118,8 +123,8 @@ fn require_complete(
     Err(Failure::new(Exit::Refused, message))
 }
 
-/// Returns whether the host's limit, and not the user's `max`, ended a request that selected this
-/// many dead letters.
+/// Returns whether a request stopped at the host's limit of dead letters per request, rather than
+/// at the user's `max`. `selected` is the number of dead letters that the request selected.
 fn stopped_at_limit(selected: u64, max: Option<u32>) -> bool {
     selected >= MAX_REDRIVE as u64 && max.is_none_or(|max| max as usize > MAX_REDRIVE)
 }
@@ -163,8 +168,8 @@ fn warn_of_unmatched_ids(context: &Context, args: &SelectionArgs, matched: u64) 
     }
 }
 
-/// Removes and returns a response's counts of the messages that were left on the queue, which the
-/// next visit to that queue would count again.
+/// Removes the counts of messages that stayed on the queue from a response, and returns them. The
+/// next request for that queue reports the same messages, so they would otherwise be counted twice.
 fn take_remainder(answer: &mut Value) -> Value {
     let mut remainder = json!({});
     for name in ["stayed", "held-back", "skipped-expired", "skipped-resent"] {

@@ -48,9 +48,10 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
 
 /// Returns the attributes to export for one definition.
 ///
-/// Even with `all`, the attributes that follow from a queue's declaration are left out, because
-/// `apply` derives them again. In the file they would override the declaration, so that a queue
-/// with an edited `x-message-ttl` would still delete its messages after the old time.
+/// Attributes that are derived from a queue's AMQP declaration are left out even with `all`,
+/// because `apply` derives them again. If they were exported, they would override the declaration.
+/// Editing `x-message-ttl` in the file would then have no effect, and messages would still be
+/// deleted after the old time.
 fn entries(defined: &HostDefinition, topology: &Topology, all: bool) -> Vec<AttributeEntry> {
     let mut entries = match all {
         true => Vec::from_iter(defined.effective.iter().map(|(entry, _)| entry.clone())),

@@ -158,8 +158,8 @@ fn is_unknown_route(failure: &Failure) -> bool {
     failure.exit == Exit::NotFound || failure.message.contains("lacks the right \"admin\"")
 }
 
-/// Builds the JSON form of a definitions file. An empty table of a newer kind is omitted, because
-/// older hosts reject it.
+/// Builds the JSON form of a definitions file. The tables for channels and databases are omitted if
+/// they are empty, because older hosts reject these tables.
 fn document(mut tables: Map<String, Value>) -> Value {
     tables.retain(|word, table| {
         ObjectKind::NEWER.iter().all(|what| word != what.word())

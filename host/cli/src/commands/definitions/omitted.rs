@@ -12,8 +12,8 @@ const NAMED: usize = 5;
 /// The objects that exist on the host but not in its export.
 #[derive(Default)]
 pub(super) struct Omitted {
-    /// The durable queues that the host named. `apply` cannot create them, because their names are
-    /// reserved.
+    /// The durable queues whose names the host generated. `apply` cannot create them, because such
+    /// names are reserved.
     server_named: Vec<String>,
     non_durable_queues: u64,
     pub(super) non_durable_exchanges: u64,

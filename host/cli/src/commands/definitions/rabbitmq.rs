@@ -18,7 +18,8 @@ use serde::Serialize;
 /// The lists that hold the definitions that can be converted.
 const CONVERTED: [&str; 3] = ["exchanges", "queues", "bindings"];
 
-/// The lists that have no equivalent, with the kind of their entries and what to do instead.
+/// The lists in a RabbitMQ export that have no equivalent in oncue. Each tuple holds the list's
+/// key, the noun for one of its entries, and a hint for the user.
 const FOREIGN: [(&str, &str, &str); 5] = [
     (
         "users",
@@ -76,14 +77,16 @@ pub(super) struct Skipped {
 }
 
 impl Skipped {
-    /// Returns whether this entry reports that one of `exchanges` is used but not defined.
+    /// Returns whether this entry only reports an exchange as missing from the export, and that
+    /// exchange is in `exchanges`.
     fn is_resolved_by(&self, exchanges: &BTreeSet<String>) -> bool {
         self.reason == NOT_EXPORTED && exchanges.contains(&self.name)
     }
 }
 
-/// Imports the skipped bindings whose missing exchanges are all in `on_host`, and removes the
-/// reports that those exchanges resolve.
+/// Completes an import with the exchanges that already exist on the host (`on_host`). A binding
+/// that was skipped because the export lacks its exchanges is added to `topology` if the host has
+/// all of them. Those bindings, and the reports about those exchanges, are removed from `skipped`.
 pub(super) fn resolve(
     skipped: &mut Vec<Skipped>,
     topology: &mut Topology,
@@ -156,7 +159,9 @@ fn fields<'a>(entry: &'a Raw, name: &str) -> &'a [(String, Raw)] {
     }
 }
 
-/// Refuses arguments that would otherwise be left out. Old exports write an empty table as `[]`.
+/// Fails if an entry's `arguments` is a non-empty list or string instead of a JSON object, because
+/// the arguments would be silently dropped. An empty list is accepted, because old exports write an
+/// empty table as `[]`.
 fn check_arguments(entry: &Raw) -> Result<(), String> {
     let is_unreadable = match entry.get("arguments") {
         Some(Raw::List(items)) => !items.is_empty(),
@@ -169,7 +174,8 @@ fn check_arguments(entry: &Raw) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the virtual host to import. The export of a single virtual host names none.
+/// Returns the virtual host to import. Returns `None` if the file's entries name no virtual host,
+/// which is the case when RabbitMQ exports a single one.
 fn choose_vhost<'a>(file: &'a Raw, wanted: Option<&'a str>) -> Result<Option<&'a str>, String> {
     let entries = CONVERTED.iter().flat_map(|name| list(file, name));
     let used = BTreeSet::from_iter(entries.filter_map(|entry| text(entry, "vhost")));

@@ -45,8 +45,8 @@ pub(super) fn declaration_of(queue: &Value) -> Option<Value> {
     Some(json!(raw))
 }
 
-/// Returns the part of the topology that is meant to last, and records the rest in `omitted`.
-/// `defined` has all lasting queues.
+/// Fetches the durable exchanges, queue declarations and bindings to export, and records those that
+/// are left out in `omitted`. `defined` must include every queue that is not temporary.
 pub(super) fn fetch(
     context: &Context,
     defined: &[HostDefinition],
@@ -105,9 +105,10 @@ pub(super) fn fetch(
     Err(Failure::new(Exit::Failed, message))
 }
 
-/// Gives each exchange the subscribers that it has on the host, and its alternate exchange if the
-/// file names none. Importing an export of RabbitMQ a second time would otherwise remove the
-/// bindings of plugins, and drop the unroutable messages that an operator chose to keep.
+/// Copies settings that were added on the host into the exchanges of an imported RabbitMQ export.
+/// Each exchange keeps its `subscribers`, and keeps its alternate exchange unless the file names
+/// one. Otherwise, importing the export a second time would remove the bindings of plugins, and
+/// drop the unroutable messages that an operator chose to keep.
 ///
 /// Returns the names of the host's durable exchanges.
 pub(super) fn keep_additions(
@@ -134,8 +135,9 @@ pub(super) fn keep_additions(
     Ok(durable)
 }
 
-/// Warns of each queue that the file declares but that exists without a declaration, because
-/// applying the file does not turn it into a declared queue. A failed query is ignored.
+/// Warns about each queue in the file's `declared` table that an operator or a manifest has already
+/// defined on the host. Applying the file does not turn such a queue into an AMQP-declared queue.
+/// If the host's queues cannot be listed, nothing is printed.
 pub(super) fn warn_of_defined_queues(context: &Context, topology: &Topology) {
     if topology.declared.is_empty() {
         return;
