@@ -99,8 +99,8 @@ impl DefinitionPatch {
     }
 }
 
-/// Returns whether a warning reports that `attribute` lost some of its fields. The API has warnings
-/// only as finished sentences.
+/// Returns whether a warning reports that `attribute` lost some of its fields. This has to match
+/// the warning's text, because the API returns warnings as plain strings without a code.
 fn host_text_reports_dropped_parts(warning: &str, attribute: &str) -> bool {
     warning.starts_with(&dropped_parts_prefix(attribute))
 }

@@ -209,7 +209,8 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     done(context, &all, &format!("{count} ready"))
 }
 
-/// Says that the wait timed out, which the host's `plugin-loading` error does not.
+/// Prefixes a `plugin-loading` error with "the wait timed out", because the host's message does not
+/// mention the timeout. Other errors are returned unchanged.
 fn as_wait(mut failure: Failure) -> Failure {
     if failure.code == Some(Code::PluginLoading) {
         failure.message.insert_str(0, "the wait timed out: ");

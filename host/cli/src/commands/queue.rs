@@ -122,8 +122,11 @@ fn state(queue: &QueueView) -> Cell {
     }
 }
 
-/// Returns the reason why a queue starts no task, preceded by the queue's pause if the reason hides
-/// it. The host reports a disabled trigger first, but only a pause also stops AMQP deliveries.
+/// Returns the code that explains why a queue starts no task.
+///
+/// The host reports only one reason, and a disabled trigger takes precedence over a pause. If both
+/// apply, the code is prefixed with `paused`, because a pause also stops AMQP deliveries and a
+/// disabled trigger does not.
 pub(super) fn hold_reason(queue: &QueueView) -> Option<String> {
     let reason = match queue.reason.as_deref()? {
         "no-process" if is_for_consumers(queue) => match queue.waiting_inputs {
@@ -138,15 +141,15 @@ pub(super) fn hold_reason(queue: &QueueView) -> Option<String> {
     })
 }
 
-/// Returns whether a client declared the queue and it has no process, so that only consumers serve
-/// it.
+/// Returns whether the queue was declared by an AMQP client and has no process definition. The
+/// messages of such a queue go only to external consumers, never to a handler.
 pub(super) fn is_for_consumers(queue: &QueueView) -> bool {
     let process = queue.attributes["process"].as_str();
     queue.declaration.is_some() && process.is_none_or(str::is_empty)
 }
 
-/// Returns the word that introduces a queue's reason text. A queue that only consumers serve is not
-/// held while they work on it.
+/// Returns the label printed before the reason why a queue starts no task. The label is "in use" if
+/// the queue is meant for external consumers and they are working on it, and "held" otherwise.
 pub(super) fn hold_word(queue: &QueueView) -> &'static str {
     match queue.reason.as_deref() {
         Some("consumer-open" | "in-open-unit") if is_for_consumers(queue) => "in use",
@@ -312,7 +315,8 @@ fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {
     done(context, &answer, &format!("queue \"{name}\": {what}"))
 }
 
-/// Describes the result of `queue retry`, which does not start a task on a queue that is held.
+/// Formats the result of `queue retry`. The text refers to `oncue explain`, because the command
+/// only ends retry delays, and something else may still keep a task from starting.
 fn describe_retry(name: &str, retried: u64) -> String {
     if retried == 0 {
         return format!(

@@ -62,8 +62,10 @@ fn check_unset(fields: &Map<String, Value>, unset: &[String]) -> Result<(), Fail
     Err(Failure::new(Exit::Usage, message))
 }
 
-/// Returns the names in `--unset` that the original does not list as properties. Returns no names
-/// if the original cannot be read, because the resend reports its own errors.
+/// Returns the names given to `--unset` that are not properties of the message being resent.
+///
+/// Returns an empty list if that message cannot be read, and leaves error reporting to the resend
+/// request.
 fn unknown_properties<'a>(context: &Context, args: &'a ResendArgs) -> Vec<&'a String> {
     if args.unset.is_empty() {
         return Vec::new();
@@ -82,8 +84,10 @@ fn read_original(context: &Context, args: &ResendArgs) -> Option<MessageJson> {
     context.client.read::<MessageJson>(request).ok()
 }
 
-/// Describes an original that was not removed. The response to a resend does not say whether the
-/// original was marked, so it is read again.
+/// Describes the state of the original message after a resend that did not remove it.
+///
+/// The message is fetched again, because the resend response does not say whether it was marked as
+/// resent.
 fn kept_original(context: &Context, args: &ResendArgs) -> &'static str {
     let original = read_original(context, args);
     match original.map(|it| it.dead_letter.map(|record| record.resent)) {

@@ -40,7 +40,8 @@ pub(super) fn man(context: &Context, args: &ManArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the command tree without clap's `help` subcommands, which have no pages to refer to.
+/// Returns the command tree from which man pages are generated. It omits clap's `help` subcommands,
+/// so that no page refers to a man page that does not exist.
 fn documented_command() -> clap::Command {
     let mut command = Cli::command().disable_help_subcommand(true);
     command.build();

@@ -10,7 +10,8 @@ use super::{Context, done};
 use crate::args::operations::{OnOff, PauseArgs, TriggerArgs};
 use crate::client::{Request, decode};
 
-/// The maximum number of a resumed process's queues that are checked for a pause of their own.
+/// The maximum number of queues to check after a process is resumed, in order to warn that one of
+/// its queues is still paused.
 const MAX_CHECKED_QUEUES: usize = 20;
 
 /// The reasons for holding a queue that last until an operator acts.
@@ -89,7 +90,8 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     done(context, &answer, &format!("{what} {state}{note}"))
 }
 
-/// Describes what a pause stops. AMQP consumers belong to a queue, not to a process.
+/// Describes the effect of a pause. Pausing a process does not stop AMQP deliveries, because AMQP
+/// consumers are attached to queues.
 fn describe_pause(args: &PauseArgs) -> &'static str {
     if args.process.is_some() {
         "is paused: running tasks finish, but new tasks wait; AMQP deliveries continue unless the \
@@ -99,7 +101,8 @@ fn describe_pause(args: &PauseArgs) -> &'static str {
     }
 }
 
-/// Warns if the queue in `view` starts no tasks for a lasting reason that is not in `expected`.
+/// Warns if the queue in `view` still cannot start tasks. Only the reason codes in
+/// [`LASTING_REASONS`] cause a warning, and those in `expected` are ignored.
 fn warn_if_held(context: &Context, view: &Value, expected: &[&str]) {
     let reason = view["reason"].as_str().unwrap_or_default();
     if LASTING_REASONS.contains(&reason) && !expected.contains(&reason) {
@@ -110,8 +113,11 @@ fn warn_if_held(context: &Context, view: &Value, expected: &[&str]) {
     }
 }
 
-/// Describes a pause that still applies to the resumed queue or process in `view`. `is_paused`
-/// returns whether the object at an API path is known to be paused.
+/// Describes another pause that still blocks a queue or process that was just resumed, such as a
+/// pause of the whole host.
+///
+/// `view` is the resumed object. The callback `is_paused` takes an object's API path and returns
+/// whether that object is known to be paused.
 fn other_pause(view: &Value, is_paused: &dyn Fn(&[&str]) -> bool) -> Option<String> {
     let reason = view["reason"].as_str().unwrap_or_default();
     if reason == "paused" {

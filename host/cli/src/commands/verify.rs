@@ -21,8 +21,11 @@ use crate::args::verify::{RepairArgs, VerifyArgs};
 const REPAIR: &str =
     "restore a backup, or salvage the readable data with: oncue repair --accept-loss";
 
-/// Qualifies the store's advice for a queue without a definition. The store cannot tell whether a
-/// client declared the queue, and a defined queue refuses most of a client's arguments.
+/// A caveat added to the store's advice on how to recover a queue that has lost its definition.
+///
+/// The store cannot tell whether an AMQP client declared the queue. If an operator defines such a
+/// queue, the client's next declaration may fail, because a defined queue refuses most declaration
+/// arguments.
 const LOST_DECLARATION: &str = "do not define a queue that an AMQP client declares with arguments \
     or auto-delete; resume, drain and delete it, so that the client can declare it again. Before \
     you change a recovered-N queue, check the other queues for outdated definitions";

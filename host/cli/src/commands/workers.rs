@@ -109,8 +109,9 @@ pub(super) fn await_loading(
     }
 }
 
-/// Handles a failed query of the workers. Returns a warning if the caller lacks the right or the
-/// host is too old to have workers, and otherwise fails.
+/// Handles a failed request to list the workers. Returns a warning text if the caller lacks
+/// permission or the host's version does not support workers. Any other failure is returned as an
+/// error.
 fn unchecked(failure: Failure) -> Result<String, Failure> {
     if failure.code == Some(Code::NotPermitted) || failure.exit == Exit::NotFound {
         let why = failure.message;

@@ -13,7 +13,8 @@ use oncue_terminal::exit::{Exit, Failure};
 use super::body::{open, too_long, unreadable};
 use crate::args::messages::BodyArgs;
 
-/// How long a line from a pipe waits for further lines to share its unit of work.
+/// How long `put --lines` holds back a line read from a pipe, so that the lines that follow can be
+/// put in the same batch.
 const LINGER: Duration = Duration::from_millis(200);
 
 /// Lines that were read together, or the error that ended the input.
@@ -42,7 +43,8 @@ pub(super) fn open_lines(source: &BodyArgs) -> Result<File, Failure> {
 /// The input of `--lines`. A thread reads it, so that a wait for the next line can time out.
 pub(super) struct Lines {
     chunks: Receiver<Chunk>,
-    /// Whether the input is a regular file, whose units of work must not depend on timing.
+    /// Whether the input is a regular file. If so, [`LINGER`] does not apply, because the way a
+    /// file is split into batches must not depend on timing.
     is_file: bool,
 }
 
@@ -59,8 +61,11 @@ impl Lines {
         Ok(Self { chunks, is_file })
     }
 
-    /// Returns the next lines, or `None` at the end of the input. `oldest` is the arrival time of
-    /// the oldest line that has not been put. The list is empty if that line should wait no longer.
+    /// Waits for more lines of input and returns them. Returns `None` at the end of the input.
+    ///
+    /// `oldest` is the arrival time of the oldest line that the caller has not yet put. If the
+    /// input is not a regular file, the wait ends [`LINGER`] after that time. An empty list is then
+    /// returned, which tells the caller to put its pending lines.
     pub(super) fn next_lines(
         &self,
         oldest: Option<Instant>,

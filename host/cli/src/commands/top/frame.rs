@@ -24,7 +24,8 @@ use crate::commands::queue::hold_reason;
 /// The maximum number of running tasks shown.
 const TASKS: usize = 10;
 
-/// The number of task records fetched, newest first. An older task may still be running.
+/// The number of most recent task records that `top` fetches. A running task that is older than
+/// these records is not listed.
 const RECORDS: usize = 200;
 
 /// The state of the host at one point in time.
