@@ -60,7 +60,8 @@ fn invalid(faults: Vec<Fault>) -> PageError {
 }
 
 impl Draft {
-    /// Creates the form that alters the named database, or for `None` the one that defines one.
+    /// Creates the form for altering the database `name`. If `name` is `None`, creates the form for
+    /// defining a new database.
     async fn of(
         viewer: &Viewer,
         name: Option<DatabaseName>,
@@ -170,7 +171,8 @@ impl Draft {
         }
     }
 
-    /// Applies the changes if they are those that the user previewed, and returns the notice.
+    /// Saves the database definition and returns the success message. Fails if the changes differ
+    /// from those that the user previewed.
     async fn save(&mut self, viewer: &Viewer, form: &Params) -> Result<String, PageError> {
         let (name, patch) = self.dry_run(viewer).await?;
         self.editor.check_agreed(form)?;

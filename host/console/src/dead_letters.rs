@@ -491,8 +491,10 @@ async fn oldest(
     }
 }
 
-/// Writes the dead letters in arrival order. The store lists them by priority, but an import
-/// assigns new ids in the order of the file, which would reorder the messages of a group.
+/// Sends the selected dead letters to `sender` as JSON Lines, in arrival order.
+///
+/// The store's own order, which is by priority, is not used. An import assigns new ids in file
+/// order, so it would then reorder the messages of a message group.
 async fn write(
     viewer: &Viewer,
     reader: &DeadLetterReader,

@@ -134,8 +134,10 @@ pub(super) async fn list(viewer: Viewer, params: Params) -> PageResult {
     })
 }
 
-/// Returns the bindings into an exchange, and all steps that its messages can take. Stops once
-/// there are more than a diagram shows.
+/// Returns the routing steps to draw in an exchange's diagram. These are the bindings that lead to
+/// the exchange, and every binding or alternate exchange that its messages can pass through.
+///
+/// The search stops once it has found more steps than the diagram can show.
 fn surroundings(viewer: &Viewer, name: &ExchangeName) -> Result<Vec<RouteStep>, PageError> {
     let find = |source, destination| {
         let filter = BindingFilter {

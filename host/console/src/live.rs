@@ -38,8 +38,10 @@ pub(super) async fn watch(viewer: Viewer) -> Result<Response, PageError> {
     Ok(oncue_server::web::events(receiver))
 }
 
-/// Polls once per second and sends an event if anything that the caller may see has changed.
-/// Commits count as changes only for callers who may observe the whole host.
+/// Tells the page to refresh whenever something that the caller may see has changed. Polls once per
+/// second.
+///
+/// A store commit causes a refresh only if the caller may observe the whole host.
 async fn emit_changes(
     viewer: &Viewer,
     mut events: Events,

@@ -116,7 +116,8 @@ fn label(name: &str) -> String {
     label.to_owned()
 }
 
-/// Returns a statement of what is the case while a trigger condition is not met.
+/// Returns the label shown when the named trigger condition is not met, such as "The trigger is
+/// off".
 fn unmet_label(name: &str) -> String {
     let label = match name {
         "store-writes" => "The store is not writable",

@@ -63,7 +63,9 @@ pub(super) async fn trigger(it: OnQueue) -> Response {
     it.back(done.map(|view| trigger_notice(queue.as_str(), on, view.attributes.trigger)))
 }
 
-/// Returns the notice for a change of trigger control, which a queue without a trigger also has.
+/// Returns the success message shown after a queue's trigger control is turned on or off. The
+/// setting can be changed even if the queue has no trigger, in which case the message points that
+/// out.
 fn trigger_notice(queue: &str, on: bool, trigger: TriggerType) -> String {
     let word = if on { "on" } else { "off" };
     if trigger == TriggerType::None {
@@ -89,8 +91,11 @@ pub(super) async fn pause(it: OnQueue) -> Response {
     it.back(notice)
 }
 
-/// Returns the notice for a resumed queue, which names any other pause that still applies. It reads
-/// the pause condition, because a queue reports only the first reason why it is held.
+/// Returns the success message shown after a queue is resumed. The message names any other pause
+/// that still applies to the queue.
+///
+/// This checks the `not-paused` trigger condition, because the queue's status gives only the first
+/// reason why no task starts, and that reason may hide a pause.
 async fn resume_notice(viewer: &Viewer, queue: &QueueName) -> String {
     let resumed_itself = format!("Queue \"{queue}\" is no longer paused itself");
     let Ok((explained, _)) = viewer.queues().explain(queue, true, false).await else {

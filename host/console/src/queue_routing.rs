@@ -22,7 +22,8 @@ pub(super) struct QueueRouting {
     pub(super) consumers: Vec<ConsumerRow>,
     pub(super) bindings: Vec<BindingRow>,
     pub(super) has_more_bindings: bool,
-    /// The flags, arguments and counters of a declared queue. Empty for any other queue.
+    /// The flags, arguments and counters of a queue that an AMQP client declared. Empty for any
+    /// other queue.
     pub(super) declaration: Vec<(String, String)>,
 }
 

@@ -98,20 +98,22 @@ impl TriggerBadge {
     }
 }
 
-/// Returns whether a client declared the queue and it has no process, so that only consumers serve
-/// it.
+/// Returns whether the queue was declared by an AMQP client and has no process definition. The
+/// messages of such a queue go only to external consumers, never to a handler.
 pub(super) fn is_for_consumers(view: &QueueView) -> bool {
     view.declaration.is_some() && view.attributes.process.is_none()
 }
 
-/// Returns the reason code and the warning of a queue that has an explicit trigger but no runnable
-/// handler. While the queue is empty, its hold reason does not show that.
+/// Returns the reason code and warning text if the queue has an explicitly configured trigger but
+/// its handler cannot run.
+///
+/// The queue's usual status does not reveal this problem while the queue is empty.
 pub(super) fn unserved(view: &QueueView) -> Option<(&'static str, &str)> {
     view.unserved.zip(view.warnings.first().map(String::as_str))
 }
 
-/// Returns whether this reason for not starting a task is normal for a queue that running tasks are
-/// already working on.
+/// Returns whether `reason`, a code that explains why no new task starts, is normal while the queue
+/// has running tasks.
 fn is_busy(reason: &str) -> bool {
     matches!(
         reason,

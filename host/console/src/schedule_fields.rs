@@ -79,7 +79,8 @@ pub(super) fn value(fields: &[Field], before: Option<&Schedule>) -> Result<Raw, 
     Ok(Raw::Table(table))
 }
 
-/// Returns whether every stored property is unchanged when parsed from a `NAME=VALUE` line.
+/// Returns whether the schedule's message properties can be edited as `NAME=VALUE` lines. That
+/// requires every property to stay the same when it is written as such a line and parsed again.
 fn fits_lines(schedule: &Schedule) -> bool {
     schedule.properties.iter().all(|(name, value)| {
         name.trim() == name.as_str()

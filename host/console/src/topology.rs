@@ -82,8 +82,10 @@ impl Node {
     }
 }
 
-/// Returns the address of an exchange's page. The name is a parameter, because browsers rewrite a
-/// path that contains the valid name `..`.
+/// Returns the URL of an exchange's page.
+///
+/// The name goes in the query string instead of the path, because `..` is a valid exchange name and
+/// browsers would resolve it as a path segment.
 pub(super) fn address_of(name: &ExchangeName) -> String {
     address("/exchanges/show", &[("name", name.as_str())])
 }
@@ -154,8 +156,10 @@ impl Diagram {
         diagram
     }
 
-    /// Adds one box for each distinct node in `ends`, which has one entry for each binding. A box
-    /// is placed beside the middle one of its bindings, or below if that place is taken.
+    /// Adds a column of boxes at `x` for the sources or the destinations of the diagram's bindings.
+    ///
+    /// `ends` holds one node per binding, and equal nodes share a box. Each box is centred
+    /// vertically on its bindings, and moved down if it would overlap the previous box.
     fn add_column(&mut self, x: i32, ends: Vec<Node>) {
         let mut groups: Vec<(Node, Vec<(i32, bool)>)> = Vec::new();
         for (end, binding) in ends.into_iter().zip(&self.nodes) {
