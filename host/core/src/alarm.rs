@@ -86,8 +86,10 @@ pub struct Watch {
     /// Whether the queue's waiting messages may date from before the host started, and their
     /// earlier waiting time has not yet been recorded in `carried`.
     inherited: bool,
-    /// How many seconds the queue's oldest message had already waited when the host started. It
-    /// stays zero unless the queue needs an operator to get tasks started.
+    /// How many seconds the queue's oldest message had already waited when the host started. This
+    /// is added to the waiting time that alarms measure, so that a restart does not reset them.
+    ///
+    /// It stays zero unless the queue's tasks cannot start until an operator acts.
     carried: u32,
     /// When the queue last made progress, as host uptime ([`Now::ran`]). Progress means that a
     /// message was taken, or that no message was waiting. The value is zero before the first alarm
@@ -111,7 +113,8 @@ pub struct AlarmInput<'a> {
     /// The reason why the queue's handler cannot be started, if there is one. It is set even if
     /// nothing has tried to start the handler.
     pub unserved: Option<&'a HoldReason>,
-    /// Whether a client declared the queue and it has no process, so that only consumers serve it.
+    /// Whether the queue was declared by an AMQP client and has no process definition. The messages
+    /// of such a queue go only to external consumers, never to a handler.
     pub is_for_consumers: bool,
 }
 

@@ -43,8 +43,8 @@ pub enum Trouble {
     /// The host crashed while the message was in flight. [`charged_by_interruption`] decides
     /// whether this counts as a failed attempt.
     Interrupted {
-        /// Whether the crash counts as a failed attempt for this message. It counts only if this
-        /// message, and no other, was also in flight during an earlier crash.
+        /// Whether the crash counts as a failed attempt for this message. It counts only if this is
+        /// the only in-flight message that was also interrupted by an earlier crash.
         charged: bool,
     },
     /// The message is not at fault, because the host or another message in its unit of work failed.
@@ -475,8 +475,8 @@ pub fn after_failed_unit(
 /// Returns, for each message that was in flight when the host crashed, whether the crash counts as
 /// a failed attempt.
 ///
-/// The crash counts against a message only if that message, and no other, was also in flight during
-/// an earlier crash.
+/// A message is suspected of causing the crash if it was also in flight during an earlier crash.
+/// The crash counts against a suspect only if there is no other suspect.
 #[must_use]
 pub fn charged_by_interruption(in_flight: &[Attempts]) -> Vec<bool> {
     let is_suspect = |attempts: &Attempts| attempts.interrupted_count > 0;

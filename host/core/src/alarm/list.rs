@@ -84,8 +84,8 @@ alarms! {
     /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
         "see oncue plugin show {name} for the reason, and deploy a corrected version";
-    /// A plugin was built with a toolchain version that can silently drop a handler's work. The
-    /// host has no check that detects this for that version.
+    /// A plugin was built with a toolchain version that can silently drop a handler's work, and the
+    /// host cannot detect when that happens.
     UnguardedToolchain = "unguarded-toolchain",
         "rebuild the plugin with a supported toolchain (see oncue plugin show {name}), and deploy \
          it";
@@ -210,10 +210,14 @@ alarms! {
     HandlerDatabaseDown = "handler-database-down",
         "check the database, the network and the database definition (oncue doctor); waiting \
          messages do not use up their attempts, and processing resumes automatically";
-    /// Messages are held because it is unknown whether a handler's database committed their
-    /// transaction, or because the store refuses the effects of a committed transaction. This alarm
-    /// also reports a database that has lost commits, and restored messages that cannot be checked
-    /// against their inbox table.
+    /// The outcome of transactions in a handler's database is in doubt. The possible causes are:
+    ///
+    /// - Messages are held because it is unknown whether the database committed their transaction.
+    /// - Messages are held because the database committed, but the store refuses to record the
+    ///   effects.
+    /// - The database has lost commits.
+    /// - Messages restored from a backup cannot be checked against the inbox table, in which the
+    ///   database records the messages already processed.
     MessagesInDoubt = "messages-in-doubt",
         "if the database has lost commits, reconcile its data with the messages that the host's \
          log names; if restored messages are held, follow the alarm's description; otherwise fix \
@@ -222,7 +226,8 @@ alarms! {
     /// disk or of the memory for non-persistent messages.
     ShareFull = "share-full",
         "drain queue {name} or add disk space; this alarm clears a minute after the last refusal";
-    /// Consumers have returned one message many times, the last time within five minutes.
+    /// Consumers keep returning the same message to its queue, and last did so within the past five
+    /// minutes.
     RepeatedReturns = "repeated-returns",
         "find out why consumers keep returning the message to the queue and fix them, or find the \
          message (oncue browse {name}) and remove it; this alarm clears five minutes after the \
@@ -231,8 +236,8 @@ alarms! {
     RepeatedDeferrals = "repeated-deferrals",
         "find out what the handler is waiting for (oncue tasks --queue {name}), such as room on an \
          output queue; if such waits are expected, raise the queue's alarm-oldest";
-    /// A declared queue has dropped a message within the last hour, although no client asked for
-    /// that.
+    /// A queue declared by an AMQP client has lost a message within the last hour in a way that no
+    /// client requested. For example, its dead-letter exchange could not route the message.
     MessagesDropped = "messages-dropped",
         "if queue {name} is at its length limit or has used up its share of the store, drain it; \
          if it is private (exclusive and server-named), drain or unbind its token's private \

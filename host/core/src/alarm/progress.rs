@@ -162,8 +162,9 @@ impl Stall {
 
 /// Returns whether the queue holds messages that a handler or consumer should be processing.
 ///
-/// A queue without a trigger qualifies only if it has consumers. The host forgets consumers when it
-/// restarts, so it assumes that the queue has some if the `no-progress` alarm `is_raised`.
+/// Waiting messages on a queue without a trigger count only if the queue has consumers. The host
+/// forgets consumers when it restarts, so the queue is assumed to have some while its `no-progress`
+/// alarm is raised (`is_raised`).
 fn has_pending_work(seen: &Observation<'_>, is_raised: bool) -> bool {
     let (facts, counts) = (&seen.facts, seen.facts.counts);
     let is_served = match facts.attributes.trigger {

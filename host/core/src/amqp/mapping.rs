@@ -29,8 +29,11 @@ const APP_ID: &str = "amqp-app-id";
 /// The property that shows the authenticated `user-id` of an AMQP publisher.
 pub const USER_ID: &str = "amqp-user-id";
 
-/// The private property that keeps a lifetime which `x-message-ttl` has shortened. Its value is the
-/// message's id and the lifetime in milliseconds. The id invalidates the property on any copy.
+/// The internal property that records a message's original time to live when the queue's
+/// `x-message-ttl` has shortened it.
+///
+/// The value is the message's id followed by that time in milliseconds. A copy of the message has a
+/// different id, so the property is ignored on copies.
 pub const OWN_EXPIRY: &str = "oncue-own-expiry";
 
 /// The prefix of a correlation id that is not UTF-8. Its bytes follow in hexadecimal.
@@ -40,8 +43,9 @@ const BINARY: &str = "amqp-hex:";
 /// properties. It equals the maximum number of properties that a put may set.
 const MAX_SHOWN: usize = 256;
 
-/// Returns whether a text property stands for an exchange, a routing key or a basic property,
-/// instead of a header.
+/// Returns whether `name` is one of the message properties that expose AMQP metadata: the exchange,
+/// the routing key, or a basic property such as `app-id`. Such a property does not correspond to an
+/// AMQP header.
 fn is_derived_property(name: &str) -> bool {
     const ALL: [&str; 8] = [
         EXCHANGE,
@@ -103,15 +107,17 @@ fn merged(own: &[(String, String)], publication: &Publication) -> Vec<(String, S
     all
 }
 
-/// Returns whether a header may be shown as a property. Names that the manager sets are left out,
-/// so that a client cannot forge them.
+/// Returns whether the AMQP header `name` may be exposed as a message property. Names that the
+/// queue manager sets itself are excluded, so that a client cannot forge them.
 fn is_shown(name: &str) -> bool {
     !name.is_empty() && !name.starts_with("oncue-") && !is_derived_property(name)
 }
 
-/// Returns a correlation id as text. [`Publication::of`] restores the bytes of an id that is not
-/// UTF-8, so a handler's reply matches its request. An id that could be mistaken for the encoded
-/// form of another id is encoded too.
+/// Converts an AMQP correlation id to text.
+///
+/// An id that is not UTF-8 is written as `amqp-hex:` followed by hexadecimal digits. So is an id
+/// that already looks like this encoding. [`Publication::of`] restores the original bytes, so that
+/// a handler's reply still matches its request.
 #[must_use]
 pub fn correlation_text(id: &[u8]) -> String {
     match str::from_utf8(id) {
@@ -141,8 +147,11 @@ impl Publication {
         merged(&[], self)
     }
 
-    /// Returns a copy in which each named text property is set, or is removed if its value is
-    /// `None`. A value that the corresponding basic property cannot hold removes that property.
+    /// Returns a copy with changes to its text properties applied to the corresponding AMQP headers
+    /// and basic properties. A value of `None` removes the property.
+    ///
+    /// If a value does not fit its basic property, for example because it is too long, that
+    /// property is removed.
     #[must_use]
     pub fn with_text_properties(&self, changes: &BTreeMap<&str, Option<&str>>) -> Self {
         let (mut properties, mut headers) = (self.properties(), Vec::new());
@@ -161,9 +170,12 @@ impl Publication {
         self.with_properties(&properties).with_headers(&headers)
     }
 
-    /// Returns the exchange, routing key and properties that an AMQP consumer of `queue` receives.
-    /// A message that was published over AMQP keeps its own. For any other message they are derived
-    /// from the header, whose times must be wall-clock times.
+    /// Returns the exchange, routing key and properties that an AMQP consumer of `queue` receives
+    /// with a message.
+    ///
+    /// A message that was published over AMQP keeps the values that it was published with. For any
+    /// other message, the missing values are derived from `header`. The timestamps in `header` must
+    /// be wall-clock times.
     #[must_use]
     pub fn of(header: &Header, queue: &QueueName) -> Self {
         match &header.amqp {
@@ -238,7 +250,8 @@ fn put_header(table: &mut Vec<u8>, name: &str, value: &[u8]) {
     }
 }
 
-/// The headers table, which receives the values that are too long for a basic property.
+/// An encoded AMQP headers table under construction. Values that are too long for a basic property
+/// are added to it as headers instead.
 struct Overflow<'t>(&'t mut Vec<u8>);
 
 impl Overflow<'_> {

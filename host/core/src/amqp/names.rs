@@ -23,8 +23,9 @@ pub const SERVER_NAMED: &str = "amq.gen-";
 /// The prefix of the hidden queues that implement direct reply-to.
 pub const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to.";
 
-/// The prefix with which an AMQP client addresses `QUEUE@MANAGER`. Clients cannot declare names
-/// that start with `amq.`, so it hides no queue.
+/// The queue name prefix that an AMQP client uses to address a queue on another queue manager
+/// (`QUEUE@MANAGER`). It cannot collide with a declared queue, because clients cannot declare names
+/// that start with `amq.`.
 pub const REMOTE: &str = "amq.remote.";
 
 /// Returns the oncue name for an AMQP name. The result is a valid name if `name` has 1 to 255
@@ -67,8 +68,11 @@ pub(crate) fn is_encoded(text: &str) -> bool {
     }
 }
 
-/// Splits a name or a pattern into one number for each character or escape. An escaped byte has 256
-/// added, so an escaped `*` or `@` differs from the plain one. A `~` without digits is skipped.
+/// Splits an encoded name or pattern into numeric symbols for wildcard matching. Each plain
+/// character and each escape, such as `~40`, is one symbol.
+///
+/// The symbol for an escape is its byte value plus 256, so that an escaped `*` or `@` differs from
+/// the plain character. A `~` that is not followed by hexadecimal digits is skipped.
 pub(crate) fn symbols(text: &str) -> impl Iterator<Item = u16> {
     let mut rest = text.as_bytes();
     std::iter::from_fn(move || {
@@ -85,7 +89,8 @@ pub(crate) fn symbols(text: &str) -> impl Iterator<Item = u16> {
     })
 }
 
-/// Returns whether each `~` in a pattern starts the escape of a byte that needs one.
+/// Returns whether every `~` in a pattern starts a valid escape. A valid escape has two hexadecimal
+/// digits, and encodes a byte that may not appear unescaped in a name.
 pub(crate) fn has_valid_escapes(pattern: &str) -> bool {
     let mut escapes = pattern.split(ESCAPE).skip(1);
     escapes.all(|rest| hexadecimal(rest.as_bytes()).is_some_and(|byte| !is_name_byte(byte)))

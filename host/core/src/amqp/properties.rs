@@ -30,7 +30,8 @@ pub struct Properties<'a> {
     pub cluster_id: Option<&'a [u8]>,
 }
 
-/// Reads properties in order. The highest bit of `flags` belongs to the next property.
+/// A sequential reader of AMQP basic properties. The highest bit of `flags` says whether the next
+/// property is present.
 struct Reader<'a> {
     flags: u16,
     rest: Cursor<'a>,

@@ -20,8 +20,9 @@ pub const MAX_ENCODED_PROPERTIES: usize = 128 << 10;
 /// The header whose values are further routing keys.
 pub const CC: &str = "CC";
 
-/// The header that works like [`CC`], but is hidden from consumers. It stays in the stored message,
-/// because its keys also route the message's dead letters.
+/// The AMQP header that lists additional routing keys like [`CC`], but is hidden from consumers. It
+/// is kept in the stored message, because those keys are used again if the message is
+/// dead-lettered.
 pub const BCC: &str = "BCC";
 
 /// The header that sets the idempotency key of a publish.

@@ -12,8 +12,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::cursor::{MAX_SHORT, Malformed, put_long, put_short};
 use super::table::TableRef;
 
-/// A decoded field table. Its serde form is a plain map, as in RabbitMQ's exported definitions.
-/// That form turns decimals, timestamps and bytes into other types, so store [`Self::encode`].
+/// A decoded AMQP field table.
+///
+/// With serde, it is serialized as a plain map, as in RabbitMQ's exported definitions. That loses
+/// the types of decimals, timestamps and byte arrays, so use [`Self::encode`] to store a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]
 pub struct FieldTable(pub BTreeMap<String, FieldValue>);

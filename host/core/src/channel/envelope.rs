@@ -68,8 +68,11 @@ pub fn mark_stray(put: &mut Put) {
         .push((STRAY.to_owned(), String::new()));
 }
 
-/// Adds a copy of the message's encoded dead-letter record to its envelope. The stored record is
-/// replaced if the channel sets the message aside, and a redrive then removes it.
+/// Copies a message's encoded dead-letter record into its envelope, so that the record reaches the
+/// destination queue manager.
+///
+/// The record stored with the message is not enough. If the channel itself dead-letters the
+/// message, that record is overwritten, and a later redrive removes it.
 pub fn enclose_record(put: &mut Put, record: String) {
     put.header.properties.push((RECORD.to_owned(), record));
 }

@@ -33,9 +33,10 @@ pub struct ReceiverPosition {
     pub origin: u32,
     /// The last batch that the receiver committed.
     pub last: Position,
-    /// The id of the first message of the last batch that the receiver did not accept, or `None` if
-    /// it accepted them all. No later message of the batch was accepted either. This happens when a
-    /// destination queue is full, or when only part of the batch was sent.
+    /// The id of the message at which the receiver stopped accepting the last batch, or `None` if
+    /// it accepted the whole batch. Neither this message nor any later one in the batch was
+    /// accepted. This happens when a destination queue is full, or when only part of the batch was
+    /// sent.
     pub cut_at: Option<MessageId>,
     /// The number of messages in the last batch that became dead letters. Older receivers do not
     /// report it.

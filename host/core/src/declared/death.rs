@@ -25,8 +25,11 @@ pub struct Death<'a> {
     pub reason: DeathReason,
     /// The wall-clock time.
     pub time: Timestamp,
-    /// Whether the message is itself a dead letter. If not, an `x-death` header comes from a client
-    /// that republished it, and is replaced so that a deliberate retry is not taken for a cycle.
+    /// Whether the message arrived on this queue through a dead-letter exchange, so that its
+    /// `x-death` history is genuine.
+    ///
+    /// Otherwise, any `x-death` header was copied by a client that republished the message. That
+    /// header is replaced, so that a deliberate retry is not mistaken for a dead-letter cycle.
     pub has_history: bool,
 }
 
@@ -52,11 +55,13 @@ fn items(header: Option<FieldValue>) -> Vec<FieldValue> {
 }
 
 impl Death<'_> {
-    /// Returns the message as the dead-letter exchange of `arguments` receives it. It loses its
-    /// expiration, so that it does not expire again on the next queue.
+    /// Builds the message to publish to the dead-letter exchange that the queue's `arguments` name.
+    /// The message's expiration is removed, so that it does not expire again on the next queue.
     ///
     /// # Errors
-    /// Fails if the exchange or the routing key is too long, which a valid declaration excludes.
+    ///
+    /// Fails if the exchange name or the routing key is too long. This cannot happen with a valid
+    /// queue declaration.
     pub fn republish(
         &self,
         message: &Publication,
@@ -145,8 +150,9 @@ impl Death<'_> {
 }
 
 impl Republished {
-    /// Returns whether the message would circulate for ever if it went to `queue`, because it has
-    /// already left that queue and no consumer has rejected it since.
+    /// Returns whether dead-lettering the message to `queue` would create an endless cycle. That is
+    /// the case if the message was already dead-lettered from that queue, and no consumer has
+    /// rejected it since.
     #[must_use]
     pub fn would_cycle(&self, queue: &str) -> bool {
         let rejected = DeathReason::Rejected.as_str();

@@ -21,10 +21,12 @@ impl Length {
 }
 
 impl Arguments {
-    /// Returns how many of the `ready` messages are certainly beyond the length limit. If the limit
-    /// in bytes is exceeded, more may remain after these are removed.
+    /// Returns how many of the `ready` messages must be removed to meet the queue's length limits.
+    /// `credit` is the number of messages that consumers are about to take, and those are not
+    /// counted.
     ///
-    /// Consumers are about to take `credit` messages, so those do not count.
+    /// The result is a lower bound. Exceeding the limit in bytes accounts for only one message, so
+    /// check again after removing the messages.
     #[must_use]
     pub fn excess(&self, ready: Length, credit: u64) -> u64 {
         let waiting = ready.messages.saturating_sub(credit);

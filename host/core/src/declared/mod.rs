@@ -85,10 +85,11 @@ pub struct Inequivalence {
 }
 
 impl Declaration {
-    /// Validates a client's flags and arguments. Arguments that mean nothing to RabbitMQ either are
-    /// accepted and dropped.
+    /// Validates the flags and arguments of an AMQP queue declaration. Unknown arguments that
+    /// RabbitMQ also ignores are accepted and dropped.
     ///
     /// # Errors
+    ///
     /// Returns the first argument that is invalid or not supported.
     pub fn new<'a>(
         durable: bool,
@@ -154,8 +155,9 @@ impl Declaration {
         }
     }
 
-    /// Maps a publisher's priority onto 0 to [`MAX_PRIORITY`], keeping the order. Only the priority
-    /// 0 maps to 0, so that any explicit priority overtakes messages without one.
+    /// Converts the priority of an AMQP message to the range from 0 to [`MAX_PRIORITY`], preserving
+    /// order. Scaling rounds up, so that a message with a non-zero priority still overtakes
+    /// messages that have none.
     #[must_use]
     pub fn priority(&self, published: u8) -> u8 {
         let max = self.arguments.max_priority.unwrap_or(0);
@@ -167,8 +169,11 @@ impl Declaration {
         u8::try_from(scaled).unwrap_or(MAX_PRIORITY)
     }
 
-    /// Returns the `max-depth` of the queue, which stops producers other than publishers at a
-    /// length limit that rejects.
+    /// Returns the `max-depth` attribute for the declared queue.
+    ///
+    /// If the queue rejects publishes at `x-max-length`, that limit becomes its `max-depth`, so
+    /// that it also applies to producers other than AMQP publishers. Otherwise the result is the
+    /// highest depth allowed.
     #[must_use]
     pub fn max_depth(&self) -> u64 {
         match self.arguments.max_length {
@@ -215,10 +220,12 @@ impl Declaration {
         })
     }
 
-    /// Checks that this declaration asks nothing of a queue that an operator or a manifest defined
-    /// beyond what its `attributes` already provide.
+    /// Checks that this AMQP declaration is compatible with an existing queue that an operator or a
+    /// manifest defined. The queue's `attributes` must already provide everything that the
+    /// declaration requests.
     ///
     /// # Errors
+    ///
     /// Returns the first flag or argument that would change the queue.
     pub fn check_provided_by(&self, attributes: &QueueAttributes) -> Result<(), Inequivalence> {
         let has_priorities = attributes.delivery == Delivery::Priority;

@@ -101,7 +101,9 @@ fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str
     format!("is not an attribute of {owner}; {hint}")
 }
 
-/// Returns the hint for an unknown nested table, which may be `part` of a name with a dot.
+/// Returns the hint for an unknown nested table called `part`. The likely cause is a queue or
+/// process name that contains a dot and was not quoted, so that TOML parsed the text after the dot
+/// as a table.
 fn quoting_hint(part: &str, owner: &str) -> String {
     let quoted = format!("\"NAME.{}\"", cut_text(part));
     // A manifest's `[process]` table has no name, so quotes cannot be the fix there.

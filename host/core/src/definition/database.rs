@@ -42,7 +42,8 @@ pub struct DatabaseAttributes {
     pub max_bytes: u64,
     /// How long the inbox table keeps the row that records a message as processed, in milliseconds.
     pub inbox_retention: u64,
-    /// The hexadecimal origin of a restored store whose messages may reach the database again.
+    /// The hexadecimal id of a restored store. An operator sets it to release the queues held after
+    /// a restore, and so accepts that their messages may be applied to this database twice.
     pub accept_restore: String,
 }
 

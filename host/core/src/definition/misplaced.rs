@@ -4,16 +4,19 @@ use super::attributes::AttributeInfo;
 use super::raw::Raw;
 use super::{PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
 
-/// Returns a hint if `name` is a nested table that belongs to the other kind of definition, such as
-/// `grants` under a queue.
+/// Returns a hint if `name` is a table of process attributes written under a queue, or the reverse.
+/// An example is `grants` under a queue.
 pub(super) fn group(name: &str, value: &Raw, owner: &str) -> Option<String> {
     let (other, place) = counterpart(owner)?;
     let meant = keys(value).find_map(|key| find(other, &format!("{name}.{key}")))?;
     Some(format!("set \"{meant}\" {place}"))
 }
 
-/// Returns a hint if `name` belongs in one of the nested tables of `table`, or if `name` or one of
-/// the keys in `value` belongs to the other kind of definition.
+/// Returns a hint if the unknown attribute `name` seems to be written in the wrong place.
+///
+/// The attribute may be missing the prefix of its nested table, such as `jitter` for
+/// `retry.jitter`. Or `name`, or a key in `value`, may be a process attribute written under a
+/// queue, or the reverse.
 pub(super) fn attribute(
     name: &str,
     value: &Raw,
@@ -28,8 +31,8 @@ pub(super) fn attribute(
     Some(format!("set \"{meant}\" {place}"))
 }
 
-/// Returns the attributes of the kind of definition that shares a manifest with `owner`, and a
-/// description of where they are written.
+/// Returns the process attributes if `owner` is a queue, or the queue attributes if it is a
+/// process. Also returns a phrase that tells the user where to set those attributes.
 fn counterpart(owner: &str) -> Option<(&'static [AttributeInfo], &'static str)> {
     match owner {
         "a queue" => Some((
@@ -44,7 +47,8 @@ fn counterpart(owner: &str) -> Option<(&'static [AttributeInfo], &'static str)> 
     }
 }
 
-/// Returns the full name of the attribute `name`, which may lack the name of its nested table.
+/// Looks up an attribute in `table` and returns its full name. `name` may omit the prefix of a
+/// nested table, so `jitter` finds `retry.jitter`.
 fn find(table: &'static [AttributeInfo], name: &str) -> Option<&'static str> {
     let names = || table.iter().map(|info| info.name);
     let is_member = |full: &&str| full.split_once('.').is_some_and(|(_, last)| last == name);

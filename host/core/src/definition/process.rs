@@ -44,7 +44,8 @@ pub struct Grants {
     pub secrets: Vec<String>,
     /// The database whose transaction commits together with the handler's unit of work.
     pub database: Option<DatabaseName>,
-    /// Databases that the handler uses in plain transactions, which a retry may repeat.
+    /// The databases whose transactions commit separately from the unit of work. If a message is
+    /// retried, its transaction may be applied again.
     pub databases_at_least_once: Vec<DatabaseName>,
     /// Hosts and ports that the handler may open TCP connections to.
     pub sockets: Vec<SocketGrant>,
@@ -64,8 +65,8 @@ impl Grants {
         patterns.any(|pattern| pattern.matches_text(exchange.as_str()))
     }
 
-    /// Returns whether a grant could let the handler's messages reach the queue. Bindings can
-    /// change at any time, so a handler that publishes could reach every queue.
+    /// Returns whether the handler's grants could let its messages reach `queue`. A grant to
+    /// publish to any exchange counts for every queue, because bindings can change at any time.
     #[must_use]
     pub fn may_reach(&self, queue: &QueueName) -> bool {
         self.may_put(queue) || !self.publish.is_empty()

@@ -14,8 +14,8 @@ const MODE: &str = "x-match";
 /// The magnitude from which an `f64` can no longer represent every integer.
 const EXACT_LIMIT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
-/// The value of a binding's argument or of a message's header. Equal numbers are equal values,
-/// whatever their width on the wire.
+/// The value of a binding's argument or of a message's header. Numbers are compared by value,
+/// regardless of the AMQP numeric type in which they were sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Argument {
@@ -31,8 +31,11 @@ pub enum Argument {
 }
 
 impl Argument {
-    /// Returns the argument for a floating-point number. NaN and numbers outside the range of `i64`
-    /// are encoded, because JSON has no NaN or infinity, and [`Self::of_raw`] refuses the others.
+    /// Converts a floating-point number to an argument. A whole number becomes an integer.
+    ///
+    /// NaN, infinity and numbers outside the range of `i64` become [`Argument::Encoded`], because
+    /// they could not be read back from a JSON number. JSON has no NaN or infinity, and
+    /// [`Self::of_raw`] refuses numbers that large.
     #[must_use]
     pub fn number(value: f64) -> Self {
         match (value.abs() < i64::MAX as f64, value.fract() == 0.0) {
@@ -52,8 +55,9 @@ impl Argument {
         Self::Encoded(FieldTable::from_iter([("", value)]).encode())
     }
 
-    /// Reads the bytes of an [`Argument::Encoded`]. Returns `None` if no AMQP value is stored as
-    /// these bytes, because such an argument could never match.
+    /// Validates `bytes` and wraps them in an [`Argument::Encoded`]. Returns `None` unless they are
+    /// exactly the form in which some AMQP value is stored, because the argument could otherwise
+    /// never match a header.
     #[must_use]
     pub fn of_encoded(bytes: Vec<u8>) -> Option<Self> {
         let argument = Self::of_field(TableRef::new(&bytes).ok()?.get("")?);
@@ -132,8 +136,11 @@ impl Argument {
     }
 }
 
-/// Returns the number, boolean or null that `text` has in double quotes. A command line needs the
-/// quotes to bind such a value as a string, so the same spelling must match as a property.
+/// Strips the double quotes from a quoted number, boolean or null, such as `"5"`. Returns `None`
+/// for any other text.
+///
+/// On the command line, such a value must be quoted to make a binding argument a string. A message
+/// property written with the same quotes must therefore match that argument.
 fn quoted_literal(text: &str) -> Option<&str> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     let is_literal = matches!(inner, "true" | "false" | "null") || inner.parse::<f64>().is_ok();

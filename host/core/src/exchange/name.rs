@@ -11,7 +11,7 @@ use crate::code::Code;
 use crate::definition::cut_text;
 use crate::names::QueueName;
 
-/// The prefix of the queue that stands in for an exchange in a handler test.
+/// The name prefix of the queue that collects an exchange's messages in a handler test.
 const STAND_IN: &str = "exchange.";
 
 /// The maximum length of an exchange name, a routing key or a binding key, in bytes.
