@@ -13,6 +13,7 @@
 //! | `channel` | the task that sends a channel's batches; it has no guest and no session |
 
 pub(crate) mod channel;
+pub(crate) mod commit_errors;
 pub mod drain;
 mod grants;
 mod handler;

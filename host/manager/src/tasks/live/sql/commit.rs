@@ -21,15 +21,12 @@ use crate::contract::port::PortError;
 use crate::queues::databases::effects::{Cipher, Effects, StoredPut};
 use crate::queues::databases::intent::{Doubt, deletion};
 use crate::queues::databases::last_commits;
+use crate::tasks::commit_errors::{check_put_bytes, refused_commit};
 use crate::tasks::live::session::LiveSession;
 use crate::tasks::live::submitted::leave_in_doubt;
 use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::progress::bare_report;
 use crate::tasks::task::Task;
-
-/// The maximum total size of the puts that commit with a transaction, in bytes. They must fit into
-/// an inbox row, and into one commit of a shared store with the shortest lease.
-const MAX_PUT_BYTES: u64 = 32 << 20;
 
 /// Holds a unit of work while its database commits. Unless the outcome becomes known, dropping the
 /// guard leaves the messages in doubt. That includes the cancellation of the task.
@@ -197,12 +194,7 @@ impl LiveSession {
             let keys = Vec::from_iter(removed.into_iter().map(|it| inbox_key(it)));
             (keys, unit.output_bytes)
         };
-        if bytes > MAX_PUT_BYTES {
-            return Err(PortError::TooLarge(format!(
-                "the unit of work puts {bytes} bytes, but at most {MAX_PUT_BYTES} can commit with \
-                 database \"{database}\"; put less in one unit [too-large]"
-            )));
-        }
+        check_put_bytes(bytes, database)?;
         let has_messages = !keys.is_empty();
         if !has_messages {
             // The puts still need a row, so it is named after an id that no message has.
@@ -309,8 +301,7 @@ impl LiveSession {
     fn commit_error(&self, sql: &SqlWork, name: &DatabaseName, why: &DatabaseError) -> PortError {
         match why {
             DatabaseError::Statement(error) => {
-                let error = self.notes.masked(error);
-                PortError::Other(format!("database \"{name}\" refused the commit: {error}"))
+                PortError::Other(refused_commit(name, &self.notes.masked(error)))
             }
             why => sql.transient(self, why),
         }

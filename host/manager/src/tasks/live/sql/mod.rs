@@ -150,7 +150,7 @@ impl LiveSession {
             Ok(rows) => Ok(Ok(rows)),
             Err(DatabaseError::Statement(error)) => {
                 if !was_aborted && open.transaction.is_aborted() {
-                    transactions.last_error = format!("{:.500}", self.notes.masked(&error));
+                    transactions.last_error = self.notes.masked(&error);
                 }
                 Ok(Err(error))
             }

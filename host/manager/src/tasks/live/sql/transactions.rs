@@ -14,6 +14,7 @@ use crate::contract::database::{
     Begin, Begun, CallSavepoint, DatabaseError, InboxKey, Transaction,
 };
 use crate::queues::event::Event;
+use crate::tasks::commit_errors;
 use crate::tasks::task::Task;
 
 /// How much longer than the handler's deadline a transaction may be idle, in milliseconds.
@@ -163,12 +164,7 @@ impl Transactions {
     pub(super) fn ignored_error(&mut self) -> Option<String> {
         let aborted = self.all().find(|open| open.transaction.is_aborted())?;
         let database = aborted.database.clone();
-        Some(format!(
-            "the handler ignored an error of database \"{database}\", so its transaction cannot \
-             commit: {error}; return the error, or run the statement in a nested transaction and \
-             roll that back",
-            error = self.last_error
-        ))
+        Some(commit_errors::ignored_error(&database, &self.last_error))
     }
 }
 

@@ -1,0 +1,36 @@
+//! The failures of a unit of work with SQL that are found after its handler has returned success.
+//!
+//! A replay must fail where a host would, so it applies every check here that needs no database.
+
+use oncue_core::names::DatabaseName;
+
+use crate::contract::port::PortError;
+
+/// The maximum total size of the puts that commit with a transaction, in bytes. They must fit into
+/// an inbox row, and into one commit of a shared store with the shortest lease.
+const MAX_PUT_BYTES: u64 = 32 << 20;
+
+/// Checks that puts of `bytes` in total can commit with an exactly-once database.
+pub(super) fn check_put_bytes(bytes: u64, database: &DatabaseName) -> Result<(), PortError> {
+    if bytes > MAX_PUT_BYTES {
+        return Err(PortError::TooLarge(format!(
+            "the unit of work puts {bytes} bytes, but at most {MAX_PUT_BYTES} can commit with \
+             database \"{database}\"; put less in one unit [too-large]"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the error message for a transaction that `error` has aborted.
+pub(super) fn ignored_error(database: &DatabaseName, error: &str) -> String {
+    format!(
+        "the handler ignored an error of database \"{database}\", so its transaction cannot \
+         commit: {error:.500}; return the error, or run the statement in a nested transaction and \
+         roll that back"
+    )
+}
+
+/// Returns the error message for a commit that the database has refused.
+pub(super) fn refused_commit(database: &DatabaseName, error: &str) -> String {
+    format!("database \"{database}\" refused the commit: {error}")
+}
