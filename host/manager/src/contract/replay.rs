@@ -3,9 +3,20 @@
 use bytes::Bytes;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
+use oncue_core::sql::SqlAction;
 
 use super::recording::Call;
 use super::task::TaskCost;
+
+/// The rules by which a replay tracks whether a database transaction is aborted. The database
+/// client supplies them, because they depend on the text of a statement.
+#[derive(Clone, Copy, Debug)]
+pub struct AbortRules {
+    /// Returns whether a failure of the action aborts the transaction.
+    pub aborts_on_failure: fn(&SqlAction) -> bool,
+    /// Returns whether the action rolls back to a savepoint, which ends the aborted state.
+    pub is_rollback: fn(&SqlAction) -> bool,
+}
 
 /// The result of a finished replay.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use oncue_store::memory::MemoryStore;
 use super::ManagerConfig;
 use crate::contract::clock::ManualClock;
 use crate::contract::recording::Recording;
-use crate::contract::replay::Replayed;
+use crate::contract::replay::{AbortRules, Replayed};
 use crate::contract::task::TaskSpec;
 use crate::queues::QueueState;
 use crate::scheduler::main_loop::Manager;
@@ -25,7 +25,11 @@ const STORE_BYTES: u64 = 1 << 20;
 ///
 /// # Errors
 /// The task could not be run.
-pub fn replay(recording: Recording, host: Arc<dyn TaskHost>) -> Result<Replayed, StartError> {
+pub fn replay(
+    recording: Recording,
+    host: Arc<dyn TaskHost>,
+    rules: AbortRules,
+) -> Result<Replayed, StartError> {
     let store = Arc::new(MemoryStore::new(0, STORE_BYTES));
     let clock = Arc::new(ManualClock::with_real_timers(recording.time));
     let opened = Manager::open(ManagerConfig::default(), store, clock, Arc::clone(&host));
@@ -45,7 +49,7 @@ pub fn replay(recording: Recording, host: Arc<dyn TaskHost>) -> Result<Replayed,
         trigger: recording.trigger.clone(),
     };
     let shared = Arc::clone(&manager.shared);
-    let (session, result) = TaskSession::replay(shared, queue_state, spec, recording);
+    let (session, result) = TaskSession::replay(shared, queue_state, spec, recording, rules);
     let ended = host.start(session).map(|()| pollster::block_on(result));
     // Closing the store breaks its reference cycle with the manager.
     manager.shared.store.close();

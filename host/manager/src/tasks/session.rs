@@ -25,7 +25,7 @@ use super::task::Task;
 use super::worker_session::WorkerSession;
 use crate::contract::port::{GetOptions, Got, PortError, PutOptions, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
-use crate::contract::replay::Replayed;
+use crate::contract::replay::{AbortRules, Replayed};
 use crate::contract::routing::Publish;
 use crate::contract::task::{Delivered, TaskCost, TaskSpec};
 use crate::queues::{ManagerState, QueueState};
@@ -103,9 +103,11 @@ impl TaskSession {
         queue_state: Arc<QueueState>,
         spec: TaskSpec,
         recording: Recording,
+        rules: AbortRules,
     ) -> (Arc<Self>, oneshot::Receiver<Replayed>) {
         let (done, result) = oneshot::channel();
-        let replay = ReplaySession::new(Task::new(shared, queue_state, spec), recording, done);
+        let task = Task::new(shared, queue_state, spec);
+        let replay = ReplaySession::new(task, recording, rules, done);
         (Self::of(Kind::Replay(Box::new(replay))), result)
     }
 

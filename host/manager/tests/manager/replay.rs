@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_manager::ManagerConfig;
+use oncue_manager::contract::database::simulated::ABORT_RULES;
 use oncue_manager::contract::port::{GetOptions, Got};
 use oncue_manager::contract::recording::{
     Answer, Blob, BodyEnd, Call, GuestClock, HttpResponse, Recording,
@@ -50,7 +51,7 @@ fn recorded(bodies: &[&str], handler: fn(&TaskSession) -> CallEnd) -> Recording 
 }
 
 fn replayed(recording: &Recording, handler: fn(&TaskSession) -> CallEnd) -> Replayed {
-    replay(recording.clone(), Arc::new(Script(handler))).expect("it runs")
+    replay(recording.clone(), Arc::new(Script(handler)), ABORT_RULES).expect("it runs")
 }
 
 fn get(task: &TaskSession) -> Option<String> {

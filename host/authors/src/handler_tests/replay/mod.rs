@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use oncue_core::definition::{Patch as _, ProcessAttributes};
 use oncue_core::outcome::Outcome;
+use oncue_databases::{aborts_on_failure, is_rollback};
 use oncue_manager::contract::recording::{Answer, Blob, Call, Entry, FORMAT, Recording};
-use oncue_manager::contract::replay::ReplayEnd;
-use oncue_manager::queue_manager::replay;
+use oncue_manager::contract::replay::{AbortRules, ReplayEnd, Replayed};
+use oncue_manager::queue_manager;
+use oncue_manager::tasks::StartError;
 use oncue_runtime::plugin::Digest;
 use oncue_runtime::{Network, Secrets};
 use oncue_terminal::exit::{Exit, Failure};
@@ -88,7 +90,7 @@ pub fn run(
         tried.process = by_manifest;
     }
     add_state(&mut tried, &args.state)?;
-    let replayed = replay(tried.clone(), bench.tasks.clone()).map_err(|error| {
+    let replayed = replay(&bench, tried.clone()).map_err(|error| {
         let reason = match new.style.works_the_queue() == old.style.works_the_queue() {
             true => error.0,
             false => format!(
@@ -176,7 +178,7 @@ fn confirm_fix(
         .flatten();
     let failed = loaded.as_ref().or(is_same_code.then_some(bench));
     let ends_in = |bench: &Bench, recording: Recording, expected: Outcome| {
-        let end = replay(recording, bench.tasks.clone()).map(|replayed| replayed.end);
+        let end = replay(bench, recording).map(|replayed| replayed.end);
         matches!(end, Ok(ReplayEnd::Ended { outcome, .. }) if outcome == expected)
     };
     if may_not_repeat && failed.is_some_and(|it| ends_in(it, recorded.clone(), Outcome::Committed))
@@ -219,8 +221,16 @@ fn confirm_fix(
     )))
 }
 
+fn replay(bench: &Bench, recording: Recording) -> Result<Replayed, StartError> {
+    let rules = AbortRules {
+        aborts_on_failure,
+        is_rollback,
+    };
+    queue_manager::replay(recording, bench.tasks.clone(), rules)
+}
+
 fn attempt(bench: &Bench, recording: Recording) -> Attempt {
-    match replay(recording, bench.tasks.clone()).map(|replayed| replayed.end) {
+    match replay(bench, recording).map(|replayed| replayed.end) {
         Ok(ReplayEnd::Ended {
             outcome: Outcome::Committed,
             ..

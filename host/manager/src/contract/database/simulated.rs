@@ -28,6 +28,7 @@ use super::{
     Lookup, Outage, PoolStatus, Transaction,
 };
 use crate::contract::clock::Clock;
+use crate::contract::replay::AbortRules;
 
 /// The remaining retention that a lookup reports for every inbox row.
 pub const ROWS_KEPT_FOR: Millis = 3_600_000;
@@ -162,6 +163,12 @@ impl Server {
         })
     }
 }
+
+/// The rules by which a transaction of the simulated server becomes aborted and recovers.
+pub const ABORT_RULES: AbortRules = AbortRules {
+    aborts_on_failure: |action| matches!(action, SqlAction::Query { .. }),
+    is_rollback: |action| matches!(action, SqlAction::Rollback),
+};
 
 /// A client of the simulated server. Clones use the same server, whatever database they name.
 #[derive(Clone, Default)]

@@ -3,5 +3,6 @@
 
 mod player;
 pub(super) mod session;
+mod transactions;
 
 pub use super::recorder::Slot;

@@ -5,7 +5,7 @@
 //! subject to the same rules as on a host.
 
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use oncue_core::code::Code;
@@ -13,6 +13,7 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::names::QueueName;
+use oncue_core::outcome::{CallEnd, Failure};
 use oncue_core::queue::Counts;
 use oncue_core::sql::{SqlError, SqlRequest, SqlResult};
 use oncue_core::time::Millis;
@@ -21,9 +22,10 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::player::Player;
+use super::transactions::Transactions;
 use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, RecordedMessage, Recording};
-use crate::contract::replay::{ReplayEnd, Replayed};
+use crate::contract::replay::{AbortRules, ReplayEnd, Replayed};
 use crate::contract::routing::Publish;
 use crate::contract::state_value::{Expiry, encode};
 use crate::contract::task::{CallReport, Delivered, TaskCost};
@@ -42,12 +44,25 @@ use crate::tasks::task::Task;
 pub(crate) struct ReplaySession {
     task: Task,
     player: Mutex<Player>,
+    transactions: Mutex<Transactions>,
+    /// The first error of a commit that fails in the replay but did not fail in the recording. A
+    /// host counts a failed attempt for such a commit, even if the handler then returns success.
+    failed_commit: OnceLock<PortError>,
 }
 
 impl ReplaySession {
-    pub(crate) fn new(task: Task, recording: Recording, done: oneshot::Sender<Replayed>) -> Self {
-        let player = Mutex::new(Player::new(recording, done));
-        Self { task, player }
+    pub(crate) fn new(
+        task: Task,
+        recording: Recording,
+        rules: AbortRules,
+        done: oneshot::Sender<Replayed>,
+    ) -> Self {
+        Self {
+            task,
+            player: Mutex::new(Player::new(recording, done)),
+            transactions: Mutex::new(Transactions::new(rules)),
+            failed_commit: OnceLock::new(),
+        }
     }
 
     /// Returns the next recorded result for a call equal to `call`.
@@ -111,6 +126,12 @@ impl ReplaySession {
         let next = OpenUnit::new(unit.owner);
         std::mem::replace(&mut *unit, next)
     }
+
+    /// Applies the checks that a host makes before it commits `unit`.
+    fn check_commit(&self, unit: &OpenUnit) -> Result<(), PortError> {
+        let mut transactions = self.transactions.lock();
+        transactions.commit(&self.task, unit.output_bytes)
+    }
 }
 
 impl Mode for ReplaySession {
@@ -127,7 +148,14 @@ impl Mode for ReplaySession {
         self.end_call(handler.call(&message.0).await).await;
     }
 
-    async fn end_call(&self, report: CallReport) {
+    async fn end_call(&self, mut report: CallReport) {
+        if report.end == CallEnd::Ok {
+            let last = self.check_commit(&self.take_unit()).err();
+            if let Some(error) = self.failed_commit.get().or(last.as_ref()) {
+                let (reason, after) = (error.to_string(), None);
+                report.end = CallEnd::Failed(Failure::Retry { reason, after });
+            }
+        }
         self.player.lock().ended(&report.end);
     }
 
@@ -202,11 +230,14 @@ impl Mode for ReplaySession {
     async fn sql(&self, request: SqlRequest) -> Result<SqlResult, PortError> {
         let call = Call::from(&request);
         let answer = self.replayed(&call, Ok(())).await?;
-        if let Err(error) = self.task.may_query(request.database.as_deref()) {
-            return Ok(Err(error));
-        }
+        let database = match self.task.may_query(request.database.as_deref()) {
+            Ok(database) => database,
+            Err(error) => return Ok(Err(error)),
+        };
         match answer {
             Some(Answer::Sql(result)) if !matches!(*result, Err(SqlError::NotGranted(_))) => {
+                let mut transactions = self.transactions.lock();
+                transactions.ran(&self.task, database, &request.action, &result);
                 Ok(*result)
             }
             _ => Err(self.unanswered(&call)),
@@ -214,8 +245,14 @@ impl Mode for ReplaySession {
     }
 
     async fn commit(&self) -> Result<(), PortError> {
-        let (unit, mut player) = (self.take_unit(), self.player.lock());
+        let unit = self.take_unit();
+        let checked = self.check_commit(&unit);
+        let mut player = self.player.lock();
         if let Some(Answer::Refused(error)) = player.take(&Call::Commit) {
+            return Err(error);
+        }
+        if let Err(error) = checked {
+            self.failed_commit.get_or_init(|| error.clone());
             return Err(error);
         }
         player.state.extend(unit.writes);
@@ -224,6 +261,7 @@ impl Mode for ReplaySession {
 
     async fn backout(&self) {
         self.take_unit();
+        self.transactions.lock().roll_back();
         // A recorded backout came before the failure. Any other backout is the failure.
         if self.player.lock().find(&Call::Backout).is_some() {
             self.player.lock().take(&Call::Backout);

@@ -2,6 +2,7 @@
 
 mod admission;
 mod doubts;
+mod replays;
 mod restores;
 mod units;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_core::rollout::Side;
 use oncue_core::sql::{SqlAction, SqlError, SqlRequest};
+use oncue_manager::contract::database::simulated::ABORT_RULES;
 use oncue_manager::contract::port::{GetOptions, PortError};
 use oncue_manager::contract::replay::ReplayEnd;
 use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
@@ -267,7 +268,7 @@ fn a_replay_gets_the_recorded_results_without_a_database() {
     (bank.rig).in_runtime(|| Reporter.start(Arc::clone(&task)).unwrap());
     let handle = bank.rig.handle.clone();
     let recording = bank.rig.ask(handle.tasks().recording(task.spec().id, None));
-    let replayed = replay(recording.unwrap(), Arc::new(Reporter)).unwrap();
+    let replayed = replay(recording.unwrap(), Arc::new(Reporter), ABORT_RULES).unwrap();
     let ReplayEnd::Ended { detail, .. } = replayed.end else {
         panic!("the replay diverged");
     };

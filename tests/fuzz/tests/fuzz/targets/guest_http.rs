@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use oncue_authors::handler_tests::replay::parse;
 use oncue_core::message::Body;
 use oncue_core::outcome::Outcome;
+use oncue_manager::contract::database::simulated::ABORT_RULES;
 use oncue_manager::contract::replay::{ReplayEnd, Replayed};
 use oncue_manager::queue_manager::replay;
 use serde_json::{Value, json};
@@ -31,7 +32,7 @@ fn run(script: &[u8], deadline: &str) -> Replayed {
     let mut recording = parse(&file.to_string()).expect("a recording");
     let recorded = recording.message.as_mut().expect("a message");
     Arc::make_mut(&mut recorded.0).message.body = Body::Whole(assemble(script).into());
-    replay(recording, TASKS.clone()).expect("it is replayed")
+    replay(recording, TASKS.clone(), ABORT_RULES).expect("it is replayed")
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use oncue_authors::handler_tests::replay::parse;
 use oncue_core::message::Body;
+use oncue_manager::contract::database::simulated::ABORT_RULES;
 use oncue_manager::queue_manager::replay;
 
 use super::guest::TASKS;
@@ -30,7 +31,7 @@ fn a_recording_that_is_read_can_be_saved_again_and_replayed() {
             *script = assemble(script).into();
         }
         recording.process.deadline = recording.process.deadline.min(DEADLINE_MAX);
-        replay(recording, TASKS.clone())
+        replay(recording, TASKS.clone(), ABORT_RULES)
             .map(drop)
             .map_err(|error| error.0)
     });
@@ -40,7 +41,8 @@ fn a_recording_that_is_read_can_be_saved_again_and_replayed() {
 fn a_replay_gives_its_memory_back() {
     let _turn = alone();
     let recording = parse(include_str!("../../../seeds/recordings/calls.json")).expect("a seed");
-    let once = || drop(replay(recording.clone(), TASKS.clone()).expect("it is replayed"));
+    let once =
+        || drop(replay(recording.clone(), TASKS.clone(), ABORT_RULES).expect("it is replayed"));
     once();
     let ((), peak) = peak_of(|| (0..100).for_each(|_| once()));
     assert!(peak < 8 << 20, "{peak} bytes");
