@@ -353,3 +353,28 @@ fn a_manifest_is_not_credited_with_the_success_of_another_version() {
     let named = [&replay[..], &["--plugin", "rebuilt.wasm"]].concat();
     says(&desk.run(&named, 0), "fixed: task");
 }
+
+#[test]
+fn no_fix_is_reported_unless_the_failure_is_reproduced() {
+    let desk = Desk::with(&["traps"]);
+    desk.alter("traps", &json!({"grants": {"put": ["echo.out"]}}));
+    let recording = desk.recording(&desk.fails("traps", "x"));
+    let notes = |recording: &Value, verdict: &str| {
+        desk.write("failure.json", recording.to_string());
+        let fix = ["failure.json", "--plugin", sample("echo").component];
+        desk.replay(&fix, verdict)["notes"].to_string()
+    };
+    assert!(!notes(&recording, "cured").contains("PLUGIN.wasm"));
+    for (field, value) in [("detail", "another cause"), ("outcome", "out-of-fuel")] {
+        let mut other = recording.clone();
+        other[field] = json!(value);
+        says(&notes(&other, "inconclusive"), "ends differently");
+    }
+
+    let mut elsewhere = recording.clone();
+    elsewhere["component"]["digest"] = json!("0".repeat(64));
+    says(&notes(&elsewhere, "cured"), "PLUGIN.wasm");
+    elsewhere["failed-on"] = json!([]);
+    elsewhere["calls"] = json!([{"call": "commit", "answer": {"refused": {"other": "23505"}}}]);
+    says(&notes(&elsewhere, "inconclusive"), "a commit was refused");
+}

@@ -25,6 +25,7 @@ use super::plugin;
 use crate::args::replay::{ReplayArgs, Verdict};
 use crate::project::Project;
 
+mod baseline;
 mod grants;
 mod report;
 mod seeds;
@@ -155,9 +156,9 @@ fn input_notes(args: &ReplayArgs, changes: &[&str]) -> impl Iterator<Item = Stri
 /// Checks that a recorded failure was really fixed by the new plugin version or manifest. `tried`
 /// is the recording with that change applied, and its replay has already succeeded.
 ///
-/// The success could instead come from a faster machine, an incomplete recording or different
-/// random numbers. To rule these out, this function runs more replays, and may return a note that
-/// describes them.
+/// The success could instead come from a faster machine, an incomplete recording, a check that only
+/// a host makes, or different random numbers. To rule these out, this function runs more replays,
+/// and may return a note that describes them.
 ///
 /// # Errors
 /// Returns the reason why the successful replay does not prove a fix.
@@ -172,8 +173,8 @@ fn confirm_fix(
     let changes = changed_attributes(&recorded.process, &tried.process);
     let draws_the_same = is_same_code && changes.iter().all(|name| LIMITS.contains(name));
     let may_be_lucky = !draws_the_same && seeds::may_be_seeded(recorded);
-    let may_not_repeat = recorded.outcome == Outcome::PastDeadline || !recorded.notes.is_empty();
-    let loaded = (!is_same_code && (may_be_lucky || may_not_repeat))
+    baseline::check_commits(recorded)?;
+    let loaded = (!is_same_code)
         .then(|| load_failed_version(screen, recorded, on_host))
         .flatten();
     let failed = loaded.as_ref().or(is_same_code.then_some(bench));
@@ -181,13 +182,8 @@ fn confirm_fix(
         let end = replay(bench, recording).map(|replayed| replayed.end);
         matches!(end, Ok(ReplayEnd::Ended { outcome, .. }) if outcome == expected)
     };
-    if may_not_repeat && failed.is_some_and(|it| ends_in(it, recorded.clone(), Outcome::Committed))
-    {
-        return Err(
-            "the plugin version that originally failed also succeeds in this replay, so the \
-             failure was not reproduced and the replay cannot confirm a fix"
-                .to_owned(),
-        );
+    if let Some(failed) = failed {
+        baseline::check_reproduced(recorded, replay(failed, recorded.clone()))?;
     }
     if recorded.outcome == Outcome::PastDeadline && failed.is_none() {
         return Err(
@@ -198,7 +194,7 @@ fn confirm_fix(
         );
     }
     if !may_be_lucky {
-        return Ok(None);
+        return Ok(failed.is_none().then(|| baseline::NOT_COMPARED.to_owned()));
     }
     let started = Instant::now();
     let confirmed = seeds::confirm(
