@@ -13,6 +13,7 @@ use crate::contract::error::ApiError;
 use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
 use crate::observe::failed_units::{FailedUnit, KeptBody};
+use crate::tasks::commit_errors::is_refused_commit;
 
 /// The maximum number of message body bytes that are read from queues when a failed unit of work is
 /// exported. Bodies that are already in memory do not count.
@@ -39,7 +40,8 @@ impl Tasks<'_> {
     ) -> Result<Failure, ApiError> {
         let kept = self.shared.failures.of(id);
         if kept.is_empty() {
-            return Err(nothing_kept(&self.get(id).await?));
+            let record = self.get(id).await?;
+            return Err(refused_commit(&record, message).unwrap_or_else(|| nothing_kept(&record)));
         }
         let wanted = |unit: &&Arc<FailedUnit>| message.is_none_or(|message| unit.had(message));
         let Some(unit) = kept.iter().rev().find(wanted) else {
@@ -89,6 +91,24 @@ impl Tasks<'_> {
     }
 }
 
+/// Returns the error that explains the missing case, if the task's last failure, or its last failure
+/// on `message`, was a commit that a database refused.
+pub(super) fn refused_commit(record: &TaskRecord, message: Option<MessageId>) -> Option<ApiError> {
+    let detail = match message {
+        Some(message) => &record.messages.iter().rfind(|it| it.id == message)?.detail,
+        None => &record.detail,
+    };
+    is_refused_commit(detail.as_deref()?).then(|| {
+        let text = format!(
+            "task \"{id}\" failed because a database refused its commit. A replay or a test cannot \
+             reproduce that, so no failed call was saved; to see the database's error, run: oncue \
+             task show {id}",
+            id = record.id
+        );
+        ApiError::new(Code::NoCase, text)
+    })
+}
+
 /// Returns the error that explains why no failed unit is available for a known task.
 fn nothing_kept(record: &TaskRecord) -> ApiError {
     let id = record.id;
@@ -99,9 +119,10 @@ fn nothing_kept(record: &TaskRecord) -> ApiError {
              tasks --failed"
         ),
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" ended with outcome {outcome} but cannot be exported. The failed call is \
-             no longer in memory, because newer failures replaced it or the host restarted; export \
-             the next task that fails, or try \"oncue replay {id}\"",
+            "task \"{id}\" ended with outcome {outcome} but cannot be exported. A failure at the \
+             commit is never saved. Any other failed call is no longer in memory, because newer \
+             failures replaced it or the host restarted; export the next task that fails, or try \
+             \"oncue replay {id}\"",
             outcome = outcome.as_str()
         ),
         Some(outcome) => format!(

@@ -4,7 +4,7 @@ use oncue_core::code::Code;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::outcome::Outcome;
 
-use super::failures::MAX_FOUND;
+use super::failures::{MAX_FOUND, refused_commit};
 use super::handle::Tasks;
 use crate::contract::error::ApiError;
 use crate::contract::recording::Recording;
@@ -86,6 +86,9 @@ impl Tasks<'_> {
 }
 
 fn not_recorded(record: &TaskRecord, message: Option<MessageId>) -> ApiError {
+    if let Some(error) = refused_commit(record, message) {
+        return error;
+    }
     let id = record.id;
     let on = message.map_or(String::new(), |message| format!(" on message {message}"));
     let text = match record.outcome {
@@ -95,9 +98,11 @@ fn not_recorded(record: &TaskRecord, message: Option<MessageId>) -> ApiError {
             )
         }
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" has no recording of a failure{on}. A recording is stored only if it is \
-             at most {max_kib} KiB, the message is persistent and the process has recordings = \
-             \"stored\". To get one, redrive the message and replay its next failure",
+            "task \"{id}\" has no recording of a failure{on}. A failure at the commit, after the \
+             handler has returned, is never recorded; \"oncue task show {id}\" shows the cause. If \
+             the handler itself failed, its recording is stored only if it is at most {max_kib} \
+             KiB, the message is persistent and the process has recordings = \"stored\". In that \
+             case, redrive the message and replay its next failure",
             max_kib = MAX_BYTES >> 10
         ),
         Some(outcome) => format!(

@@ -34,3 +34,9 @@ pub(super) fn ignored_error(database: &DatabaseName, error: &str) -> String {
 pub(super) fn refused_commit(database: &DatabaseName, error: &str) -> String {
     format!("database \"{database}\" refused the commit: {error}")
 }
+
+/// Returns whether the detail of a failure came from [`refused_commit`]. A task's record has no
+/// field for the cause.
+pub(crate) fn is_refused_commit(detail: &str) -> bool {
+    detail.starts_with("database \"") && detail.contains("\" refused the commit: ")
+}

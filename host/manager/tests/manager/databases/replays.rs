@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use oncue_core::code::Code;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_manager::contract::database::simulated::ABORT_RULES;
 use oncue_manager::contract::port::GetOptions;
@@ -115,4 +116,22 @@ fn a_replay_fails_if_its_puts_are_too_large_to_commit_with_the_database() {
     });
     assert_eq!(outcome, Outcome::Retry);
     assert!(detail.ends_with("[too-large]"), "{detail}");
+}
+
+#[test]
+fn a_refused_commit_is_named_as_the_reason_for_a_missing_recording() {
+    let mut bank = Bank::serving(&[], &[("backout-threshold", "1")]);
+    let message = bank.rig.put("in", "orphan").parse().unwrap();
+    let task = bank.rig.next_task();
+    bank.run_alone(&task);
+    bank.rig.settle();
+    let (handle, id) = (bank.rig.handle.clone(), task.spec().id);
+    for message in [None, Some(message)] {
+        let recording = bank.rig.ask(handle.tasks().recording(id, message));
+        let unit = bank.rig.ask(handle.tasks().failed_unit(id, message));
+        for error in [recording.unwrap_err(), unit.unwrap_err()] {
+            assert_eq!(error.code, Code::NoCase);
+            assert!(error.message.contains("refused its commit"), "{error}");
+        }
+    }
 }
