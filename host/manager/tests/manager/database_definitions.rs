@@ -69,3 +69,18 @@ fn no_task_starts_with_a_grant_for_the_client_key_of_a_database() {
         rig.run_all();
     }
 }
+
+#[test]
+fn a_refused_delete_names_every_process_that_uses_the_database() {
+    let mut rig = with_ledger();
+    for process in ["p", "q"] {
+        rig.process(process, &[("grants.databases-at-least-once", "ledger")]);
+    }
+    let handle = rig.handle.clone();
+    let refused = rig.ask(handle.databases().delete(ledger(), false));
+    let message = refused.unwrap_err().message;
+    assert!(
+        message.contains("\"p\"") && message.contains("\"q\""),
+        "{message}"
+    );
+}

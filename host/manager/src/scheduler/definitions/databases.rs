@@ -86,12 +86,16 @@ fn in_use(view: &DatabaseView) -> Option<String> {
             messages = number_of(view.in_doubt, "message")
         ));
     }
-    if let Some(process) = view.used_by.first() {
-        return Some(format!(
-            "is used by process \"{process}\"; remove its grant first"
-        ));
+    let names = Vec::from_iter(view.used_by.iter().map(|name| format!("\"{name}\"")));
+    match names.as_slice() {
+        [] => (view.in_use > 0)
+            .then(|| "has open transactions; wait until their tasks end".to_owned()),
+        [name] => Some(format!("is used by process {name}; remove its grant first")),
+        _ => Some(format!(
+            "is used by processes {}; remove their grants first",
+            names.join(", ")
+        )),
     }
-    (view.in_use > 0).then(|| "has open transactions; wait until their tasks end".to_owned())
 }
 
 /// Validates databases against their own rules and the limit on their number.
