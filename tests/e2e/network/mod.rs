@@ -101,3 +101,20 @@ fn a_host_does_not_start_with_unusable_network_settings() {
         assert!(!log.contains("sesame") && !log.contains("BEGIN"), "{log}");
     }
 }
+
+#[test]
+fn the_doctor_warns_of_a_deleted_key_that_would_stop_the_next_start() {
+    let home = Dirs::new();
+    authority(home.path());
+    assign_certificate(&home, "processes = ['p']\norigins = ['https://localhost']");
+    let host = start(&home, &TLS_FLAGS, &[]);
+    let state = || {
+        let report = host.get("/v1/doctor").json();
+        let mut checks = report["checks"].as_array().unwrap().iter();
+        let found = checks.find(|check| check["name"] == "handler network");
+        found.map(|check| check["state"].clone())
+    };
+    assert_eq!(state(), None);
+    fs::remove_file(home.path().join("client.key")).unwrap();
+    assert_eq!(state(), Some(json!("warn")));
+}

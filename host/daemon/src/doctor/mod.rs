@@ -66,6 +66,7 @@ pub(crate) fn within(
     Doctor::new(move || {
         let pool = machine::pool_of(config.number("slots"), limits);
         let mut lines = process(&config, pool, handle.as_ref());
+        lines.extend(settings::handler_network(&config));
         lines.extend(handle.iter().flat_map(|it| channels::check(&config, it)));
         lines.extend(handle.iter().flat_map(databases::check));
         if let Some(member) = &member {

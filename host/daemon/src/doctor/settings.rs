@@ -23,6 +23,14 @@ pub fn check_settings(config: &Config) -> Vec<Line> {
         .collect()
 }
 
+/// Returns a warning if a running host could not load its TLS files for handlers at its next start.
+/// The files can change while the host runs.
+pub(super) fn handler_network(config: &Config) -> Option<Line> {
+    let failure = network::of(config).err()?;
+    let cure = "Correct this before the host restarts, because a host cannot start with it.";
+    Some(Line::warn("handler network", failure.message, cure))
+}
+
 fn finding(name: &'static str, failure: Failure) -> Line {
     // A TLS file may be readable only while the service runs, as a systemd credential is.
     if matches!(failure.exit, Exit::Failed) {
