@@ -91,8 +91,8 @@ impl Tasks<'_> {
     }
 }
 
-/// Returns the error that explains the missing case, if the task's last failure, or its last failure
-/// on `message`, was a commit that a database refused.
+/// Returns the error that explains the missing case, if a database refused the commit in the
+/// task's last failure, or in its last failure on `message`.
 pub(super) fn refused_commit(record: &TaskRecord, message: Option<MessageId>) -> Option<ApiError> {
     let detail = match message {
         Some(message) => &record.messages.iter().rfind(|it| it.id == message)?.detail,

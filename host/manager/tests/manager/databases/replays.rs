@@ -55,7 +55,7 @@ fn end(task: &TaskSession, end: CallEnd) {
     block_on(trigger_style::end(task, report(end)));
 }
 
-/// Records a trigger-style handler that recovers from a failed statement, and then asks for a retry.
+/// Records a trigger-style handler that recovers from a failed statement, and then fails.
 fn recorded_recovery() -> Recording {
     let mut bank = Bank::new();
     bank.rig.trigger_plugin("teller", GRANTS, &[("in", &[])]);
