@@ -56,9 +56,9 @@ pub struct Evidence {
 impl Evidence {
     /// Returns whether the queue should still be reported as failing.
     ///
-    /// A queue has recovered once it has removed more messages since its last failure than it has
-    /// had failures. A few removals prove nothing, because moving a failed message to the
-    /// dead-letter queue is also a removal.
+    /// A queue has recovered once the number of removals since its last failure exceeds the number
+    /// of failed attempts, or exceeds `RECOVERED_AFTER`. A few removals do not show a recovery,
+    /// because moving a failed message to the dead-letter queue also counts as a removal.
     #[must_use]
     pub fn is_failing(self) -> bool {
         (self.attempts > 0 || self.is_retrying)

@@ -65,11 +65,12 @@ impl MovePhase {
         matches!(self, Self::Switching | Self::Opening | Self::Flushing)
     }
 
-    /// Returns whether a handler must be kept from starting during this phase of moving `queue` to
+    /// Returns whether `process` must not start tasks during this phase of moving `queue` to
     /// another manager.
     ///
-    /// That is the case if the move would refuse the handler's puts or gets on the queue, because
-    /// the handler's messages would then be charged with failed attempts.
+    /// A process must wait if the move could refuse its puts or gets on `queue`. Such a refusal
+    /// would make the handler fail, and count as a failed attempt for the message that it was
+    /// handling.
     #[must_use]
     pub fn holds_process(self, process: &ProcessAttributes, queue: &QueueName) -> bool {
         let puts = || process.output.as_ref() == Some(queue) || process.grants.may_reach(queue);
@@ -184,8 +185,9 @@ pub struct Precautions {
 }
 
 impl Precautions {
-    /// Returns whether these conditions are too important to skip. If so, a queue may not move to a
-    /// manager whose release is too old to check them.
+    /// Returns whether the move must be refused if the destination's release is too old to check
+    /// these precautions. That is the case if they require a specific plugin version, or if an
+    /// operator has stopped the queue temporarily, for example with a pause.
     #[must_use]
     pub fn are_essential(&self) -> bool {
         self.version.is_some() || self.safeguards.iter().any(|it| it.is_brake())
@@ -254,8 +256,8 @@ pub struct HomeChange<'a> {
     /// Whether the operator could use `oncue queue move` instead of editing the attribute. That
     /// requires the queue to be stored here, and a channel to the new manager.
     pub could_move: bool,
-    /// Whether some puts may not yet have reached the queue manager that has stored the queue until
-    /// now. They could be waiting on the channel, or be uncommitted in a running task.
+    /// Whether some puts may still be on their way to the queue's current home manager. They could
+    /// be waiting on the channel, or be uncommitted in a running task.
     pub has_puts_under_way: bool,
 }
 

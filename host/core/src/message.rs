@@ -209,8 +209,8 @@ pub struct DeadLetter {
     /// When the message became a dead letter.
     pub time: Timestamp,
     /// Whether the message reached its expiry time while it was a dead letter. Such a message is
-    /// kept rather than deleted. The store clears the expiry time in its header when it moves the
-    /// message with this flag set.
+    /// kept rather than deleted. When a commit moves a message and its record has this flag set,
+    /// the store clears the expiry time in the message's header.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub expired: bool,
     /// Whether an operator has resent a copy of the message. If so, a redrive would deliver the
@@ -221,7 +221,7 @@ pub struct DeadLetter {
 
 impl DeadLetter {
     /// Hides queue names in the error message and the log, unless `is_visible` returns true for
-    /// them. The source queue is the message's own address, and always stays visible.
+    /// them. The name of the queue that the dead letter came from is never hidden.
     #[cold]
     pub fn hide_queues(&mut self, is_visible: &dyn Fn(&QueueName) -> bool) {
         let source = &self.queue;

@@ -78,8 +78,9 @@ pub(crate) fn is_plain_name(text: &str) -> bool {
     is_short && text != "." && text != ".." && text.bytes().all(is_name_byte)
 }
 
-/// Validates the two forms that only queue names may have: an encoded AMQP name, and
-/// `QUEUE@MANAGER`. A queue's default target has the queue's name, so it may be encoded too.
+/// Validates a name that has one of two special forms. `QUEUE@MANAGER` is allowed only for queues.
+/// An encoded AMQP name is allowed for queues, and also for targets, because a queue's default
+/// target is named after the queue.
 #[cold]
 fn check_queue_name(kind: &'static str, text: &str) -> Result<(), NameError> {
     if matches!(kind, "queue" | "target") && amqp::is_encoded(text) {
@@ -290,8 +291,9 @@ impl QueueName {
         }
     }
 
-    /// Converts a reply-to property, or a routing key for the default exchange. Unlike
-    /// [`Self::from_amqp`], this also accepts the form that [`Self::to_amqp`] gives a remote name.
+    /// Converts an AMQP reply-to property, or a routing key for the default exchange, to a queue
+    /// name. Unlike [`Self::from_amqp`], this can also return a remote name (`QUEUE@MANAGER`), if
+    /// `address` is what [`Self::to_amqp`] returns for that name.
     #[must_use]
     pub fn from_amqp_address(address: &str) -> Option<Self> {
         let remote = address.strip_prefix(amqp::REMOTE);
@@ -308,7 +310,8 @@ impl QueueName {
         }
     }
 
-    /// Returns whether the name is the encoding of an AMQP name that oncue would not allow.
+    /// Returns whether this is an encoded AMQP name. A name that an AMQP client chooses is encoded
+    /// if it does not follow oncue's own naming rules.
     #[must_use]
     pub fn is_encoded(&self) -> bool {
         self.0.contains(amqp::ESCAPE)

@@ -169,8 +169,11 @@ impl Schedule {
         }
     }
 
-    /// Returns this schedule without `LW` if its days of the month list both `L` and `LW`, because
-    /// croner ignores `L` in such a list.
+    /// Returns a second schedule that supplies the runs on the last day of the month, or `None` if
+    /// none is needed.
+    ///
+    /// The `croner` crate ignores `L` (last day) if the day-of-month field also lists `LW` (last
+    /// weekday). The second schedule works around this by replacing `LW` with `L`.
     fn last_day(&self) -> Option<Self> {
         let cron = self.cron.to_ascii_uppercase();
         let days = cron.split_whitespace().rev().nth(DATE_FIELDS - 1)?;
@@ -208,8 +211,8 @@ impl Schedule {
             .or_else(|| self.step_warning())
     }
 
-    /// Returns a warning about a range from Sunday to `SUN`, which earlier releases read as the
-    /// whole week.
+    /// Returns a warning if the day-of-week field contains the range `0-SUN` or `SUN-SUN`. Such a
+    /// range now means Sundays only, but earlier releases read it as every day.
     fn sunday_range_warning(&self) -> Option<String> {
         let days = self.cron.split_whitespace().next_back()?;
         let days = days.to_ascii_uppercase();
@@ -387,7 +390,8 @@ pub struct DueTime {
 pub struct Timetable {
     cron: Cron,
     zone: ZoneRules,
-    /// The additional runs on the last day of the month that `cron` omits.
+    /// A second timetable for the runs on the last day of the month. It is set only if the
+    /// expression lists both `L` and `LW`, because the `croner` crate then ignores `L`.
     last_day: Option<Box<Timetable>>,
     /// Whether the schedule names fixed times of day, meaning that no time field begins with `*`.
     has_fixed_times: bool,
@@ -412,8 +416,11 @@ impl Timetable {
         u64::try_from(next.timestamp_millis()).ok().map(Timestamp)
     }
 
-    /// Returns the next run of a schedule with fixed times of day. croner adjusts for daylight
-    /// saving only if there is a single time of day, so the search uses local time without a zone.
+    /// Returns the next run of a schedule with fixed times of day.
+    ///
+    /// The `croner` crate handles daylight saving changes only for schedules with a single time of
+    /// day. This function therefore searches in local time without a zone, and applies the zone's
+    /// rules to the result itself.
     fn next_fixed_time(&self, after: DateTime<ZoneRules>) -> Option<DateTime<ZoneRules>> {
         let mut candidate = after.naive_local().and_utc();
         loop {

@@ -37,8 +37,9 @@ impl SearchText {
         }
     }
 
-    /// Stops the search from matching the names of other queues and of exchanges in a dead letter's
-    /// error message. A caller could otherwise confirm a guess at a hidden name.
+    /// Makes the search ignore the names of exchanges and of other queues in a dead letter's error
+    /// message. Those names may be hidden from the caller, who could otherwise discover one by
+    /// searching for it and seeing whether the message matches.
     pub fn skip_queue_names(&mut self) {
         self.skips_queue_names = true;
     }

@@ -28,7 +28,8 @@ impl Timestamp {
     /// Returns whether this expiry time stands for `never`.
     ///
     /// A put with the expiry `never` stores the maximum timestamp. A channel transfers the
-    /// remaining lifetime, so the receiver can store a slightly lower value.
+    /// remaining lifetime rather than the timestamp, so the receiver may store a slightly lower
+    /// value. Every value above `i64::MAX` therefore counts as `never`.
     #[must_use]
     pub fn is_never(self) -> bool {
         i64::try_from(self.0).is_err()

@@ -79,8 +79,8 @@ impl Unit {
 
 /// Links a series of units of work that are each submitted before the previous one is durable.
 ///
-/// A store applies them in order. Once it has refused one, it refuses all later ones. The shared
-/// flag travels with each unit, so the store keeps no state for it.
+/// A store applies the units in order. Once it has refused one, it refuses all later ones. The
+/// refusal is recorded in a flag that the units share, so the store needs no state for the chain.
 ///
 /// Clones refer to the same chain, and [`Chain::default`] creates a new one.
 #[derive(Clone, Debug, Default)]

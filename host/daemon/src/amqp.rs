@@ -80,7 +80,9 @@ impl Bound {
         }))
     }
 
-    /// Serves the clients of a shared store's host, and the connections that followers relay to it.
+    /// Starts the AMQP server on a host of a shared store. If this host owns the store, it serves
+    /// its own clients and the connections that followers relay to it. Otherwise it relays its
+    /// clients to the owner.
     pub(crate) fn serve_shared(self, front: Arc<Front>) -> Result<Running, Failure> {
         let server = self.server.clone();
         front.accept_tunnels(Box::new(move |service, stream, client| {

@@ -10,8 +10,8 @@ use crate::config::Config;
 const OTHER_FILES: u64 = 768;
 
 /// The number of file descriptors for handlers' sockets and idle HTTP connections. They are
-/// included when the open file limit is raised. Few hosts use them all, so they are never deducted
-/// from the descriptors for client connections.
+/// included when the open file limit is raised. Few hosts use them all, so if the limit stays too
+/// low, `max-connections` is not lowered to make room for them.
 const HANDLER_FILES: u64 = 384;
 
 /// The default of `amqp-max-connections`.
@@ -50,8 +50,9 @@ pub(super) fn options(config: &Config) -> ServerOptions {
     }
 }
 
-/// Returns the limit on AMQP connections. They get only the file descriptors that HTTP leaves, but
-/// always enough for a few clients.
+/// Returns the maximum number of AMQP connections. If the open file limit is too low, AMQP gets the
+/// file descriptors that remain after HTTP connections and other uses, but at least a sixteenth of
+/// all descriptors.
 pub(super) fn amqp_limit(config: &Config) -> usize {
     let (http, files_each) = (ServerOptions::default(), files_each(config));
     let http_connections = config.number("max-connections");

@@ -22,8 +22,9 @@ pub const STORE: &str = "store";
 /// The name of the data subdirectory that holds the host's replica of a shared store.
 pub const COPY: &str = "copy";
 
-/// The data subdirectory that keeps the replica from before an accepted loss. It is laid out as a
-/// data directory, so that `oncue backup --data-dir` can read it.
+/// The data subdirectory to which `--accept-loss` moves the host's old replica of a shared store,
+/// so that its messages can be salvaged. It is laid out as a data directory, so that `oncue backup
+/// --data-dir` can read it.
 pub const PREVIOUS: &str = "previous";
 
 /// The name of the data subdirectory in which a restore builds the new store.
@@ -240,9 +241,9 @@ impl Home {
 /// Removes group write permission from the tokens file. Kubernetes' `fsGroup` adds that permission
 /// to a whole volume, and the host rejects a group-writable tokens file.
 ///
-/// The permission is removed only if it cannot have let anyone new tamper with the file. That is
-/// the case if the group could replace the file anyway, or if only the owner can enter its
-/// directory.
+/// The permission is removed only if it gave the group no additional access: either the group can
+/// replace the file anyway, or only the owner can enter the directory. Otherwise the file may have
+/// been tampered with, so it is left for the host to reject.
 fn undo_group_write(data: &Path) -> io::Result<()> {
     const GROUP_WRITE: u32 = 0o020;
     const STICKY: u32 = 0o1000;

@@ -124,7 +124,8 @@ pub fn start_host(
     start_on(config, home, &runtime, store, given)
 }
 
-/// Returns the lookup for the secrets of handlers, which refuses the host's own credentials.
+/// Returns the [`Secrets`] from which handlers' secrets are read. It refuses to read the files that
+/// hold the host's own credentials, such as its TLS key.
 pub(super) fn handler_secrets(config: &Config) -> Secrets {
     let path = |setting: &str| config.optional(setting).map(PathBuf::from);
     let mut named = Vec::from_iter(path("tls-key").map(|file| ("tls-key", file)));

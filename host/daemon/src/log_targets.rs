@@ -2,7 +2,8 @@
 //!
 //! Only the filter is translated. Log entries always carry the current name of their module.
 
-/// The former and current names of the modules that log and were renamed in 0.2.0.
+/// The former and current names of the modules that were renamed in 0.2.0. Only modules that write
+/// log entries are listed.
 const MOVED: [(&str, &str); 14] = [
     ("oncue_cli::serve", "oncue_daemon"),
     (
@@ -32,8 +33,9 @@ const MOVED: [(&str, &str); 14] = [
     ("oncue_server::tls", "oncue_net::tls"),
 ];
 
-/// Returns `filter` with an added directive for each moved module that it selects by a former name.
-/// A directive that selects the module by its current name takes precedence.
+/// Extends a log filter so that the former names of renamed modules keep working. For each
+/// directive that selects a module by its former name, this adds a directive with the current name.
+/// If the filter already selects the module by its current name, that directive takes precedence.
 pub(crate) fn with_moved_modules(filter: &str) -> String {
     let mut directives: Vec<(&str, &str)> = filter.split(',').map(split_target).collect();
     // If two directives translate to the same target, the later one wins, so the more specific

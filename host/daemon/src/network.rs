@@ -10,7 +10,8 @@ use crate::config::Config;
 
 const CLIENT_CERTS: &str = "handler-client-certs";
 
-/// Returns the network that the `handler-*` settings describe.
+/// Returns the configuration for handlers' outgoing connections (certificates and proxy), from the
+/// `handler-*` settings.
 ///
 /// # Errors
 /// Returns a usage error if a setting, or a file that it names, is invalid.
@@ -25,10 +26,12 @@ pub fn of(config: &Config) -> Result<Network, Failure> {
         .map_err(|error| Failure::coded(Code::InvalidConfiguration, error.to_string()))
 }
 
-/// Returns the network for `oncue run` and `oncue test`, which may run in another person's project.
+/// Like [`of`], but for `oncue run` and `oncue test`, which may run in an untrusted project
+/// directory.
 ///
 /// # Errors
-/// Fails like [`of`], and if the project's own settings file asks for client certificates.
+/// Fails like [`of`]. Also fails if an `oncue.toml` that was found in the working directory sets
+/// `handler-client-certs`, because the handler could then use the user's private keys.
 pub fn for_project(config: &Config) -> Result<Network, Failure> {
     if config.is_changed_by_folder(CLIENT_CERTS) {
         let message = format!(

@@ -18,18 +18,21 @@ const FILE: &str = "store-place";
 /// Where the files of a data directory were copied from.
 #[derive(PartialEq)]
 enum Origin {
-    /// The files are the originals, or a linked high-water file makes their origin irrelevant.
+    /// The files are the originals. This is also assumed if `store-high-water` is a link to another
+    /// volume, because that file then detects an outdated copy by itself.
     Original,
     SamePlace,
     OtherPlace,
 }
 
-/// Returns whether `data` is a copy that is in the same place as its original was.
+/// Returns whether the data directory `data` has been replaced with a copy of itself, such as a
+/// restored snapshot, in the same location.
 pub(crate) fn detect(data: &Path) -> bool {
     origin(data).is_ok_and(|it| it == Origin::SamePlace)
 }
 
-/// Returns a warning if `data` is a copy that is not in the place where a host last started on it.
+/// Returns a warning if the data directory `data` is a copy of one that a host last used in a
+/// different location.
 pub(crate) fn copy_elsewhere_warning(data: &Path) -> Option<String> {
     (origin(data).ok()? == Origin::OtherPlace).then(|| {
         format!(
@@ -54,7 +57,9 @@ pub(crate) fn record(data: &Path) {
     }
 }
 
-/// Returns a warning if [`detect`] needs the file, but the file is damaged or unreadable.
+/// Returns a warning if the `store-place` file is damaged or unreadable, so that [`detect`] cannot
+/// recognise a copy of the data directory. There is no warning if the file is missing or not
+/// needed.
 pub(crate) fn warning(data: &Path) -> Option<String> {
     let path = data.join(FILE);
     let error = read(&path).err()?;
@@ -114,9 +119,12 @@ fn write(data: &Path) -> io::Result<()> {
     File::open(data)?.sync_all()
 }
 
-/// Describes the place of `data` by its path, the machine, and the directory that outlasts a
-/// replacement. That directory is the parent, or `data` itself if it is a mount point. Device
-/// numbers are left out, because they change with a reboot and are reused for another disk.
+/// Returns a string that identifies the location of the data directory `data`.
+///
+/// The string holds the path, the machine id, and the inode and creation time of a directory that
+/// stays the same when the data is replaced with a copy. That directory is the parent, or `data`
+/// itself if it is a mount point. Device numbers are left out, because they change with a reboot
+/// and are reused for another disk.
 fn place(data: &Path) -> io::Result<String> {
     let path = fs::canonicalize(data)?;
     let own = fs::metadata(&path)?;

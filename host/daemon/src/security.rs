@@ -14,7 +14,8 @@ use oncue_terminal::exit::{Exit, Failure};
 
 use crate::config::Config;
 
-/// The object of the audit entry for the start of a host that requires no tokens.
+/// The value of the `object` field in the `host-started` audit entry if the host requires no access
+/// tokens.
 const NO_TOKENS: &str = "no tokens";
 
 /// Loads the access tokens and the TLS certificate.

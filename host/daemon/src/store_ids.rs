@@ -20,7 +20,8 @@ use crate::put_back;
 
 const FILE: &str = "store-ids";
 
-/// The maximum number of ids in the file. The oldest ids are dropped first.
+/// The maximum number of store ids that the `store-ids` file lists. The oldest ids are dropped
+/// first.
 const MAX_IDS: usize = 256;
 
 /// The contents of a file that lists stores.
@@ -54,8 +55,9 @@ pub(crate) fn record(data: &Path, id: u32) {
     }
 }
 
-/// Adds to `options` what the data directory knows about newer stores and commits, so that the
-/// store in `data` is refused if it lacks them.
+/// Adds two checks to `options`, so that an outdated store in `data` is refused when it is opened.
+/// The high-water file reveals a store that lacks recent commits. The list of earlier store ids
+/// reveals a store that has since been replaced by another.
 #[must_use]
 pub fn with_loss_checks(data: &Path, options: EmbeddedOptions) -> EmbeddedOptions {
     let paths = list_paths(data);
@@ -85,7 +87,9 @@ pub fn loss_check_warnings(data: &Path) -> Vec<String> {
     lists.chain(put_back::warning(data)).collect()
 }
 
-/// Returns the paths of the files that list the stores of the data directory.
+/// Returns the paths of the files that list the ids of the data directory's current and earlier
+/// stores. One is in the data directory. If `store-high-water` is a link, a second is next to its
+/// target.
 fn list_paths(data: &Path) -> Vec<PathBuf> {
     let (mut paths, witness) = (vec![data.join(FILE)], data.join(WITNESS));
     let is_linked = witness.is_symlink() && witness.is_file();

@@ -197,7 +197,10 @@ impl<'a> Plan<'a> {
     }
 
     /// Creates an exchange, or changes any attribute except its kind and durability. Returns
-    /// whether anything changes. The bindings of manifests that are no longer admitted are removed.
+    /// whether anything changes.
+    ///
+    /// `subscribers` selects the plugins whose manifests may bind queues to the exchange. If a
+    /// plugin loses that permission, the bindings that its manifest created are removed.
     ///
     /// # Errors
     /// Same as [`Self::declare`].
@@ -377,7 +380,9 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Reserves memory. A token may use three quarters of what the other creators leave free.
+    /// Counts `bytes` against the creator's memory quota for exchanges and bindings, or fails if
+    /// the quota would be exceeded. The host may use all memory that the other creators leave free.
+    /// A token or a plugin's manifest may use three quarters of that memory.
     fn charge(&mut self, creator: &Creator, bytes: usize) -> Result<(), RoutingError> {
         let usage = [&self.table.usage, &self.added];
         let all: usize = usage.iter().flat_map(|it| it.values()).sum();

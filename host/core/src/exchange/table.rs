@@ -292,7 +292,8 @@ impl ExchangeTable {
         }
     }
 
-    /// Creates an exchange, or replaces its entry. The kind may change only without bindings.
+    /// Creates an exchange, or replaces its entry. The caller may change the kind of an exchange
+    /// only if the exchange has no bindings.
     pub fn set_exchange(&mut self, name: ExchangeName, entry: ExchangeEntry) {
         *self.usage.entry(entry.creator.clone()).or_default() += entry.bytes(&name);
         let old = self.exchanges.remove(&name);

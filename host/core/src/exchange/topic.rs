@@ -93,7 +93,8 @@ impl Trie {
         }
     }
 
-    /// Adds this node to `active`, and the nodes that follow it if `#` matches no word.
+    /// Adds this node to the `active` nodes of a topic match. Because `#` can match zero words,
+    /// this also adds every node that is reachable from here through `#` edges alone.
     fn enter<'a>(&'a self, active: &mut Vec<&'a Self>) {
         active.extend(std::iter::successors(Some(self), |it| it.any.as_deref()));
     }

@@ -106,9 +106,9 @@ pub struct Model {
     tasks: BTreeMap<u64, Bytes>,
     task_bytes: u64,
     suspects_in_flight: usize,
-    /// The number of suspect messages that have been running for so long that they no longer block
-    /// other suspects. A suspect was in flight during a crash, and normally only one is delivered
-    /// at a time.
+    /// The number of in-flight suspects that are overdue. A suspect is a message that was being
+    /// processed during a crash. Normally only one suspect is delivered at a time, but an overdue
+    /// suspect has run for so long that it no longer blocks the others.
     suspects_overdue: usize,
     /// Queues whose counts may have changed since the last report.
     touched: Vec<QueueName>,
@@ -119,7 +119,8 @@ pub struct Model {
 pub enum Selection<'a> {
     /// The next messages in delivery order.
     Next,
-    /// The next messages in delivery order, without those of the groups that the owner holds.
+    /// The next messages in delivery order, skipping every message group of which the requesting
+    /// unit of work already holds a message.
     NextOfIdleGroups,
     Id(MessageId),
     /// The next messages with this correlation id.

@@ -82,12 +82,12 @@ impl Position {
             .filter(|first| begins_anew && *first <= now)
     }
 
-    /// Returns how far the schedule had run before the clock was set back, if the clock has now
-    /// reached that time again.
+    /// Returns the latest time in `setbacks` that the clock has reached again, so that the schedule
+    /// can resume from there instead of repeating runs.
     ///
-    /// A saved time at which no run took place qualifies only if the current jump of `by`
-    /// milliseconds skipped over it. If the clock reached it normally, the runs before it are still
-    /// due.
+    /// A time in `setbacks` is either a past run or the schedule's creation time. A creation time
+    /// is used only if the current clock jump of `by` milliseconds skipped over it. If the clock
+    /// reached that time normally, the runs before it are still due.
     fn regained(self, timetable: &Timetable, now: Timestamp, by: i64) -> Option<Timestamp> {
         let before = Timestamp(now.0.saturating_add_signed(by.saturating_neg()));
         let places = self.setbacks.into_iter().flatten();
@@ -103,11 +103,12 @@ fn was_put(timetable: &Timetable, at: Timestamp) -> bool {
     timetable.next(Timestamp(at.0.saturating_sub(1_000))) == Some(at)
 }
 
-/// Returns whether a schedule should keep `last` as the time of its last run, even if the clock has
-/// been set back before it. Keeping it prevents that run from repeating.
+/// Returns whether a schedule should keep `last` as the time of its last run. This is always true
+/// unless the clock has been set back to before `last`.
 ///
-/// A run in the future is kept only if it is near: at most one schedule interval ahead, or at most
-/// [`MAX_NOT_REPEATED`] ahead for fixed times of day.
+/// In that case, keeping `last` prevents the run from repeating, but pauses the schedule until the
+/// clock catches up. So `last` is kept only if it is a scheduled run time at most one schedule
+/// interval ahead. For fixed times of day, it may also be up to [`MAX_NOT_REPEATED`] ahead.
 fn holds(timetable: &Timetable, last: Timestamp, now: Timestamp) -> bool {
     if last <= now {
         return true;

@@ -62,9 +62,10 @@ pub struct Outage {
     /// Whether at least `target.failures` different messages have failed, which shows that the
     /// service is really down.
     ///
-    /// Until then, a few bad messages could be the cause, and they must not block the service for
-    /// long. So the pause between trial calls does not grow, and their failures are excused only
-    /// during the grace period.
+    /// While the outage is unconfirmed, a few bad messages could be the cause, and they must not
+    /// block the service for long. So the pause between trial calls does not grow, and once a
+    /// message has been failing for longer than the grace period, its failures count as failed
+    /// attempts.
     pub is_confirmed: bool,
 }
 
@@ -88,8 +89,8 @@ impl Streak {
 
 #[derive(Clone, Copy, Debug)]
 struct Failing {
-    /// When the message began to fail. This is reset whenever another message has succeeded in the
-    /// meantime.
+    /// When the message's current series of failures began. A new series begins if another message
+    /// succeeds between two of this message's failures.
     since: Timestamp,
     /// The sequence number of the last handler call for this message. The circuit breaker numbers
     /// all calls in order.
@@ -124,7 +125,8 @@ impl Circuit {
         self.opened
     }
 
-    /// Returns the number of recent messages that failed, and the number that were tried.
+    /// Returns `(failed, total)` for the most recently tried messages, which the circuit breaker
+    /// uses to decide whether to open.
     #[must_use]
     pub fn failures(&self) -> (usize, usize) {
         let failed = self.latest.iter().filter(|(_, failed)| *failed);

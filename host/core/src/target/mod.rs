@@ -50,8 +50,8 @@ struct Running {
     /// the rate limit when the task started.
     is_new: bool,
     was_refused: bool,
-    /// Whether the circuit breaker has counted a failure that this task had before it first asked
-    /// for a message.
+    /// Whether this task failed before it asked for any message, and the circuit breaker has
+    /// already counted that failure.
     failed_early: bool,
 }
 
@@ -244,7 +244,7 @@ impl Target {
         is_over_limit || (now.since(running.started) >= TURN && self.waiting().any(has_fewer))
     }
 
-    /// Returns unused rate limit allowance. Call it when a task was allowed to take more messages
+    /// Refunds `messages` to the rate limit. Call it when a task was allowed to take more messages
     /// than the queue had.
     pub fn unused(&mut self, messages: usize) {
         self.pace.refund(messages);

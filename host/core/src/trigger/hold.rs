@@ -164,8 +164,11 @@ pub enum HoldReason {
     DatabaseUnavailable(String),
     /// The queue's messages are stored at this other queue manager.
     HomeElsewhere(ManagerName),
-    /// The store was restored, and this queue may have moved away since the backup. It is either
-    /// the held queue itself, or one from which the held queue's process may get.
+    /// The store was restored from a backup, and the named queue may have moved to another queue
+    /// manager since. It delivers no messages until its home is confirmed.
+    ///
+    /// This reason applies to the named queue itself, and to every queue whose process may get
+    /// messages from the named queue.
     HomeUnconfirmed(QueueName),
     /// The queue is being moved from or to this queue manager.
     Moving,

@@ -41,7 +41,8 @@ fn finding(name: &'static str, failure: Failure) -> Line {
     Line::fail(name, failure.message, cure)
 }
 
-/// Checks the tokens and the TLS certificate, and whether they permit the listen address.
+/// Checks that the access tokens and the TLS certificate can be loaded, and that the host would be
+/// secure enough to listen on the configured address.
 fn access(config: &Config) -> Result<(), Failure> {
     // A host of a shared store fetches its tokens from the database when it starts.
     if config.optional("store").is_some() {

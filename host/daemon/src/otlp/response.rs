@@ -24,8 +24,9 @@ impl LastResponse {
         RecordingClient { client, last }
     }
 
-    /// Removes the response and returns its partial success. A body that is not protobuf counts as
-    /// a full success, as the HTTP status said.
+    /// Takes the stored response and returns the collector's report of any spans that it rejected.
+    /// If the body is not valid protobuf, all spans count as accepted, because the HTTP status
+    /// reported success.
     pub(super) fn take(&self) -> PartialSuccess {
         let body = std::mem::take(&mut *self.0.lock());
         decode(&body).unwrap_or_default()
@@ -60,7 +61,8 @@ impl HttpClient for RecordingClient {
 pub(super) struct PartialSuccess {
     /// The number of rejected spans.
     pub(super) rejected: u64,
-    /// The reason for the rejection, or a warning if no span was rejected.
+    /// The collector's explanation of why it rejected spans. If it rejected none, this may hold a
+    /// warning from the collector instead.
     pub(super) message: String,
 }
 

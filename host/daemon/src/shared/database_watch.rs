@@ -14,7 +14,8 @@ use oncue_store::cluster::{Condition, Member, Role};
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 /// The back-off factor for PostgreSQL vacuums. A vacuum cannot remove rows that an old transaction
-/// can still see. After such a vacuum, the next vacuum is delayed by this many times its duration.
+/// can still see. If that happens, the next vacuum is delayed by the blocked vacuum's duration
+/// multiplied by this factor.
 const REST_WHEN_BLOCKED: u32 = 4;
 
 /// Starts the maintenance thread, which exits once `member` is dropped.

@@ -18,8 +18,8 @@ use tokio::task::block_in_place;
 
 use crate::config::Config;
 
-/// The key under which the store's owner publishes the names of the secrets that processes and
-/// channels need.
+/// The key in the store owner's published status that lists the names of the secrets that processes
+/// and channels need.
 const NEEDED: &str = "secrets-needed";
 
 /// The key under which each host publishes which of the required secrets it has.

@@ -53,8 +53,10 @@ pub(super) async fn with_retries<T: Send + 'static>(
     }
 }
 
-/// Fails if a new host's URL tries to select the schema through `search_path`, because the host
-/// would join the store in the default schema. A host that has already joined only gets a warning.
+/// Fails if the store's URL sets `search_path` but no `schema`, and this host has not joined a
+/// store before. `search_path` does not select the store's schema, so the host would
+/// unintentionally join the store in the default schema. A host that has already joined only gets a
+/// warning.
 pub(super) fn check_schema(database: &Postgres, copy: &Path) -> Result<(), Failure> {
     match database.ignored_search_path() {
         Some(check) if origin_of_copy(copy).is_none() => {
@@ -85,8 +87,13 @@ async fn is_of_other_store(database: &Postgres, copy: &Path) -> Result<bool, Fai
     Ok(found.origin != origin)
 }
 
-/// Fails if the local replica is a copy of a different store than the one in the database, unless
-/// the loss is accepted and the replica can be kept. Returns whether to call [`set_copy_aside`].
+/// Checks whether the local replica belongs to the store in the database. Returns `false` if it
+/// does, or if there is no replica.
+///
+/// If the replica belongs to a different store and `accepts_loss` is set, returns `true`, and the
+/// caller must call [`set_copy_aside`]. Fails if `accepts_loss` is not set, or if a replica that
+/// was moved aside earlier is in the way.
+///
 /// Call this before the host uploads its access tokens and plugins to the database.
 pub(super) async fn check_origin(
     database: &Postgres,

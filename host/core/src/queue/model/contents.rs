@@ -70,7 +70,8 @@ pub(super) struct Contents {
     /// For each task or consumer, the next message of every message group that it is already
     /// processing. No other task or consumer may take these messages.
     own: QuickMap<OwnerId, BTreeSet<Key>>,
-    /// The sort key of the first ready message for every combination of message group and priority.
+    /// The sort key of each message group's first ready message at each priority. [`Self::oldest`]
+    /// uses this index to find the oldest ready message that belongs to a group.
     firsts: BTreeSet<Key>,
     groups: HashMap<String, ModelGroup>,
     pub(super) keys: HashMap<String, Remembered>,

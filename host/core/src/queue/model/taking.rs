@@ -61,8 +61,9 @@ impl Model {
         self.suspects_in_flight > self.suspects_overdue
     }
 
-    /// Lets another message that was interrupted by a crash be redelivered, although the current
-    /// ones have not finished. Normally only one such message is in flight at a time.
+    /// Marks all suspects that are now in flight as overdue, so that they no longer block the next
+    /// suspect. A suspect is a message that was being processed during a crash. Normally only one
+    /// suspect is delivered at a time.
     pub fn mark_suspects_overdue(&mut self) {
         self.suspects_overdue = self.suspects_in_flight;
     }

@@ -15,8 +15,9 @@ use crate::unit_of_work::{
     Settle, StateRead, StateWrite, TaskRow, Unit,
 };
 
-/// Answers the queries of one unit's checks. A put is checked against its queue three times, so the
-/// most recently found queue is cached.
+/// The in-memory store's implementation of [`Lookup`], used to validate one unit of work.
+/// Validation looks up the queue of each put three times, so the most recently found queue is
+/// cached.
 struct ModelLookup<'a> {
     model: &'a Model,
     recent: Cell<Option<(&'a QueueName, &'a Contents)>>,

@@ -20,13 +20,16 @@ use crate::home::COPY;
 use crate::shared::joining::with_retries;
 use crate::store_settings::invalid;
 
-/// The name of the record. It holds the backup's summary, and is empty once a host has supplied the
-/// files.
+/// The name of the database record that marks a store as restored from a backup. The record holds
+/// the backup's summary. It is emptied once a host has uploaded its tokens and plugins to the
+/// store.
 const FACT: &str = "restored-backup";
 
-/// Prepares an unused database for the restore of `backup`. The tokens that were revoked before the
-/// backup stay revoked, a store that required tokens still does, and hosts with older files than
-/// the backup's are refused.
+/// Prepares an unused database for the restore of `backup`.
+///
+/// Tokens that were revoked before the backup stay revoked. If the original store required tokens,
+/// so does the restored store. The backup's summary is also recorded, so that a host with outdated
+/// tokens or plugins cannot supply them to the restored store.
 ///
 /// # Errors
 /// Fails if the database cannot be written.
@@ -42,7 +45,8 @@ pub fn record_restore(database: &Postgres, backup: &Summary) -> io::Result<()> {
     files.record_fact(FACT, &serde_json::to_string(&backup)?, true)
 }
 
-/// Ends the checks of [`admit`], because the store now has its tokens and plugins.
+/// Records that a restored store has received its tokens and plugins. From then on, [`admit`]
+/// accepts every host.
 pub(super) fn admit_all(files: &mut Files) -> io::Result<()> {
     files.record_fact(FACT, "", true)
 }
@@ -56,8 +60,10 @@ pub(in crate::shared) struct Admission {
     pub(super) seeds_store: bool,
 }
 
-/// Fails if the store was restored and this host could give it outdated tokens or plugins. Call
-/// this before the host uploads those files or moves its copy aside.
+/// Checks whether this host may join the store. A restored store takes its tokens and plugins from
+/// the first host that joins, so this fails if this host's files may be outdated.
+///
+/// Call this before the host uploads those files or moves its replica aside.
 pub(in crate::shared) async fn admit(
     database: &Postgres,
     data: &Path,
@@ -111,9 +117,13 @@ const WAIT: &str = "First start a host that was running when the backup was take
     one. If no such host is left, check this host's tokens and plugins directory, and start it \
     once with --accept-stale-files";
 
-/// Returns true if this host's files are at least as new as the backup, or if the backup records no
-/// versions. Returns false if they do not come from an earlier shared store. Fails if they may be
-/// older than the versions that the backup records.
+/// Checks whether this host's tokens and plugins are recent enough for a store that was restored
+/// from `backup`.
+///
+/// Returns `true` if the files are at least as new as the versions that the backup records. If the
+/// backup records no versions, files from an earlier shared store are accepted with a warning.
+/// Returns `false` if the files do not come from an earlier shared store. Fails if they may be
+/// older than the backup's versions, or if the tokens file has been lost.
 fn is_up_to_date(
     database: &Postgres,
     origin: u32,

@@ -36,8 +36,8 @@ struct Exchange {
     files: Files,
     revision: String,
     set: TokenSet,
-    /// The state of the local tokens file at its last merge with the current revision of the tokens
-    /// in the database.
+    /// The state of the local tokens file when it was last merged with the tokens in the database.
+    /// This is reset to `None` when the database has a new revision, which must be merged again.
     merged: Option<Local>,
     /// The handles to the shared store's host list, this host's access control and its record of
     /// file versions. `None` until startup is complete.

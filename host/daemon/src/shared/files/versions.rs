@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 
 use super::restore::{self, Admission};
 
-/// The name of the file in the data directory that holds the versions.
+/// The name of the file in the data directory that records which versions of the shared tokens and
+/// plugin files this host has.
 pub(in crate::shared) const VERSIONS_FILE: &str = "shared-files.json";
 
 const DRAFT: &str = "shared-files.new";
@@ -37,10 +38,12 @@ pub(in crate::shared) struct VersionTracker {
 struct State {
     /// The versions that the host is using.
     in_effect: FileVersions,
-    /// The versions that the host's own files have. They lag while a file cannot be updated.
+    /// The versions of the tokens and plugin files on this host's disk. They are older than
+    /// `in_effect` while a file cannot be updated.
     on_disk: FileVersions,
-    /// Whether the host has yet to upload its files to a restored store. Until it has, the saved
-    /// versions stay those of the old store, so that the host is admitted again after a crash.
+    /// Whether this host must still upload its tokens and plugins to a restored store. Until the
+    /// upload is complete, [`VERSIONS_FILE`] keeps the versions from the old store. If the host
+    /// crashes in between, it needs those versions to be allowed to join again.
     is_seeding: bool,
 }
 
@@ -83,8 +86,9 @@ impl VersionTracker {
         self.update(is_on_disk, |it| advance(&mut it.plugins, version, seen));
     }
 
-    /// Lets outdated hosts join a restored store, if it was waiting for this host's files. Call
-    /// this once all tokens and plugin files have been uploaded.
+    /// Records that this host has supplied a restored store with its tokens and plugins, so that
+    /// hosts with older files may now join too. Does nothing if the store was not waiting for this
+    /// host's files. Call this once all tokens and plugin files have been uploaded.
     pub(super) fn finish_seeding(&self, files: &mut Files) -> io::Result<()> {
         let is_seeding = self.state.lock().is_seeding;
         if is_seeding {
