@@ -5,8 +5,10 @@ use oncue_core::sql::SqlAction;
 
 use crate::guard::{self, Statement};
 
-/// Returns `false` for the actions that would not fail in PostgreSQL and whose refusal loses no
-/// work: a bare `BEGIN` or `COMMIT`, and the end of a nested transaction that was never begun.
+/// Returns whether a failure of the action aborts the transaction.
+///
+/// It does not for a bare `BEGIN` or `COMMIT`, or for ending a nested transaction that was never
+/// begun. These actions would not fail in PostgreSQL, and refusing them loses no work.
 #[must_use]
 pub fn aborts_on_failure(action: &SqlAction) -> bool {
     match action {

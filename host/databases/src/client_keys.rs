@@ -25,7 +25,8 @@ impl ClientKeys {
         files.extend(file.map(|file| (name.clone(), file)));
     }
 
-    /// Returns a database whose key is the same file as the secret, through any kind of link.
+    /// Returns a database whose TLS client key file is also the file of the named secret. Files are
+    /// compared by identity, so symbolic links and hard links match too.
     pub(crate) fn database_of(&self, secret: &str) -> Option<DatabaseName> {
         self.files.read().iter().find_map(|(name, file)| {
             let key = identity(file)?;

@@ -33,7 +33,8 @@ pub(crate) struct Facts {
     /// The time at which the server started, or `None` for a standby. It changes if a connection
     /// pooler switches to another server.
     pub(crate) started: Option<String>,
-    /// The identity of the database, or `None` if the server cannot supply the marks of commits.
+    /// The identity of the database, which is part of each commit's mark (the record that is used
+    /// to detect a lost at-least-once commit). It is `None` if the server cannot supply marks.
     pub(crate) identity: Option<String>,
     /// The inbox table, which records the messages that were handled, or `None` until this
     /// connection has looked it up.
@@ -98,8 +99,9 @@ impl Connection {
         Ok(self.wire.describe(statement)?)
     }
 
-    /// Queues the settings with which the open transaction's commit is durable, or else warns that
-    /// it is not. `configured` is the server's current value of `synchronous_commit`.
+    /// Queues the settings that make the open transaction's commit durable. They also make sure
+    /// that the host receives the server's warning if the commit was not replicated. `configured`
+    /// is the server's current value of `synchronous_commit`.
     pub(crate) fn require_durability(&mut self, configured: Option<&str>) -> Result<(), Fault> {
         let durability = configured.filter(|it| *it != "off").unwrap_or("on");
         self.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
@@ -152,8 +154,9 @@ impl Connection {
         reply
     }
 
-    /// Sends the queued statements and reads the response. A statement is never cancelled, because
-    /// a commit that waits for a standby would then succeed without it.
+    /// Sends the queued statements and reads the response. A statement is not cancelled on a
+    /// timeout, because cancelling a commit that waits for a standby makes it succeed without being
+    /// replicated.
     pub(crate) async fn send(&mut self, reply: &mut Reply, limit: Duration) -> Result<(), Fault> {
         self.end_group();
         self.timer.as_mut().reset(Instant::now() + limit);

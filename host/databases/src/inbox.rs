@@ -29,7 +29,9 @@ const CREATE_FUNCTION: &str = "CREATE OR REPLACE FUNCTION oncue_inbox_refuse() R
     LANGUAGE plpgsql AS 'BEGIN RAISE ''a row of oncue_inbox cannot be deleted before its \
     keep_until, because its message could be handled twice''; END'";
 
-/// The condition spares the rows that [`prune`] deletes, and the row with the table's identity.
+/// The statement that creates a trigger to prevent the early deletion of completed inbox rows. The
+/// trigger does not fire for the expired rows that [`prune`] deletes, or for the row that holds the
+/// table's identity.
 const CREATE_TRIGGER: &str = "CREATE TRIGGER keep_rows BEFORE DELETE ON oncue_inbox FOR EACH ROW \
     WHEN (OLD.value IS NOT NULL AND OLD.queue <> '' AND OLD.keep_until >= now()) \
     EXECUTE FUNCTION oncue_inbox_refuse()";
@@ -66,7 +68,8 @@ const LOOKUP_BYTES: usize = 16 << 20;
 /// The maximum number of expired inbox rows that one statement deletes.
 pub(crate) const PRUNE_ROWS: u64 = 5000;
 
-/// The latest put time of a handled message whose inbox row was pruned, or 0 if none is known.
+/// Records how far the inbox table has been pruned. The value is the latest put time among the
+/// handled messages whose rows were deleted, or 0 if none is known.
 #[derive(Default)]
 pub(crate) struct Pruned(AtomicU64);
 
@@ -167,7 +170,8 @@ pub(crate) fn identity(table: &str) -> String {
     )
 }
 
-/// Returns an SQL expression for the put time that [`prune`] records, which may be NULL.
+/// Returns an SQL expression for how far the inbox table has been pruned, which is the put time
+/// that [`prune`] records. The expression is NULL if no time has been recorded.
 pub(crate) fn pruned_through(table: &str) -> String {
     format!("(SELECT value FROM {table} WHERE queue = '' AND message = 'pruned' AND put_time = 0)")
 }
@@ -288,8 +292,11 @@ pub(crate) fn completed(keys: &[InboxKey], result: Option<&Rows>) -> Result<Vec<
 pub(crate) const ALREADY_COMPLETE: &str = "23502";
 
 /// Queues the statement that marks messages as handled, by storing values in the inbox rows that
-/// [`claim`] has locked. The `COMMIT` is sent before the result is read, so the statement itself
-/// must fail if a row has a value. It does so by setting `keep_until` to NULL.
+/// [`claim`] has locked.
+///
+/// The `COMMIT` is sent before the result is read, so the statement itself must fail if a row
+/// already has a value. For such a row it sets `keep_until` to NULL, which violates the column's
+/// `NOT NULL` constraint.
 pub(crate) fn complete(
     connection: &mut Connection,
     table: &str,
@@ -346,8 +353,9 @@ pub(crate) fn missing(
     connection.query(&statement, &parameters, 0)
 }
 
-/// Queues the statement that deletes some of the inbox rows whose retention time has ended, and
-/// records the latest put time among the complete ones. It selects the number of deleted rows.
+/// Queues the statement that deletes a batch of expired inbox rows and returns their number. The
+/// statement also records how far the table has been pruned, as the latest put time among the
+/// deleted rows of handled messages.
 pub(crate) fn prune(connection: &mut Connection, table: &str) -> Result<(), Fault> {
     let statement = format!(
         "WITH deleted AS (DELETE FROM {table} WHERE keep_until < now() AND ctid = ANY (ARRAY(

@@ -17,20 +17,27 @@ use crate::fault::Fault;
 use crate::recent_commits::{ALARM_TIME, REMEMBERED};
 use crate::values::{encode, parameter};
 
-/// The query for the identity of a database, and for a position that is NULL unless the server has
-/// been a streaming standby since it started. Physical copies share the identity up to the `@`,
-/// which the timeline follows. The query also calls the functions of the other queries, because
-/// some hosted services lack them.
+/// The query that identifies a database, and shows whether its server has been a standby.
+///
+/// The first column is the identity, in the form `system/database@timeline`. Physical copies of a
+/// database share the part before the `@`. The second column is a WAL position, which is NULL
+/// unless the server has been a streaming standby since it started. The other columns only test
+/// that the functions used by this module's other queries are available, because some hosted
+/// services lack them.
 const IDENTITY: &str = "SELECT system_identifier || '/' || oid || '@'
         || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), pg_last_wal_receive_lsn()::text,
     pg_last_wal_replay_lsn()::text, pg_current_xact_id_if_assigned()::text
     FROM pg_control_system(), pg_database WHERE datname = current_database()";
 
-/// The query for the open transaction's *mark*, which has no row if the transaction wrote nothing.
+/// The query for the open transaction's *mark*, a text that lets the host check later whether the
+/// server still has the commit. It returns no row if the transaction wrote nothing.
+///
 /// The fields of a mark are the database's identity, the transaction id, the WAL position before
-/// the commit, the server's start time and the current time. The host inserts the oldest table
-/// before the last field. Marks are stored, so the fields must not change. Names are qualified,
-/// because the handler may have changed the search path.
+/// the commit, the server's start time and the current time. Before the last field, the host
+/// inserts one more that identifies the database's oldest table (see [`TABLES`]).
+///
+/// Marks are stored, so the fields must not change. Function names are schema-qualified, because
+/// the handler may have changed the search path.
 const MARK: &str = "SELECT pg_catalog.concat_ws(' ', $1::pg_catalog.text, id,
     pg_catalog.pg_current_wal_insert_lsn(),
     extract(epoch FROM pg_catalog.pg_postmaster_start_time()),
@@ -40,8 +47,9 @@ const MARK: &str = "SELECT pg_catalog.concat_ws(' ', $1::pg_catalog.text, id,
 /// The query for the position up to which the WAL is on disk.
 pub(crate) const FLUSHED: &str = "SELECT pg_catalog.pg_current_wal_flush_lsn()::text";
 
-/// The query for those marks whose commits the server lacks. `pg_xact_status` fails for an id that
-/// is not yet assigned, and returns NULL for a very old one.
+/// The query that takes a list of commit marks (see [`MARK`]) and returns those whose commits the
+/// server has lost. It calls `pg_xact_status` last, because that function fails for a transaction
+/// id that is not yet assigned. For a very old id, the function returns NULL.
 const MISSING: &str = "SELECT mark FROM unnest($1::text[]) mark,
     LATERAL (SELECT split_part(mark, ' ', 2)::xid8 AS id, split_part(mark, ' ', 3)::pg_lsn AS lsn,
         split_part(mark, ' ', 4) AS started) fields
@@ -52,9 +60,12 @@ const MISSING: &str = "SELECT mark FROM unnest($1::text[]) mark,
             AND lsn >= pg_last_wal_replay_lsn() THEN true
         ELSE pg_xact_status(id) = 'aborted' END";
 
-/// The query for the oldest table that the user can write to, as a hash of its name and its id, and
-/// for the tables of the given marks whose names now have another id. A table that is missing does
-/// not count until it is created again, because migrations drop tables too.
+/// The query that detects a logical restore, which recreates tables under new ids.
+///
+/// The first column identifies the oldest table that the user can write to, in the form `hash of
+/// name:id`. The second column lists the tables that are recorded in the given marks and now exist
+/// under another id. A dropped table is not listed until it is created again, because migrations
+/// drop tables too.
 const TABLES: &str = "WITH tables AS (
         SELECT oid, hashtextextended(relnamespace::regnamespace || '.' || relname, 0)::text AS name
         FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p') AND relpersistence = 'p'
@@ -75,7 +86,8 @@ struct State {
     unsaved: Option<String>,
     /// The description of the last loss, and when it was found.
     loss: Option<(String, Instant)>,
-    /// The description of the last loss that could not be ruled out, and when it was found.
+    /// The description of the last suspected loss of commits, which the host could neither confirm
+    /// nor rule out, and when it was found.
     possible_loss: Option<(String, Instant)>,
     /// Whether a check has changed or removed marks since the last commit.
     is_stored_mark_stale: bool,
@@ -173,8 +185,12 @@ impl PlainCommits {
         state.is_stored_mark_stale = false;
     }
 
-    /// Returns the mark that must replace the stored one, which is empty if no mark is left. The
-    /// result of a check is withheld until its alarm has cleared, so that a restart repeats it.
+    /// Returns the commit mark that the manager must save in its store, if there is a new one. An
+    /// empty string means that no mark is left.
+    ///
+    /// A check for lost commits can change or remove marks. Such a change is not returned while an
+    /// alarm is raised, so that a restarted host repeats the check with the old mark and raises the
+    /// alarm again.
     pub(crate) fn take_unsaved(&self) -> Option<String> {
         let mut state = self.0.lock();
         if state.is_stored_mark_stale && state.alarm().is_none() {
@@ -238,7 +254,8 @@ impl PlainCommits {
         Ok(())
     }
 
-    /// Reports and forgets the marks whose oldest table is among the recreated `tables`.
+    /// Reports a possible loss of the commits that were made before a table was recreated, and
+    /// forgets their marks. `tables` lists the recreated tables, as [`TABLES`] returns them.
     fn report_recreated(&self, database: &DatabaseName, tables: &str) {
         let is_older = |mark: &str| {
             tables
@@ -254,7 +271,9 @@ impl PlainCommits {
         }
     }
 
-    /// Reports the first of a series of checks that the server refuses, if there are marks.
+    /// Reports a possible loss of commits because the server refused the check for lost commits.
+    /// Does nothing if no commits are remembered, or if an earlier refusal was reported and no
+    /// check has succeeded since.
     fn refused(&self, database: &DatabaseName, error: &ServerError) {
         let mut state = self.0.lock();
         if let Some(newest) = state.marks.back().cloned()
@@ -266,10 +285,13 @@ impl PlainCommits {
         }
     }
 
-    /// Moves the marks to the timeline of `identity`, so that each change of the timeline is
-    /// noticed once. Returns the time of the newest mark that had another timeline, unless the
-    /// server still runs since its promotion from that timeline. After a crash or a second
-    /// failover, the server reports the end of a later recovery, which hides a loss.
+    /// Updates the commit marks to the PostgreSQL timeline in `identity`, so that each change of
+    /// the timeline is noticed only once. Returns the time of the newest commit whose loss cannot
+    /// be ruled out, if there is one.
+    ///
+    /// A commit from another timeline can be verified only if the server was promoted directly from
+    /// that timeline and has not restarted since. After a crash or a second failover, the server
+    /// reports the end position of a later recovery, which can hide a lost commit.
     fn move_to_timeline(&self, identity: &str, was_standby: bool) -> Option<String> {
         let timeline = |identity: &str| u64::from_str_radix(identity.split_once('@')?.1, 16).ok();
         let mut newest = None;
@@ -289,7 +311,9 @@ impl PlainCommits {
         newest
     }
 
-    /// Returns the marks that the database `identity` must have. Reports and forgets the others.
+    /// Returns the marks of the commits that were made on the database `identity`, which must still
+    /// have them. Commits that were made on another database cannot be checked, so they are
+    /// reported as possibly lost and forgotten.
     fn expected(&self, database: &DatabaseName, identity: &str) -> Vec<Scalar> {
         let is_own = |mark: &str| mark.split([' ', '@']).next() == identity.split('@').next();
         let mut state = self.0.lock();
@@ -302,7 +326,8 @@ impl PlainCommits {
         state.marks.iter().cloned().map(Scalar::Text).collect()
     }
 
-    /// Logs and forgets the lost commits that another connection has not reported already.
+    /// Reports the commits in `missing` as lost, and forgets their marks. Commits that another
+    /// connection has already reported are skipped.
     fn report(&self, database: &DatabaseName, missing: &[Vec<Value>]) {
         let is_missing = |mark: &String| {
             let mut fields = missing.iter().flatten();

@@ -96,8 +96,9 @@ impl Pool {
         self.open(permit).await
     }
 
-    /// Opens a connection for maintenance even if one is idle. Idle connections are kept, because
-    /// handlers can still use them if the login fails, unless the new one would exceed the limit.
+    /// Opens a new connection for maintenance even if one is idle. The idle connections stay open,
+    /// because handlers can still use them if the new login fails. One of them is closed only if
+    /// the pool would otherwise exceed its connection limit.
     pub(crate) async fn lease_new(self: &Arc<Self>) -> Result<Lease, Fault> {
         let permit = self.permit(Purpose::Maintenance).await?;
         if self.status().open > self.attributes.pool_size {

@@ -79,7 +79,9 @@ impl State {
 pub(crate) struct RecentCommits(Mutex<State>);
 
 impl RecentCommits {
-    /// Remembers a commit that is `age` old by one of its inbox rows, which is kept for `keep_for`.
+    /// Remembers a commit so that its loss can be detected later. `key` identifies one of the inbox
+    /// rows that the commit wrote, and `keep_for` is that row's retention time. `age` is the time
+    /// since the commit.
     pub(crate) fn record(
         &self,
         database: &DatabaseName,
@@ -103,8 +105,11 @@ impl RecentCommits {
         });
     }
 
-    /// Notes the start time of the server on which a recorded transaction committed. A former
-    /// primary can still commit after its successor was checked, which makes that check outdated.
+    /// Notes on which server a remembered transaction committed. `server` is that server's start
+    /// time.
+    ///
+    /// After a failover, the former primary can still commit after the new primary was checked for
+    /// lost commits. That check is then outdated (see [`Self::outdated_until`]).
     pub(crate) fn committed_on(&self, server: Option<&str>) {
         let mut state = self.0.lock();
         if state.primary.as_deref() != server {
@@ -112,12 +117,15 @@ impl RecentCommits {
         }
     }
 
-    /// Returns the time up to which connections were opened too early to notice every loss.
+    /// Returns the last time at which a transaction committed on a server other than the primary
+    /// that was checked last. Connections opened up to that time must not be reused, because their
+    /// check for lost commits did not cover that transaction.
     pub(crate) fn outdated_until(&self) -> Option<Instant> {
         self.0.lock().stray_commit
     }
 
-    /// Returns whether the commit of a row in the table `inbox` is remembered.
+    /// Returns whether one of the remembered commits is identified by the row `key`. `inbox` is the
+    /// identity of the row's inbox table.
     pub(crate) fn contains(&self, inbox: &str, key: &InboxKey) -> bool {
         let state = self.0.lock();
         state.inbox == inbox && state.commits.iter().any(|it| it.key == *key)
@@ -174,7 +182,8 @@ impl RecentCommits {
         Ok(())
     }
 
-    /// Reports a replaced inbox table, unless another connection has done so during this check.
+    /// Reports a possible loss of commits if the inbox table's identity is `found` instead of
+    /// `expected`. Does nothing if another connection has already noticed the new table.
     fn compare_inbox(&self, database: &DatabaseName, expected: &str, found: &str) {
         let mut state = self.0.lock();
         if found != expected && state.inbox == expected {
@@ -182,8 +191,9 @@ impl RecentCommits {
         }
     }
 
-    /// Starts a check of a server, whose start time is `primary` unless it is a standby. Returns
-    /// the rows that must exist, or `None` if there are none.
+    /// Starts a check for lost commits. `primary` is the start time of the server to check, or
+    /// `None` for a standby. Returns the inbox table's identity and the rows that it must contain,
+    /// or `None` if there are no rows to check.
     fn expected(&self, primary: Option<&str>) -> Option<(String, Vec<InboxKey>)> {
         let mut state = self.0.lock();
         if let Some(primary) = primary {
@@ -194,7 +204,8 @@ impl RecentCommits {
         (!keys.is_empty()).then(|| (state.inbox.clone(), keys))
     }
 
-    /// Logs and forgets the lost commits that another connection has not reported already.
+    /// Reports the commits of the `missing` inbox rows as lost, and forgets them. Commits that
+    /// another connection has already reported are skipped.
     fn report(&self, database: &DatabaseName, missing: &[&InboxKey]) {
         let mut state = self.0.lock();
         let mut lost = Vec::new();

@@ -6,7 +6,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-/// Writes to the WAL without needing a table. Assigning a transaction id would not be enough.
+/// The statement that writes to the WAL without needing a table, so that the commit waits for the
+/// synchronous standby. Merely assigning a transaction id would not make it wait.
 pub(crate) const WRITE_WAL: &str = "SELECT pg_catalog.pg_logical_emit_message(true, 'oncue', \
     ''::text)::text WHERE NOT pg_catalog.pg_is_in_recovery()";
 
@@ -14,7 +15,8 @@ pub(crate) const WRITE_WAL: &str = "SELECT pg_catalog.pg_logical_emit_message(tr
 pub(crate) struct Replication {
     /// The number of commits so far that were unreplicated or had an unknown outcome.
     doubtful: AtomicU64,
-    /// How many of those commits precede a commit that the standby has confirmed.
+    /// How many of the `doubtful` commits are now known to be replicated, because the standby has
+    /// confirmed a later commit.
     confirmed: AtomicU64,
 }
 
@@ -29,7 +31,8 @@ impl Replication {
     }
 }
 
-/// A commit in flight. It counts as doubtful if it is dropped before its outcome is known.
+/// A commit in flight. If this value is dropped before the outcome is known, the commit is counted
+/// as one that the standby may lack.
 pub(crate) struct Attempt<'a> {
     replication: &'a Replication,
     covers: u64,

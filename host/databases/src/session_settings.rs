@@ -35,9 +35,10 @@ const ESSENTIAL: &str = "SELECT current_user::text AS role,
     pg_catalog.current_setting('synchronous_commit') AS synchronous_commit,
     pg_catalog.current_setting('default_transaction_isolation') AS default_transaction_isolation";
 
-/// The query for the first of the most important settings that differs from its default.
-/// `set_config` with NULL restores the default and returns it. Only a superuser may do that with
-/// `session_replication_role`.
+/// The query that compares the most important settings with their defaults, and returns the name of
+/// the first that differs. It reads each default by calling `set_config` with NULL, which restores
+/// the default and returns it. `session_replication_role` is compared only for a superuser, because
+/// no other role may reset it.
 const CHANGED_FIRST: &str = "SELECT CASE WHEN current_user IS DISTINCT FROM
         CASE WHEN set_config('session_authorization', NULL, true)
             || set_config('role', NULL, true) <> '' THEN current_user END
@@ -57,7 +58,8 @@ const CHANGED_FIRST: &str = "SELECT CASE WHEN current_user IS DISTINCT FROM
         <> set_config('session_replication_role', NULL, true)
         THEN 'session_replication_role' END";
 
-/// A server session, with the properties of its transaction that `RESET ALL` does not restore.
+/// Identifies a server session in [`CheckedSessions`]. It includes the role, the isolation level
+/// and the read-only mode, because `RESET ALL` does not restore these in a transaction.
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) struct Session {
     pub(crate) server: usize,
@@ -67,9 +69,9 @@ pub(crate) struct Session {
     pub(crate) is_read_only: bool,
 }
 
-/// The server sessions of one database that have passed the check. A pooler can put a new or
-/// changed session behind an open connection at any time, but the check is too slow for every
-/// transaction.
+/// The server sessions of one database that are known to have unchanged settings. A connection
+/// pooler can put a new or changed session behind an open connection at any time. Checking the
+/// settings in every transaction would be too slow, so the sessions that passed are remembered.
 #[derive(Default)]
 pub(crate) struct CheckedSessions(Mutex<HashSet<Session>>);
 

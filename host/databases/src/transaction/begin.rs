@@ -15,9 +15,9 @@ use crate::session_settings::{self, Session};
 use crate::values::parameter;
 use crate::wire::Parameter;
 
-/// The settings that make the text format of values independent of the server's defaults. Like all
-/// settings, they apply to one transaction, as a connection pooler requires. Each costs the server
-/// less than half as much as a call of `set_config`.
+/// The statements that make the text format of values independent of the server's defaults. Like
+/// all of the host's settings, they apply to one transaction only, as a connection pooler requires.
+/// They use `SET LOCAL`, which costs the server less than half as much as a call of `set_config`.
 const FORMATS: [&str; 4] = [
     "SET LOCAL client_encoding = 'UTF8'",
     "SET LOCAL DateStyle = 'ISO'",
@@ -182,9 +182,12 @@ impl OpenTransaction {
         Ok((session, results))
     }
 
-    /// Fails if a pooler has put a changed session behind the connection. This undoes the open
-    /// transaction, whose `RESET ALL` hides changes. The connection stays in a transaction, so that
-    /// the pooler does not switch to another session.
+    /// Fails if a connection pooler has assigned this connection a server session with changed
+    /// settings.
+    ///
+    /// The open transaction is rolled back first, because the `RESET ALL` with which it began hides
+    /// such changes. The rollback immediately starts another transaction, so that the pooler does
+    /// not switch to another session.
     async fn check_session(&mut self, begin: &Begin) -> Result<(), Fault> {
         let timeout = self.lease.pool.attributes.statement_timeout;
         let connection = self.lease.connection()?;

@@ -62,7 +62,9 @@ struct OpenTransaction {
     /// Whether the server made the transaction read-only, as a standby does.
     is_read_only: bool,
     is_serializable: bool,
-    /// Whether a handler's statement reported changed rows. A function can also write without that.
+    /// Whether the server reported that one of the handler's statements changed rows. The
+    /// transaction may have written data even if this is false, because writes inside an SQL
+    /// function are not reported.
     has_changed_rows: bool,
     /// The server's value of `synchronous_commit`, read before the handler could change it.
     synchronous_commit: Option<String>,

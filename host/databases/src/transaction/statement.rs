@@ -15,7 +15,8 @@ use crate::guard::{self, Statement};
 use crate::reply::{Reply, Violation};
 use crate::savepoints::{DEPTH_MAX, Owner};
 
-/// The maximum number of parameters, which every version of the protocol and pooler accepts.
+/// The maximum number of parameters of one statement. All protocol versions and connection poolers
+/// accept this many.
 const PARAMETERS_MAX: usize = i16::MAX as usize;
 
 /// The number of queued savepoint statements at which they are sent without waiting for the
@@ -165,9 +166,11 @@ impl OpenTransaction {
         Ok(reply.results.pop().ok_or(Fault::Unexpected)?)
     }
 
-    /// Sends the queued statements within the handler's limits, and returns the reply if all of
-    /// them succeed. The first `earlier` statements are the host's own, and the host's results
-    /// take `host_bytes`.
+    /// Sends the queued statements, enforcing the handler's limits on time and result size. Returns
+    /// the reply if all statements succeed.
+    ///
+    /// The first `earlier` statements are the host's own. `host_bytes` is the size of the host's
+    /// own results, which does not count against the handler's limit.
     async fn exchange(&mut self, earlier: usize, host_bytes: usize) -> Result<Reply, Failure> {
         let attributes = self.lease.pool.attributes.clone();
         let max_bytes = usize::try_from(attributes.max_bytes).unwrap_or(usize::MAX);

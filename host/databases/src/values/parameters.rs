@@ -29,8 +29,9 @@ pub(crate) fn has_bytes(value: &Value) -> bool {
     }
 }
 
-/// Encodes a value for a type other than `bytea`, so that its bytes are that type's text form.
-/// Returns `None` if they are not text. If `is_uuid`, 16 bytes are the UUID itself.
+/// Encodes a parameter whose SQL type is not `bytea`, treating any byte string in `value` as UTF-8
+/// text. Returns `None` if a byte string is not valid text. If `is_uuid` is set, a string of 16
+/// bytes is treated as a binary UUID instead.
 pub(crate) fn encode_as_text(value: &Value, is_uuid: bool) -> Option<Parameter<'_>> {
     Some(Parameter::Text(match value {
         Value::Single(Scalar::Bytes(bytes)) if is_uuid && bytes.len() == 16 => {

@@ -36,7 +36,8 @@ const IS_JSON: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid U
     SELECT EXISTS (SELECT FROM chain WHERE id IN (114, 3802))";
 
 impl OpenTransaction {
-    /// Encodes a statement's parameters. Bytes are sent as text unless it expects `bytea`.
+    /// Encodes a statement's parameters. A byte string is sent as text unless the statement expects
+    /// `bytea` for that parameter.
     pub(super) async fn encode_parameters<'a>(
         &mut self,
         statement: &str,
@@ -64,8 +65,8 @@ impl OpenTransaction {
         Ok(encoded)
     }
 
-    /// Returns the result of `query` for a type, and remembers it in `known`. A built-in type that
-    /// is not in `known` fails the test without a query.
+    /// Runs a boolean `query` about the type `type_oid`, and caches the result in `known`. For a
+    /// built-in type that is not in `known`, returns `false` without running the query.
     async fn test_type(
         &mut self,
         query: &str,
