@@ -301,8 +301,11 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Keeps a sender that could have looked up an AMQP caller's reply address from making a
-    /// handler put a forged reply there. The sender's own addresses need no right.
+    /// Checks that the sender may use the message's reply-to address, if that is a server-named
+    /// AMQP queue.
+    ///
+    /// A sender that can look up another client's reply address could otherwise make a handler put
+    /// a forged reply there. Addresses on the sender's own queue manager are always allowed.
     pub(super) fn check_reply_to(&self, put: &Put) -> Result<(), ApiError> {
         let is_refused = |address: &&QueueName| {
             address.is_server_named()
@@ -321,7 +324,8 @@ impl<'a> Arrivals<'a> {
         Err(ApiError::new(Code::NotPermitted, why))
     }
 
-    /// Counts a put against the limits of its queue, and applies the queue's declaration.
+    /// Checks that a put fits on its queue, counting the batch's earlier puts, and adds it to that
+    /// count. If a client declared the queue, the declaration's settings and limits apply too.
     fn take_room(&mut self, route: &Route, put: &mut Put) -> Result<(), Obstacle> {
         let (queue, max) = (route.queue.name.clone(), route.attributes.max_depth);
         let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
@@ -350,8 +354,12 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Keeps a sender that may not put to a manager's `oncue.replies` from making a handler put a
-    /// forged reply there. Dead letters are marked too, because they can be redriven.
+    /// Guards against forged replies to handlers' requests. If a message's reply-to is a manager's
+    /// `oncue.replies` queue and the sender may not put there, the message could make a handler put
+    /// a forged reply on the sender's behalf. Unless it can be a genuine request, such a message is
+    /// marked in its `oncue-request` property.
+    ///
+    /// Dead letters are marked too, because they can be redriven.
     fn mark_request(&self, put: &mut Put, is_stray: bool) {
         let Some(reply_to) = &put.header.reply_to else {
             return;
@@ -465,9 +473,12 @@ impl<'a> Arrivals<'a> {
     }
 }
 
-/// Returns the new record of a dead letter that its destination did not accept. The record has the
-/// reason for the refusal, and keeps the original failure and the expired and resent flags. It also
-/// keeps the source queue, unless no redrive could reach that queue.
+/// Merges two dead-letter records, for a message that arrived as a dead letter (`earlier`) and was
+/// then refused by its destination (`refusal`).
+///
+/// The result has the reason for the refusal, and keeps the original failure and the expired and
+/// resent flags. It also keeps the original source queue, unless that queue is marked as
+/// unverified, in which case no redrive could reach it.
 fn combined(earlier: DeadLetter, refusal: DeadLetter) -> Box<DeadLetter> {
     let source = earlier.queue.manager();
     let is_unverified = source.is_some_and(|it| it.as_str().starts_with(UNVERIFIED));

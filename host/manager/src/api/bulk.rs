@@ -320,9 +320,12 @@ impl<'a> BulkUnit<'a> {
         self.settles.push((message, disposition));
     }
 
-    /// Reroutes the message that was last added to this batch, if its destination queue is on
-    /// another queue manager. The local move is replaced by a removal and a put to the transmission
-    /// queue. A dead letter that must adopt a queue's declaration is replaced in the same way.
+    /// Replaces the move that was last added to this batch with a removal and a new put, if a plain
+    /// move is not enough.
+    ///
+    /// If the destination queue is on another queue manager, the put goes to the transmission
+    /// queue. A put is also needed if a dead letter must get the priority scale or time to live of
+    /// a declared queue, because a move can change neither.
     fn route_last(&mut self) -> Result<(), ApiError> {
         let shared = &self.held.handle.shared;
         if let Some((message, disposition)) = self.settles.last_mut()

@@ -10,15 +10,17 @@ use crate::contract::error::ApiError;
 use crate::contract::status::VisibleQueues;
 
 impl Consumers<'_> {
-    /// Opens a receiver. All receivers of one `user` share a part of the host's memory.
+    /// Opens a receiver, which holds one client's subscriptions and unacknowledged messages. All
+    /// receivers of one `user` count against the same memory quota.
     #[must_use]
     pub fn open(self, client: Client, user: String, spawn: Spawner) -> Receiver {
         let mailbox = self.shared.consumers.open(client, user, spawn);
         Receiver::new(self.handle.clone(), mailbox)
     }
 
-    /// Returns the number of a queue's consumers. It first assigns the messages that they can take,
-    /// so that a count of ready messages which is read afterwards leaves those out.
+    /// Returns the number of a queue's consumers. Ready messages are first dispatched to the
+    /// consumers that can take them, so that a count of ready messages taken afterwards excludes
+    /// those messages.
     #[must_use]
     pub fn count(self, queue: &QueueName) -> u32 {
         if let Some(subscribers) = self.shared.consumers.get(queue) {

@@ -28,7 +28,8 @@ pub(super) struct Verdict {
 /// The queue, size and send span of a copy.
 type Traced = (QueueName, u64, Option<Sending>);
 
-/// The state that the copies in one unit of work need until its commit has completed.
+/// Tracks the copies of published messages in one unit of work until its commit has completed. A
+/// publish to an exchange puts one copy on each queue that it is routed to.
 #[derive(Default)]
 pub(super) struct Copies {
     /// The position of each copy among the unit's puts, and the local queue that stores it.
@@ -37,7 +38,8 @@ pub(super) struct Copies {
     traced: Vec<Traced>,
     began: u64,
     reservations: Reservations,
-    /// The copies of the message that is being added. The field only saves an allocation.
+    /// A scratch buffer for the copies of the message that is being added. It is a field only so
+    /// that its allocation is reused.
     built: Vec<(Put, Arc<QueueState>, Option<Traced>)>,
 }
 
@@ -199,17 +201,20 @@ impl Copies {
         Ok(repeated)
     }
 
-    /// Returns whether the unit of work must be closed, because it has left out many copies.
+    /// Returns whether the unit of work must take no more messages, because too many dropped copies
+    /// are waiting to be reported when it commits.
     pub(super) fn is_full(&self) -> bool {
         self.reservations.is_full()
     }
 
-    /// Counts the copies that were left out. Call this directly only if nothing is committed.
+    /// Reports the copies that were dropped instead of being put. A commit does this itself, so
+    /// call this directly only if the unit of work is not committed.
     pub(super) fn count_drops(&mut self, handle: &Handle) {
         handle.shared.count_committed(&mut self.reservations);
     }
 
-    /// Leaves a pending commit to a task if the unit of work has dropped copies to report.
+    /// Stops waiting for a pending commit. If the unit of work has dropped copies to report, a
+    /// background task waits for the commit and reports them.
     pub(super) fn abandon(mut self, handle: &Handle, commit: Commit) {
         if self.reservations.has_counts() {
             drop(PendingCopies {
@@ -304,8 +309,8 @@ impl Handle {
     }
 }
 
-/// Removes a queue that the store no longer has from a message's queues. Returns whether the
-/// message had that queue.
+/// Removes a deleted queue from the destinations of a routed message. Returns whether the queue was
+/// one of them.
 pub(super) fn forget_queue(routed: &mut Routed, queue: &QueueName) -> bool {
     let before = routed.queues.len();
     routed.queues.retain(|it| it != queue);

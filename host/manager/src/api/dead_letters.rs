@@ -51,7 +51,8 @@ pub struct DeadLetterFilter {
     pub include_expired: bool,
     /// Whether a redrive includes dead letters that are marked as resent.
     pub include_resent: bool,
-    /// The caller's view of the error text, which `cause` and `detail` are matched against.
+    /// Redacts the parts of a dead letter's error text that the caller may not see. `cause` and
+    /// `detail` are matched against the redacted text.
     pub redactor: Redactor,
     /// The queues whose error texts the caller may read.
     pub browsable: VisibleQueues,
@@ -82,8 +83,9 @@ impl DeadLetterFilter {
                 .is_none_or(|text| self.redactor.detail(record).contains(text.as_str()))
     }
 
-    /// Returns the filter for finding older members of a message group on another queue. Error
-    /// texts that the caller may not read always match, so that the result reveals none of them.
+    /// Returns the filter for finding older members of a message group on another queue. If the
+    /// caller may not browse that queue, the conditions on the error text are removed. The result
+    /// could otherwise reveal what those texts contain.
     fn for_other_queue(&self, queue: &QueueName) -> Self {
         let mut filter = self.clone();
         if !self.browsable.has(queue) {
@@ -138,7 +140,8 @@ pub struct DeadLettersDone {
     /// The plugins that handle the redriven messages and whose newest file was rejected. An older
     /// version of each plugin handles the messages.
     pub quarantined: Vec<PluginName>,
-    /// The queues to which a redrive returned messages. They decide who may see the plugins' names.
+    /// The queues to which a redrive returned messages. The caller's rights on these queues
+    /// determine whether it may see the names in `compiling` and `quarantined`.
     pub origins: BTreeSet<QueueName>,
 }
 
@@ -277,8 +280,10 @@ impl DeadLetters<'_> {
         Ok(answer)
     }
 
-    /// Returns whether a dead letter's database transaction may have committed under another id
-    /// than the one that its handler would see after a redrive.
+    /// Returns whether redriving an in-doubt dead letter could repeat its database transaction. The
+    /// inbox table detects duplicates by message id. It misses the duplicate if the transaction
+    /// committed under one id and the handler sees another, for example after an import or a queue
+    /// move.
     fn evades_inbox(self, message: &Message, record: &DeadLetter) -> bool {
         if record.reason != DeadLetterReason::InDoubt {
             return false;
@@ -293,8 +298,10 @@ impl DeadLetters<'_> {
             || self.shared.check_no_move(queue).is_err()
     }
 
-    /// Returns whether a redrive would take a dead letter to another queue manager, which would
-    /// repeat a request that was sent for it here. An unreadable mark counts as a request.
+    /// Returns whether redriving a dead letter could make a handler repeat a request. This is the
+    /// case if a handler here has already sent a request for the message, and the redrive would
+    /// take the message to another queue manager, where it gets a new id. If the record of sent
+    /// requests cannot be read, a request is assumed to have been sent.
     fn would_repeat_request(self, message: &Message, record: &DeadLetter) -> bool {
         let (shared, queue) = (self.shared, &record.queue);
         let would_leave =
@@ -316,8 +323,11 @@ impl DeadLetters<'_> {
         Ok(selected.map(|(_, origin, _)| origin).collect())
     }
 
-    /// Returns, for each message group that a redrive of `queue` selects, the oldest dead letter
-    /// that the same filter would redrive from the dead-letter queue or another backout queue.
+    /// Finds the dead letters on other queues that belong to the message groups selected by a
+    /// redrive of `queue`. Returns the sequence number of the oldest for each group.
+    ///
+    /// The dead-letter queue and the backout queues are searched. Only dead letters that the same
+    /// filter would redrive are considered.
     async fn oldest_elsewhere(
         self,
         queue: &QueueName,

@@ -51,8 +51,8 @@ impl Declared<'_> {
         self.find(name)?.declaration().cloned()
     }
 
-    /// Returns whether a queue's own limits can make a publish fail, or `None` if the queue is
-    /// missing. Only a declared queue can be without such limits.
+    /// Returns whether a queue has limits or settings that can make a publish fail, or `None` if
+    /// the queue is missing. The result can be false only for a queue that a client declared.
     #[must_use]
     pub fn can_refuse_copies(self, name: &QueueName) -> Option<bool> {
         if name.is_remote() {
@@ -194,8 +194,9 @@ impl Declared<'_> {
         deleted.map_err(|error| self.refusal(error))
     }
 
-    /// Deletes a defined queue that has messages. This can fail at any step, so the consumers are
-    /// only suspended. They are cancelled when the queue is gone.
+    /// Deletes a non-empty queue that was defined rather than declared by a client. The deletion
+    /// can fail at any step, so the consumers are only suspended at first. They are cancelled once
+    /// the queue is gone.
     async fn delete_defined(self, name: &QueueName) -> Result<(), ApiError> {
         let queues = self.handle.queues();
         // A lease makes the deletion fail, so the consumers must keep their messages.
@@ -332,8 +333,9 @@ impl Declared<'_> {
         queues.map(|it| (it.name.clone(), it.depth())).collect()
     }
 
-    /// Returns a queue's depth if the queue is not exclusive, and is deleted when its last consumer
-    /// leaves. A plugin counts as a consumer that never leaves.
+    /// Returns the depth of a non-exclusive auto-delete queue, or `None` for any other queue. A
+    /// queue with a plugin also gives `None`, because the plugin counts as a consumer that never
+    /// leaves.
     #[must_use]
     pub fn auto_delete_depth(self, name: &QueueName) -> Option<u64> {
         let queue = self.find(name)?;

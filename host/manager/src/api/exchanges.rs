@@ -176,8 +176,9 @@ impl Exchanges<'_> {
         })
     }
 
-    /// Sets the check that tells subscribers from the tokens whose queues may delay a publish. Only
-    /// the first call has an effect.
+    /// Sets the function that decides whether a token is only a subscriber of an exchange, which
+    /// means that it may neither publish to the exchange nor define it. A subscriber's queues may
+    /// not apply back pressure to publishers. Only the first call has an effect.
     pub fn set_subscriber_check(self, check: SubscriberCheck) {
         let rights = &self.shared.declared.subscriber_rights;
         let _ = rights.0.set(check);
@@ -193,8 +194,9 @@ impl Exchanges<'_> {
         routed.map_err(|error| self.refusal(error))
     }
 
-    /// Reports that an `Unroutable` message was accepted, and neither refused nor returned to its
-    /// publisher. This raises an alarm if an alternate exchange should have kept the message.
+    /// Reports that an `Unroutable` message was dropped, which means that it was neither refused
+    /// nor returned to its publisher. This raises an alarm if an alternate exchange should have
+    /// kept the message.
     pub fn report_dropped(self, publish: &Publish) {
         self.shared.report_dropped(publish);
     }

@@ -55,9 +55,9 @@ impl Homes<'_> {
     /// Returns the attributes of the channel over which requests are forwarded to a manager.
     ///
     /// # Errors
-    /// Returns the reason for the client if no such channel is defined, or if the channel must be
-    /// reset after a restore or a repair. This manager may then be a rehearsal's copy, which must
-    /// not take or add real messages.
+    /// Returns an error message for the client if no such channel is defined, or if the channel
+    /// must be reset after a restore or a repair. A restored manager may be a test copy, which must
+    /// not get or put real messages.
     pub fn channel_to(self, manager: &ManagerName) -> Result<ChannelAttributes, String> {
         let Some(channel) = self.shared.channels.get(manager) else {
             return Err(self.no_channel_to(manager));
@@ -272,8 +272,9 @@ impl Homes<'_> {
         }
     }
 
-    /// Returns whether this manager stores a queue that the manager `by` claims. A leaving queue is
-    /// still stored here, unless `by` has just been told to start serving it.
+    /// Returns whether this manager also stores a queue that the manager `by` claims to store. A
+    /// queue that is moving away counts as stored here until the final phase of a move to `by`, in
+    /// which `by` is told to start serving it.
     fn disputes(self, queue: &QueueName, by: &ManagerName) -> bool {
         let is_handed_over = |it: Move| it.other == *by && it.phase == MovePhase::Opening;
         self.shared.queue_state(queue).is_some()

@@ -34,9 +34,11 @@ impl Handle {
         }
     }
 
-    /// Replaces a request's error with `store-moved` if the client should retry on the host that
-    /// owns the shared store next. Call this only if the request changed nothing or the error is
-    /// `commit-unknown`, which is never replaced.
+    /// Replaces a request's error with `store-moved` if the client should retry on the next owner
+    /// of the shared store.
+    ///
+    /// Call this only if the request changed nothing, or if the error is `commit-unknown`. That
+    /// error is always returned unchanged.
     #[cold]
     pub(super) fn refusal(&self, error: impl Into<ApiError>) -> ApiError {
         let error = error.into();

@@ -367,8 +367,9 @@ impl QueueStates {
     }
 }
 
-/// A guard for puts that are being committed. If the request is dropped, a task waits for the
-/// commit instead. It counts the puts, and keeps their room reserved until then.
+/// A guard for puts that are being committed. If the request is dropped, a background task waits
+/// for the commit instead and then counts the puts. Their room on the queues stays reserved until
+/// the commit has completed.
 struct PendingPuts<'a> {
     handle: &'a Handle,
     queue_states: &'a mut QueueStates,

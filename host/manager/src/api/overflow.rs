@@ -18,8 +18,8 @@ use crate::queues::{ManagerState, QueueState};
 /// again.
 const REMEMBERED: Millis = 3_600_000;
 
-/// The maximum number of overflowing queues that are remembered per sending manager. For any other
-/// full queue, the channel waits until a timeout on every batch.
+/// The maximum number of overflowing queues that are remembered per sending manager. If further
+/// queues are full, every batch for them blocks the channel until its wait for room times out.
 const MAX_QUEUES: usize = 256;
 
 /// The stored set of overflowing queues, each with the time of its latest overflow. If a message

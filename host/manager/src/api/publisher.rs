@@ -23,16 +23,19 @@ use crate::contract::clock::Sleep;
 use crate::contract::error::ApiError;
 use crate::contract::routing::{Published, Routed};
 
-/// The number of messages at which a unit of work is closed. It is also the number of copies.
+/// The batch size of a publisher. A unit of work is closed once it has this many messages, or this
+/// many copies of messages.
 const UNIT_MESSAGES: usize = 1024;
 
 /// The total size of the copies at which a unit of work is closed, in bytes.
 const UNIT_BYTES: u64 = 4 << 20;
 
-/// The number of copies without a result at which a publisher has no more room.
+/// The limit on the number of message copies that await a result. At this limit,
+/// [`Publisher::has_room`] returns false.
 const PENDING_COPIES: usize = 8 * UNIT_MESSAGES;
 
-/// The total size of the copies without a result at which a publisher has no more room, in bytes.
+/// The limit on the total size of the message copies that await a result, in bytes. At this limit,
+/// [`Publisher::has_room`] returns false.
 const PENDING_BYTES: u64 = 4 * UNIT_BYTES;
 
 /// How long to wait when the store's write queue is full.
@@ -130,7 +133,8 @@ impl Publisher {
         self.entries.len()
     }
 
-    /// Returns whether the caller should push more messages before it has collected results.
+    /// Returns whether the publisher can take more messages. If not, the caller should collect
+    /// results before it pushes more.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.weight.0 < PENDING_COPIES && self.weight.1 < PENDING_BYTES
@@ -248,7 +252,8 @@ impl Publisher {
         }
     }
 
-    /// Converts entry numbers to positions. Entries that were refused early may have left already.
+    /// Converts a range of entry numbers to indexes into `self.entries`. Entries that are no longer
+    /// in the list are skipped. This can happen to messages that were refused early.
     fn positions(&self, entries: Range<usize>) -> Range<usize> {
         entries.start.saturating_sub(self.first)..entries.end.saturating_sub(self.first)
     }

@@ -26,7 +26,8 @@ use crate::queues::consumers::subscribers::{Consumer, Subscribers};
 use crate::queues::consumers::verdict::Verdict;
 use crate::queues::declared::show_own_expiry;
 
-/// The number of subscriptions that a receiver may have even if its token's share is used up.
+/// The number of subscriptions that a receiver may have even if its token has used up its memory
+/// quota for consumers.
 const GUARANTEED_CONSUMERS: usize = 4;
 
 /// One client's subscriptions and unacknowledged messages. Dropping it is the same as closing it
@@ -73,7 +74,8 @@ impl Receiver {
         Ok(id)
     }
 
-    /// Returns a queue's subscribers, after they have had the messages that are due to them.
+    /// Checks that this receiver may consume from a queue, and returns the queue's subscribers.
+    /// Ready messages are first dispatched to the existing subscribers.
     fn open(&self, queue: &QueueName) -> Result<Arc<Subscribers>, ApiError> {
         let shared = &self.handle.shared;
         if self.is_closed || shared.phase() >= Phase::Draining {
@@ -120,7 +122,8 @@ impl Receiver {
         self.dispatch();
     }
 
-    /// Lets each subscribed queue use this receiver's room. The queues take turns at being first.
+    /// Dispatches the ready messages of each subscribed queue. The order of the queues rotates with
+    /// each call, so that no queue always gets this receiver's free capacity first.
     fn dispatch(&mut self) {
         for consumer in &self.consumers {
             consumer.subscribers.dispatch(&self.handle.shared);
@@ -137,8 +140,8 @@ impl Receiver {
 
 /// Deliveries.
 impl Receiver {
-    /// Appends the next events to `events`, stopping once their messages total `max_bytes`. A
-    /// receiver that is not polled soon gets no more messages, which other consumers get instead.
+    /// Appends the next events to `events`, stopping once their messages total `max_bytes`. If a
+    /// receiver is not polled promptly, further messages go to other consumers.
     pub fn poll_events(
         &mut self,
         cx: &mut Context<'_>,

@@ -80,8 +80,9 @@ fn edited(original: Header, mut options: PutOptions, unset: &[String]) -> PutOpt
     }
 }
 
-/// Refuses to send a copy to the original's handler if that handler's database transaction may have
-/// committed. The inbox table recognizes only the original's id.
+/// Refuses to resend a dead letter to its source queue if the handler's database transaction may
+/// have committed. The copy would have a new id, so the inbox table would not recognize it as a
+/// duplicate and the transaction would run again.
 fn check_not_in_doubt(original: &Message, to: &QueueName) -> Result<(), ApiError> {
     // A channel's in-doubt dead letters name no task.
     let is_in_doubt = original.dead_letter.as_deref().is_some_and(|record| {
@@ -130,8 +131,10 @@ impl Messages<'_> {
         })
     }
 
-    /// Returns a message's AMQP priority on the scale of `queue`, if that is a declared queue. The
-    /// stored priority is on the scale of the queue that has the message now.
+    /// Converts the AMQP priority with which a message was published to the priority that `queue`
+    /// would store. Returns `None` if the message has no AMQP priority, or if `queue` is not a
+    /// declared queue. The header's own priority cannot be reused, because it is scaled for the
+    /// message's current queue.
     pub(super) fn declared_priority(self, queue: &QueueName, header: &Header) -> Option<u8> {
         let publication = header.amqp.as_ref()?;
         let published = publication.properties().priority?;

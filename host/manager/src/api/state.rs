@@ -239,7 +239,8 @@ impl State<'_> {
         }
     }
 
-    /// Returns the number that is added to the store's revisions in requests and responses.
+    /// Returns the offset between the store's revisions and the revisions that clients see. The
+    /// offset keeps revisions from repeating after a restore.
     fn revision_base(self) -> Result<u64, ApiError> {
         Ok(revision_base::read(self.shared.store.as_ref())?)
     }

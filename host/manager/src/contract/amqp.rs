@@ -25,12 +25,14 @@ const PERSISTENT: u8 = 2;
 /// The longest expiration that RabbitMQ accepts (ten years), in milliseconds.
 const MAX_EXPIRATION: Millis = 315_360_000_000;
 
-/// The headers that carry the text properties [`CC`] and [`BCC`]. Under their own names, a publish
-/// would be refused because they are not arrays of routing keys.
+/// The AMQP header names under which consumers receive text properties named [`CC`] and [`BCC`].
+/// AMQP requires headers with the original names to be arrays of routing keys, so a consumer that
+/// published the message again would be refused.
 const CC_PROPERTY: &str = "oncue-property-CC";
 const BCC_PROPERTY: &str = "oncue-property-BCC";
 
-/// Returns the publication that a consumer of `queue` receives, and may publish again unchanged.
+/// Returns the exchange, routing key and AMQP properties with which a consumer of `queue` receives
+/// a message. The result is valid for the consumer to publish again unchanged.
 #[inline]
 #[must_use]
 pub fn for_consumer(header: &Header, queue: &QueueName) -> Publication {
@@ -146,8 +148,9 @@ fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Re
     Ok(())
 }
 
-/// Returns the publication for a copy that a handler or an operator sends. The copy has no
-/// `user-id`, because the original publisher does not vouch for it, and no hidden routing keys.
+/// Returns the AMQP metadata for a copy of a message that a handler or an operator sends. The
+/// `user-id` is removed, because the original publisher does not vouch for the copy. The `BCC`
+/// routing keys are removed too.
 pub(crate) fn forwarded(original: &Publication) -> Publication {
     let properties = original.properties();
     let copy = match properties.user_id {
@@ -160,8 +163,8 @@ pub(crate) fn forwarded(original: &Publication) -> Publication {
     copy.without_bcc()
 }
 
-/// Gives an imported message its exported publication, and removes the properties that the export
-/// derived from it.
+/// Restores the AMQP metadata of an imported message from its export. The export also lists that
+/// metadata as text properties, so those duplicates are removed from `options`.
 pub fn restore(options: &mut PutOptions, exported: &Publication) {
     let publication = forwarded(exported);
     let derived: BTreeSet<_> = publication.text_properties().into_iter().collect();

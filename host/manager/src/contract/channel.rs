@@ -64,8 +64,9 @@ pub struct SenderRights {
     /// The queues on which the sending manager may put, get and browse on behalf of its clients. A
     /// manager needs this right to keep serving a queue that it has moved here.
     pub forwards: VisibleQueues,
-    /// The server-named queues of other managers, including this one, that the sender may name as
-    /// a message's reply-to. A handler replies to such a queue without a grant.
+    /// The server-named queues that the sender may use as a message's reply-to, apart from its own,
+    /// which are always allowed. They may be on this manager or on a third one. The restriction is
+    /// needed because a handler replies to such a queue without a grant.
     pub reply_addresses: VisibleQueues,
     /// The only manager name that the sender may use, if the token specifies a name.
     pub manager: Option<ManagerName>,

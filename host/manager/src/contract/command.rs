@@ -89,7 +89,8 @@ pub enum Command {
     Plugin(Box<PluginUpdate>, Answer<Result<(), PluginRefusal>>),
     /// Reports that the first scan of the plugins directory has finished.
     PluginsRead(Answer<()>),
-    /// Raises a host alarm about a file that the manager does not own, or clears it with `None`.
+    /// Raises a host alarm about a file that is managed outside the queue manager, such as the
+    /// tokens file or the audit log. `None` clears the alarm.
     FileFault(oncue_core::alarm::Alarm, Option<String>, Answer<()>),
     /// Lists the queues that match a filter.
     Queues(QueueFilter, Answer<QueuePage>),

@@ -215,7 +215,7 @@ pub struct ConsumerUsage {
     pub unacked_bytes: u64,
 }
 
-/// The consumers of all queues, in numbers. The counters start with the host.
+/// Consumer statistics, totalled over all queues. The counters start at zero when the host starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerTotals {
     pub consumers: u64,

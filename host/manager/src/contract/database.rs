@@ -59,14 +59,15 @@ impl DatabaseError {
     }
 }
 
-/// The reason why a database is unavailable. It displays only its summary, so that it is safe in a
-/// task's record and in the reason why a queue waits.
+/// The reason why a database is unavailable. `Display` prints only the summary, so the error can
+/// safely appear in a task's record or in the explanation of why a queue is waiting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{summary}")]
 pub struct Outage {
     /// A text that quotes nothing of the database's definition except its name.
     pub summary: String,
-    /// The full text, if it may name the server's address, the user or a secret's file.
+    /// The full error message. It is set only if it may contain details that the summary must omit,
+    /// such as the server's address, the user name or the path of a secret's file.
     pub details: Option<String>,
 }
 
@@ -172,7 +173,7 @@ pub trait Databases: Send + Sync + 'static {
         None
     }
 
-    /// Returns a database whose client key is the same file as the given secret.
+    /// Returns a database whose TLS client key file is also the file of the named secret.
     fn with_client_key(&self, _secret: &str) -> Option<DatabaseName> {
         None
     }
@@ -211,13 +212,15 @@ pub trait Databases: Send + Sync + 'static {
     /// Returns the current numbers of a database's connections.
     fn pool(&self, name: &DatabaseName) -> PoolStatus;
 
-    /// Adds commits to those that [`Self::lost_commits`] covers. They are from before the database
-    /// was defined on this manager, or were in doubt. They are given oldest first. This must not
-    /// block.
+    /// Asks the pool to include past commits in its check for [`Self::lost_commits`]. The pool has
+    /// not seen these commits succeed, because they were made before the database was defined on
+    /// this manager, or because their outcome was in doubt. They are given oldest first. This must
+    /// not block.
     fn expect_commits(&self, _name: &DatabaseName, _commits: Vec<PastCommit>) {}
 
-    /// Returns an opaque mark of the newest plain commit, unless it has been returned before. This
-    /// must not block.
+    /// Returns an opaque value that identifies the newest plain (at-least-once) commit. The manager
+    /// stores it, so that the loss of that commit can be detected after a restart. Returns `None`
+    /// if the value has been returned before. This must not block.
     fn take_plain_commit(&self, _name: &DatabaseName) -> Option<String> {
         None
     }

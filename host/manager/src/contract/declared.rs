@@ -88,7 +88,8 @@ pub struct NewQueue {
 pub struct Quota {
     /// The maximum for all tokens together.
     pub total: usize,
-    /// Returns the maximum for one token, given the number that the other tokens leave free.
+    /// Returns how many queues one token may declare. The argument is `total` minus the number of
+    /// queues that other tokens have declared.
     pub share: fn(usize) -> usize,
 }
 
@@ -125,11 +126,13 @@ pub(crate) enum Loss {
     NoExchange,
     /// No queue took the dead letter.
     NoQueue,
-    /// A copy of the dead letter would have formed a cycle, while other queues took theirs.
+    /// The dead letter was not copied to one of its destination queues, because that would have
+    /// formed a cycle. Other destinations received their copies.
     Cycle,
     /// The dead letter exceeded a limit on its branches or copies.
     TooManyCopies,
-    /// The queue refused a dead letter at its `reject-publish` limit, while others took theirs.
+    /// This queue refused its copy of a dead letter, because it was at its `reject-publish` limit.
+    /// Other destinations received their copies.
     Full,
     /// `drop-head` pushed out a dead letter that an operator had redriven.
     Redriven,

@@ -30,7 +30,8 @@ pub struct ApiError {
     pub changed_messages: u32,
 }
 
-/// The part of an error message that is shown only to callers who may see it.
+/// An optional part of an error message, such as a similar queue name. It is shown only if the
+/// caller has the right to see the objects that it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Suggestion {
     /// A queue whose name is close to one that was not found.

@@ -46,8 +46,11 @@ pub enum HomeRequest {
     /// Announces that the sending manager has moved these queues to the receiver, so that the
     /// receiver can report a conflict.
     Given(#[serde(deserialize_with = "list")] Vec<QueueName>),
-    /// Asks for which of these queues the receiver names a home other than the listed managers. A
-    /// restored sender cannot ask such a home whether it stores the queue.
+    /// Asks which of these queues the receiver believes to be stored on a manager that the sender
+    /// does not know. The second list names the managers to which the sender has channels.
+    ///
+    /// A sender that was restored from a backup needs this, because it cannot ask an unknown
+    /// manager whether a queue has moved there.
     UnknownHomes(
         #[serde(deserialize_with = "list")] Vec<QueueName>,
         #[serde(deserialize_with = "list")] Vec<ManagerName>,
@@ -101,10 +104,14 @@ pub struct Moved {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HomeAnswer {
-    /// The queues for which the two managers disagree about who stores the messages. In response to
-    /// `Claims`, both managers claim these queues. In response to `Given`, each manager believes
-    /// that the other stores them. In response to `UnknownHomes`, the receiver names a third
-    /// manager, or uses homes and may not report on the queue to the sender.
+    /// The queues for which the two managers disagree about who stores the messages. The meaning
+    /// depends on the request:
+    ///
+    /// - `Claims`: both managers claim to store the queue.
+    /// - `Given`: each manager believes that the other stores the queue.
+    /// - `UnknownHomes`: the receiver believes that a manager unknown to the sender stores the
+    ///   queue. If the receiver uses the `home` attribute at all, it also lists every requested
+    ///   queue that the sender has no right to.
     Disputed(Vec<QueueName>),
     /// The receiver can accept the queue. The value is the sequence number that identifies this
     /// queue move.

@@ -66,8 +66,9 @@ pub(crate) fn scope_to_original(options: &mut PutOptions, original: MessageId) {
     options.idempotency_key = Some(scoped);
 }
 
-/// Replaces a publisher's idempotency key with the key of its copies, which no direct put and no
-/// publish to another exchange can have. A digest keeps that key within the length limit.
+/// Replaces a publisher's idempotency key with one that is specific to the exchange. The message's
+/// copies carry this key, so they cannot collide with a direct put or with a publish to another
+/// exchange. The new key is built from a digest, which keeps it within the length limit.
 #[cold]
 pub(crate) fn scope_to_exchange(options: &mut PutOptions, exchange: &ExchangeName) {
     let Some(key) = &mut options.idempotency_key else {

@@ -160,7 +160,9 @@ fn owed(entry: &QueueEntry) -> u64 {
 }
 
 impl LoopView {
-    /// Adds a queue to the totals. A queue that only awaits its clients does not count as held.
+    /// Adds a queue to the totals. `awaits_clients` means that a client declared the queue and it
+    /// has no process. Such a queue is not counted in `held`, because clients are expected to
+    /// consume it.
     pub(crate) fn add(&mut self, entry: &QueueEntry, awaits_clients: bool) {
         self.counts += &*entry.counts;
         self.counted += entry.counted();

@@ -73,10 +73,13 @@ pub struct PluginDefinitions {
     pub routing: PluginRouting,
 }
 
-/// Returns a warning for each queue that was probably listed only to receive the handler's output
-/// or its failed messages. The handler serves every queue in its manifest, so it would consume
-/// them. An explicit `trigger` shows that the author has decided. A sole queue is the input, so a
-/// grant to put to it gets no warning, but naming it as the process's `output` does.
+/// Returns a warning for each queue that was probably listed in the manifest only to receive the
+/// handler's output or its failed messages. The handler serves every queue in its manifest, so it
+/// would consume those messages itself.
+///
+/// A queue with an explicit `trigger` gets no warning, because the author has made a deliberate
+/// choice. If the manifest has only one queue, that queue is the handler's input. It gets a warning
+/// only if it is also the process's `output`, not merely because the handler may put to it.
 #[must_use]
 pub fn consumed_outputs<'a>(
     process: &ProcessPatch,
@@ -121,8 +124,8 @@ pub struct PluginRouting {
     pub exchanges: Vec<(ExchangeName, ExchangeAttributes)>,
     /// The bindings to the plugin's own queues.
     pub bindings: Vec<Binding>,
-    /// Whether the bindings of an earlier manifest stay. This is set if the plugin has no manifest,
-    /// because the file may have been lost, or may not have been copied yet.
+    /// Whether to keep the bindings that an earlier manifest created. This is set if the plugin has
+    /// no manifest, because the manifest file may have been lost, or may not have been copied yet.
     pub keeps_bindings: bool,
 }
 

@@ -29,11 +29,13 @@ pub const IMPORT_KEY_PREFIX: &str = "oncue-import:";
 /// could use one would make the schedule skip that run as a duplicate.
 pub(crate) const SCHEDULE_KEY_PREFIX: &str = "oncue.schedule/";
 
-/// The prefix of the idempotency key that a handler's request uses if its usual key is taken.
+/// The prefix of the fallback idempotency key for a handler's request. The fallback is used if a
+/// different put already has the request's usual key.
 pub(crate) const REQUEST_KEY_PREFIX: &str = "oncue.request/";
 
-/// The prefix of the idempotency keys of an exchange's copies. A subscriber that could use one on
-/// its own queue would make the publish fail for all queues.
+/// The prefix of the idempotency keys of messages that an exchange routes to queues. It is
+/// reserved, because a subscriber could otherwise put a message with such a key on its own queue.
+/// The key conflict would make the publish fail for all queues.
 pub(crate) const COPY_KEY_PREFIX: &str = "oncue.exchange/";
 
 /// Returns the prefix of an idempotency key if only the manager may use that prefix.
