@@ -11,11 +11,11 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// A stream to the host that owns a shared store, which carries one client's connection.
+/// A byte stream that forwards one client's connection to the host that owns the shared store.
 pub struct Tunnel {
     pub stream: Box<dyn ByteStream>,
-    /// Resolves when that host has been replaced or has gone silent. The stream may never report
-    /// that.
+    /// Resolves when the owning host has been replaced or has stopped responding. This is needed
+    /// because `stream` may never return an error in those cases.
     pub lost: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 

@@ -82,7 +82,8 @@ pub(crate) struct Server {
 pub(crate) struct Address {
     pub(crate) servers: Vec<Server>,
     pub(crate) schema: String,
-    /// Whether the string tries to select a schema through `search_path` instead of `schema`.
+    /// Whether the connection string tries to select a schema with `search_path` instead of the
+    /// `schema` parameter.
     pub(crate) relies_on_search_path: bool,
     pub(crate) tls: TlsSettings,
     pub(crate) password_file: Option<PathBuf>,

@@ -41,7 +41,8 @@ const FACTS: &str = "
             FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
             WHERE nspname = $1 AND relkind = 'r') AS size";
 
-/// The result of one check of the database server. It is a warning if `cure` suggests a fix.
+/// The result of one check of the database server. If `cure` is set, the check found a problem, and
+/// `cure` says how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     pub name: &'static str,
@@ -125,7 +126,8 @@ fn sync(row: &Row) -> Found {
 }
 
 /// Returns whether a value of `synchronous_standby_names` lists the standby with this application
-/// name. The name must be compared here, because only a privileged user can read `sync_state`.
+/// name. The server reports the same in `sync_state`, but only a privileged user can read that
+/// column.
 fn is_listed(setting: &str, standby: &str) -> bool {
     let list = match setting.split_once('(') {
         Some((method, list)) if !method.contains('"') => list,

@@ -110,8 +110,9 @@ impl Postgres {
         Ok(checks)
     }
 
-    /// Returns a warning if the URL sets `search_path` but no `schema`. Two such URLs look as if
-    /// they named different stores, but they name the same one.
+    /// Returns a warning if the URL sets `search_path` but no `schema`. `search_path` does not
+    /// select the store's schema, so two URLs that differ only in `search_path` name the same
+    /// store.
     #[must_use]
     pub fn ignored_search_path(&self) -> Option<Check> {
         self.address.relies_on_search_path.then(|| Check {

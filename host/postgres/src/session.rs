@@ -138,9 +138,9 @@ impl Session {
     /// Runs a query that transfers a lot of data. The query must not lock the lease row. If it is
     /// slow, the next bulk query gets a longer timeout.
     ///
-    /// The timeout adapts because the server counts the time to send results, but not the time to
-    /// receive parameters. With a fixed timeout, a slow link could write a batch that it can never
-    /// read back.
+    /// The timeout must adapt because the server applies it unevenly: the time to send results
+    /// counts against it, but the time to receive parameters does not. With a fixed timeout, a host
+    /// on a slow link could write a batch that it can never read back.
     pub fn bulk(
         &mut self,
         bytes: usize,

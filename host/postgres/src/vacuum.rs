@@ -14,9 +14,9 @@ const VACUUM_BYTES: i64 = 16 << 20;
 /// The minimum size of deleted rows that is reported as bloat, in bytes.
 const BLOAT_BYTES: i64 = 64 << 20;
 
-/// The query that estimates the total size of dead rows and of live rows by multiplying their
-/// counts by a row size. That size is the file size divided by the row count, capped at one page,
-/// or at 2,000 bytes for a TOAST row.
+/// The query that estimates the total size of the dead rows and of the live rows. It multiplies
+/// each row count by the average row size, which is the table's file size divided by its number of
+/// rows. The average is capped at one page for an ordinary row, and at 2,000 bytes for a TOAST row.
 const USAGE: &str = "
     SELECT coalesce(sum(dead * width), 0)::bigint, coalesce(sum(live * width), 0)::bigint
     FROM pg_class,

@@ -35,8 +35,9 @@ pub(crate) struct Progress {
     pub(crate) committed: u64,
     /// The number of failed attempts.
     pub(crate) failed: u64,
-    /// Whether a durable commit has settled at least one message, or the task has passed one to the
-    /// scheduler because it is in doubt or a database shows that it was already processed.
+    /// Whether the task has made progress on its queue. This is set when a durable commit settles a
+    /// message. It is also set when the task hands a message to the scheduler to resolve, either
+    /// because its commit is in doubt or because a database shows that it was already processed.
     pub(crate) has_progressed: bool,
     /// The number of consecutive state conflicts.
     pub(crate) conflicts: u32,
@@ -86,7 +87,8 @@ impl Progress {
         }
     }
 
-    /// Sets the detail that the record shows for a message if it is committed.
+    /// Attaches a note to a message. If the message is later committed, the task's history record
+    /// shows the note next to it.
     pub(super) fn remark(&mut self, id: MessageId, text: impl FnOnce() -> String) {
         if self.remarks.len() < MAX_MESSAGE_OUTCOMES {
             self.remarks.push((id, text()));

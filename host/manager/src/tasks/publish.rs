@@ -19,8 +19,8 @@ use crate::queues::route::Route;
 use crate::queues::routing::prepare;
 
 impl Task {
-    /// Checks that the handler may publish to an exchange. No grant covers the default exchange,
-    /// for which a handler has `put`.
+    /// Checks that the handler has a grant to publish to an exchange. Publishing to the default
+    /// exchange is never allowed, because a handler can put to the queue directly instead.
     pub(super) fn may_publish(&self, exchange: &ExchangeName) -> Result<(), PortError> {
         if self.spec.attributes.grants.may_publish(exchange) {
             return Ok(());
@@ -84,7 +84,9 @@ impl Task {
         Ok(copies)
     }
 
-    /// Adds the statistics and losses of an accepted publish to the open unit of work.
+    /// Notes the results of an accepted publish in the open unit of work, so that the statistics
+    /// and alarms can be updated at commit. The results include copies that were dropped, and an
+    /// alternate exchange that could not be used.
     fn note_publish(&self, routed: Routed, is_routed: bool) {
         let unusable = match is_routed {
             true => None,
@@ -107,8 +109,8 @@ impl Task {
         }
     }
 
-    /// Adds the put that stands for a publish in a handler test or a replay, where the host's
-    /// exchanges do not exist.
+    /// Simulates a publish with a single put, and returns 1 as the number of copies. Handler tests
+    /// and replays use this, because the host's exchanges do not exist there.
     pub(super) fn add_stand_in(
         &self,
         put: PutRequest,

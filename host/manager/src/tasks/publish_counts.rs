@@ -26,8 +26,10 @@ pub(super) enum PublishEvent {
     },
 }
 
-/// How often each event has occurred in a unit of work. Equal events share an entry, because
-/// `max-puts` does not limit the publishes that reach no queue.
+/// The results of the publishes in a unit of work, each with the number of times that it occurred.
+///
+/// Counting equal results keeps memory use small. A list could grow without bound, because
+/// `max-puts` does not limit publishes that reach no queue.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PublishCounts(BTreeMap<PublishEvent, u64>);
 
@@ -36,8 +38,11 @@ impl PublishCounts {
         *self.0.entry(event).or_default() += 1;
     }
 
-    /// Updates the statistics and alarms. Call this once the unit of work is committed, or if it
-    /// may still be committed without its task, because a loss must not go unreported.
+    /// Adds the counted publishes to the manager's statistics, and raises alarms for lost messages.
+    ///
+    /// Call this once the unit of work is committed. Also call it if the task gives up a unit whose
+    /// commit is in doubt: that unit may still be committed later, and its lost messages must not
+    /// go unreported.
     pub(super) fn apply(&self, shared: &ManagerState) {
         for (event, count) in &self.0 {
             for _ in 0..*count {

@@ -36,8 +36,8 @@ pub struct OutputRoom {
     pub most: u64,
 }
 
-/// The reason why a put failed. It distinguishes the failures that a handler receives as
-/// [`PortError::Other`].
+/// The reason why a put failed. It is more specific than [`PortError`], which reports both a
+/// disabled queue and a duplicate key to the handler as [`PortError::Other`].
 #[derive(Debug)]
 pub(crate) enum PutError {
     Disabled(String),
@@ -89,8 +89,9 @@ impl Task {
             .map_err(|error| PortError::UnknownQueue(error.message))
     }
 
-    /// Returns the headers of the current call's message and of the messages that the call has
-    /// received since. The call of a trigger-style handler covers the whole unit of work.
+    /// Returns the headers of the messages that belong to the current handler call: the message
+    /// that the handler was called for, and any that it has received since. For a trigger-style
+    /// handler, these are all messages of the unit of work.
     fn headers_of_call<'a>(&self, unit: &'a OpenUnit) -> impl Iterator<Item = &'a Header> {
         // A replay sets no `input`, and its unit of work holds only the replayed call.
         let is_whole_unit = self.spec.component.style.works_the_queue() || unit.input.is_none();
@@ -104,12 +105,15 @@ impl Task {
         })
     }
 
-    /// Returns whether a missing queue is the reply queue of an AMQP caller, and records that in
-    /// the task's record. Such a queue is deleted when the caller stops waiting, so the reply is
-    /// dropped, as on RabbitMQ. Failing the request would only repeat its work.
+    /// Returns whether a put to a missing queue should be dropped instead of failing. This is the
+    /// case if the put is a reply to an AMQP client. The drop is noted in the task's history
+    /// record.
     ///
-    /// If several messages of the call name the queue, the put could answer any of them, so all of
-    /// them must come from AMQP callers.
+    /// An AMQP client's reply queue is deleted when the client stops waiting, and RabbitMQ drops
+    /// such replies too. Failing the request would only make the handler repeat its work.
+    ///
+    /// Several messages of the handler call may name the queue as their reply-to. The put could
+    /// answer any of them, so it is dropped only if all of them come from AMQP clients.
     #[cold]
     pub(super) fn drops_reply_to(&self, queue: &QueueName) -> bool {
         let is_from_amqp = |publication: &Publication| {
@@ -453,12 +457,12 @@ fn may_loop(route: &Route) -> bool {
     route.attributes.process.is_some() || route.remote().is_some()
 }
 
-/// Returns whether the message's expiry time is only the reply queue's default. That default
-/// removes replies that no client collects. When a handler forwards a reply, the copy must not
-/// inherit it.
+/// Returns whether a reply's expiry time comes from the reply queue's default lifetime rather than
+/// from its sender. The default exists only to remove replies that no client collects, so a copy
+/// that a handler forwards must not inherit it.
 fn is_reply_lifetime(message: &Delivered, expires: Timestamp) -> bool {
-    /// The allowed clock difference in milliseconds. A reply from another queue manager has its put
-    /// time set by that manager's clock.
+    /// The allowed difference between the clocks of two queue managers, in milliseconds. It matters
+    /// because a reply from another manager carries a put time from that manager's clock.
     const CLOCK_TOLERANCE: u64 = 3_600_000;
     is_reply_queue(&message.queue)
         && expires.since(message.message.header.put_time) >= REPLY_LIFETIME - CLOCK_TOLERANCE

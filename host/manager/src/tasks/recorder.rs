@@ -46,8 +46,9 @@ pub(crate) struct Recorder {
     pub(super) clocks: Readings,
     pub(super) random: Vec<u8>,
     bytes: usize,
-    /// The number of times that the recorder was reset. It identifies HTTP responses that arrive
-    /// after their handler call has ended.
+    /// The number of times that the recorder was reset. Each [`Slot`] carries this number, so that
+    /// an HTTP response that arrives after its handler call has ended is not added to a later
+    /// recording.
     generation: u64,
     /// Whether the recording refers to a message body that is only in the store. Such a body is
     /// gone once the message's unit of work commits.
@@ -79,11 +80,12 @@ impl Recorder {
         (self.needs_store, self.is_cut, self.is_reused) = (false, false, false);
     }
 
-    /// Clears the recording, if necessary, when a trigger-style handler ends a unit of work and
-    /// keeps running.
+    /// Decides whether to keep the recording when a trigger-style handler ends a unit of work and
+    /// continues to run.
     ///
-    /// A replay needs the inputs of earlier units, because they shaped the handler's memory. They
-    /// are therefore kept, unless they are incomplete or fill more than half of the recording.
+    /// The recording is normally kept. Earlier units shaped the handler's memory, so a replay needs
+    /// their inputs too. It is cleared if it is incomplete, if it refers to a message body that is
+    /// only in the store, or if it is more than half full.
     pub(super) fn unit_ended(&mut self) {
         let Readings {
             wall,

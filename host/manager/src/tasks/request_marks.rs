@@ -14,10 +14,12 @@ use oncue_store::{Store, StoreError};
 /// The state namespace of the marks. The key is the message's id.
 pub(crate) const NAMESPACE: &str = "oncue/requests";
 
-/// The size of one handler's entry: a key's digest, then the key's expiry time.
+/// The size of one entry in a [`RequestMark`], in bytes. An entry holds the digest of a request's
+/// idempotency key, followed by that key's expiry time.
 const ENTRY_BYTES: usize = 32 + 8;
 
-/// The mark of one message. It has an entry for each handler that sent requests for the message.
+/// A stored record that handlers have sent requests while processing a message. It has one entry
+/// for each such handler, describing that handler's first request.
 pub(crate) struct RequestMark {
     message: MessageId,
     entries: Vec<u8>,
@@ -31,8 +33,9 @@ impl RequestMark {
         Ok(Self { message, entries })
     }
 
-    /// Returns when the key of a handler's first request expires. `is_own` recognizes the digests
-    /// of that handler.
+    /// Returns the expiry time of the idempotency key of the first request that a handler sent for
+    /// this message, or `None` if it sent none. `is_own` returns whether a key digest belongs to
+    /// that handler.
     pub(crate) fn first_expiry(&self, is_own: impl Fn(&[u8; 32]) -> bool) -> Option<Timestamp> {
         self.entries.chunks(ENTRY_BYTES).find_map(|entry| {
             let (digest, until) = entry.split_first_chunk::<32>()?;

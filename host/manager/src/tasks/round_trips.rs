@@ -19,8 +19,9 @@ pub struct RoundTrips {
 #[derive(Debug, Default)]
 struct Waits {
     ended: Millis,
-    /// The time at which the handler's current wait for the host starts to count, measured with
-    /// `Clock::ran`. `None` if the handler is not waiting.
+    /// The time from which the handler's current wait counts as waiting for the host, measured with
+    /// `Clock::ran`. It is later than the start of the wait if the handler itself asked to wait.
+    /// `None` if the handler is not waiting.
     due: Option<Millis>,
 }
 

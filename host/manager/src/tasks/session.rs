@@ -136,8 +136,8 @@ impl TaskSession {
         }
     }
 
-    /// Asks the task to end after its time slice, because another queue waits for one of its
-    /// database connections.
+    /// Asks the task to end after its time slice, because it holds a database connection that
+    /// another queue is waiting for.
     pub(crate) fn want_connection(&self) {
         if let Some(sql) = self.live().and_then(|live| live.sql.as_ref()) {
             sql.is_wanted.store(true, Ordering::Relaxed);
@@ -331,7 +331,8 @@ impl TaskSession {
         dispatch!(self, read_clock(clock, real))
     }
 
-    /// Records random bytes that the handler is about to get. A replay overwrites them instead.
+    /// Adds random bytes to the replay recording before the handler receives them. During a replay,
+    /// overwrites `bytes` with the recorded bytes instead.
     pub fn pass_random(&self, bytes: &mut [u8]) {
         dispatch!(self, pass_random(bytes));
     }

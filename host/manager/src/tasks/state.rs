@@ -61,9 +61,9 @@ pub(super) fn incremented(key: &str, value: Option<Bytes>, delta: i64) -> Result
 }
 
 impl Task {
-    /// Fails if the handler's database transaction commits together with its messages, because such
-    /// a handler may not use plugin state. A state conflict would be detected only after the
-    /// database has committed, when the unit of work can no longer be refused.
+    /// Checks that the handler may use key-value state. It may not if its messages are committed in
+    /// a database transaction (`grants.database`). A state conflict would be detected only after
+    /// the database has committed, when the unit of work can no longer be refused.
     #[inline]
     fn may_use_state(&self) -> Result<(), PortError> {
         let Some(database) = &self.spec.attributes.grants.database else {
@@ -102,8 +102,9 @@ impl Task {
         Ok(format!("{bucket}{SEPARATOR}{key}"))
     }
 
-    /// Returns the stored form of a key's value as the open unit of work sees it. If the unit has
-    /// not written the key, `read` is called with the stored form of the key.
+    /// Returns a state key's value as the open unit of work sees it, still encoded together with
+    /// its expiry. If the unit has not written the key, the value comes from `read`, which is given
+    /// the bucket and key as one string.
     pub(super) fn read_state(
         &self,
         bucket: &str,
@@ -127,13 +128,14 @@ impl Task {
         Ok(written)
     }
 
-    /// Returns the stored form of a value, or `None` if the value has expired.
+    /// Returns an encoded state value unchanged, or `None` if it has expired.
     pub(super) fn unless_expired(&self, stored: Option<Bytes>) -> Option<Bytes> {
         stored.filter(|stored| !has_expired(stored, || self.shared.now()))
     }
 
-    /// Prefixes the expired keys of a stored page with [`MARK`]. They stay on the page, because
-    /// its length and its last key decide where the listing continues.
+    /// Flags the expired state keys in a page read from the store, by prefixing them with [`MARK`].
+    /// They cannot be removed yet, because the page's length and its last key determine where the
+    /// listing continues.
     pub(super) fn mark_expired(&self, keys: &mut [String]) -> Result<(), PortError> {
         if self.shared.expiring_plugins.contains(self.namespace()) {
             for key in keys {
@@ -146,7 +148,8 @@ impl Task {
         Ok(())
     }
 
-    /// Replaces a time to live in the stored form of a value with a deadline.
+    /// Converts the relative time to live in an encoded state value to an absolute expiry time. Any
+    /// other value is returned unchanged.
     fn with_deadline(&self, stored: Bytes) -> Bytes {
         match state_value::expiry(&stored) {
             Expiry::After(ttl) => {

@@ -148,8 +148,8 @@ impl<'a> TargetGate<'a> {
         });
     }
 
-    /// Applies `news` to the external service's state. Notifies the scheduler if this opens or
-    /// closes the service's circuit breaker.
+    /// Runs the closure `news` to update the state of the target (an external service). Notifies
+    /// the scheduler if the update opens or closes the target's circuit breaker.
     fn report<T>(self, news: impl FnOnce(&mut Target) -> T) -> T {
         let mut target = self.target.lock();
         let was_open = target.circuit.outage().is_some();

@@ -26,7 +26,8 @@ mod term;
 /// The timeout of a request to join the host, in milliseconds.
 const JOIN_TIMEOUT: Millis = 5_000;
 
-/// The initial and maximum retry delay, in milliseconds. The delay doubles after each failure.
+/// The first retry delay, in milliseconds. The delay doubles after each failure, up to
+/// `LONGEST_PAUSE`.
 const FIRST_PAUSE: Millis = 20;
 const LONGEST_PAUSE: Millis = 1_000;
 

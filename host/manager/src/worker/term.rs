@@ -53,9 +53,9 @@ struct Open<'a> {
     response: Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>,
 }
 
-/// Returns whether a request is large. The host answers a large request immediately instead of
-/// treating it as a long poll. The worker sends no second request meanwhile, because that would
-/// resend the same unacknowledged bytes.
+/// Returns whether a request's payload is large enough to need special handling. The host answers
+/// such a request immediately instead of holding it as a long poll. Until then the worker sends no
+/// second request, because that would resend the same unacknowledged bytes.
 fn is_large(bytes: usize, max_bytes: usize) -> bool {
     bytes > LARGE_BYTES || bytes == max_bytes
 }

@@ -25,8 +25,9 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// The maximum number of unresponsive addresses that are remembered.
 const MAX_SILENT: usize = 256;
 
-/// The addresses whose last connection closed without receiving any data, most recent last. The
-/// list is global so that it outlives a client, which is replaced after a failure.
+/// The addresses that sent no data on their last connection, most recent last. New connections try
+/// these addresses last. The list is global because a client is replaced after a failure, and its
+/// replacement needs this information.
 static SILENT: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
 /// Races staggered connection attempts to several addresses. Returns the first success, or the last

@@ -21,8 +21,9 @@ use super::socket::Stream;
 /// How long the rest of a request is read and discarded after the response.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// Manages a bounded number of connections that are about to close, while they are sent a rejection
-/// or their unread input is drained.
+/// Closes connections gracefully, so that the client gets a response instead of a TCP reset. It
+/// either sends a rejection or drains the unread input first. The number of connections being
+/// closed at once is limited.
 pub(crate) struct Closing {
     capacity: usize,
     permits: Arc<Semaphore>,

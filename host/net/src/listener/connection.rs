@@ -143,10 +143,13 @@ impl Connection {
         }
     }
 
-    /// Postpones closing if a request may have arrived that has not started yet. On a busy host,
-    /// Tokio reports a socket as readable long after the bytes arrived, and hyper reads again after
-    /// a request's head before it starts the request. The delay is one poll of the task, so a
-    /// client gains nothing by sending slowly.
+    /// Returns `Ready` if an idle connection can be closed, and `Pending` if a request may have
+    /// arrived that the server has not started to process.
+    ///
+    /// Such a request can go unnoticed for two reasons. On a busy host, Tokio reports a socket as
+    /// readable long after the bytes arrived. Also, hyper reads once more after a request's headers
+    /// before it starts the request. Closing is delayed by only one poll of the task, so a client
+    /// gains nothing by sending slowly.
     fn poll_no_request(&mut self, waiting: Waiting, context: &mut Context<'_>) -> Poll<()> {
         match self.input {
             // The pending read has registered the waker.

@@ -30,8 +30,11 @@ const MAX_SPARE: usize = 32;
 /// How often a waiting new connection checks again for an idle connection to evict.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// The multiplier for the idle time after which a brand-new connection may be evicted. It applies
-/// while evicting the connection would close it without sending the client an error response.
+/// How many times longer than usual a connection may stay idle before eviction, if it has had no
+/// response yet.
+///
+/// The longer time applies only while the listener has no capacity left to send rejections, because
+/// evicting the connection would then close it without any response.
 const NEW_CONNECTION_FACTOR: u32 = 10;
 
 /// All open connections of a listener.
@@ -251,8 +254,9 @@ impl Activity {
         Arc::clone(&self.asked_to_close).notified_owned()
     }
 
-    /// Returns whether the connection must close now. A connection that was asked to close may stay
-    /// open if a request has arrived since.
+    /// Returns whether a connection that was asked to close must do so now. It must if the server
+    /// is cutting off all connections, or if it is still idle. A request that has arrived in the
+    /// meantime keeps it open.
     pub(crate) fn must_close(&self) -> bool {
         self.all.is_cut_off.load(Ordering::SeqCst) || self.is_silent(Instant::now())
     }

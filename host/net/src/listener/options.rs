@@ -13,8 +13,9 @@ pub struct Limits {
     /// The connection limit per client address. `None` means a quarter of `max_connections`, with
     /// no limit for loopback addresses.
     pub max_connections_per_address: Option<usize>,
-    /// The number of extra connections that may stay open only to be rejected or closed without a
-    /// reset.
+    /// The maximum number of connections that are being closed gracefully, in addition to
+    /// `max_connections`. Such a connection stays open only to receive a rejection, or to have its
+    /// input drained so that the client sees no TCP reset.
     pub max_closing: usize,
     /// How long a connection may go without a request in progress and without sending a byte.
     pub idle_time: Duration,

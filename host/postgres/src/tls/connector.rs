@@ -26,8 +26,8 @@ type Encrypted<S> = <MakeRustlsConnect as MakeTlsConnect<S>>::Stream;
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(super) tls: MakeRustlsConnect,
-    /// The TLS mode to negotiate with the server, or `None` if this connector does not have to
-    /// negotiate.
+    /// The `sslmode` to follow if this connector must itself ask the server whether it supports
+    /// TLS. `None` if the connector only has to start the TLS handshake.
     pub(super) negotiate: Option<Mode>,
     pub(super) required_auth: Option<RequiredAuth>,
 }

@@ -29,7 +29,8 @@ const TICKS_APART: u32 = 4;
 /// assumed to have the maximum allowed size.
 const COUNTED_HEADERS: usize = 32;
 
-/// The maximum size of the buffer of an HTTP body that is not being read yet, in bytes.
+/// The number of bytes that the body of an outgoing HTTP request or response is assumed to use.
+/// This is the most that the body can buffer before it starts to be sent.
 const BODY_BUFFER: usize = DEFAULT_OUTGOING_BODY_CHUNK_SIZE;
 
 impl Guest {

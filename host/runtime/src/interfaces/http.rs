@@ -341,8 +341,9 @@ fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// Rejects a response whose headers or declared content length exceed the limits. Without a body,
-/// as after `HEAD` or with status 304, the length describes content that is not sent.
+/// Rejects a response whose headers or declared content length exceed the limits. The length is not
+/// checked if the response has no body, as after `HEAD` or with status 304, because it then
+/// describes content that is not sent.
 fn check_size(headers: &HeaderMap, has_body: bool) -> Result<()> {
     let size = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
         name.as_str().len() + value.as_bytes().len()

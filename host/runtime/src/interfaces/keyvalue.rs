@@ -228,8 +228,9 @@ impl Guest {
     }
 }
 
-/// A batch commits or backs out with the rest of the unit of work. If a batch fails midway, its
-/// earlier operations remain in the unit, as the interface specifies.
+/// Implements the key-value batch operations, which commit or back out with the rest of the unit of
+/// work. If a batch fails midway, its earlier operations remain in the unit, as the interface
+/// specifies.
 impl batch::Host for Guest {
     async fn get_many(
         &mut self,

@@ -80,8 +80,9 @@ impl Host for Guest {
     }
 }
 
-/// Implements the conversion of scalars and values from one set of types to the other. Both sets
-/// have the same cases.
+/// Implements `From` for the SQL `Scalar` and `Value` types of module `$to`, converting from those
+/// of module `$from`. The guest bindings and the host define these types separately, with the same
+/// variants.
 macro_rules! convert {
     ($from:ident, $to:ident) => {
         impl From<$from::Scalar> for $to::Scalar {

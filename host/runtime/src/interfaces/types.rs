@@ -151,7 +151,8 @@ pub(crate) fn metadata(message: &oncue_core::message::Message, attempts_left: u3
 
 /// Returns a message's expiry time as the guest sees it, or `None` if the message never expires.
 ///
-/// A guest with signed times, such as Go, would read the stored value of `never` as a past time.
+/// The special timestamp that stands for "never" is not passed on. A guest whose language uses
+/// signed times, such as Go, would read it as a time in the past.
 pub(crate) fn expiry_time(expires: Option<Timestamp>) -> Option<u64> {
     expires.filter(|end| !end.is_never()).map(|end| end.0)
 }

@@ -48,8 +48,8 @@ pub(super) struct Part<'a> {
     pub(super) functions: Vec<Item>,
     pub(super) tables: Vec<u32>,
     pub(super) globals: Vec<u32>,
-    /// The index of this module's first type in the merged module. The next two fields hold the
-    /// same for its first element segment and data segment.
+    /// The index that this module's first type has in the merged module. `first_element` and
+    /// `first_data` are the corresponding indices of its first element segment and data segment.
     pub(super) first_type: u32,
     pub(super) first_element: u32,
     pub(super) first_data: u32,

@@ -52,8 +52,9 @@ pub(super) struct Plan<'a> {
     /// The items that the merged module must export, because the component's remaining definitions
     /// use them.
     pub(super) exports: BTreeSet<Item>,
-    /// The core functions of the original component, by index. The next fields hold its other core
-    /// index spaces. An entry of `modules` becomes `None` once that module is instantiated.
+    /// The core functions of the original component, by index. `tables`, `globals`, `modules` and
+    /// `instances` hold its other core items in the same way. An entry of `modules` becomes `None`
+    /// once that module is instantiated.
     pub(super) functions: Vec<Item>,
     tables: Vec<Item>,
     globals: Vec<Item>,
@@ -239,8 +240,9 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Returns whether a section refers to a core module or a destructor. Merging renumbers both, and
-/// such sections are copied unchanged.
+/// Returns whether a section refers to a core module or defines a resource, which may have a
+/// destructor. Such a component cannot be merged: merging renumbers modules and destructors, but
+/// these sections would be copied with the old indices.
 fn passes_modules_or_defines_resources(payload: &Payload<'_>) -> Option<bool> {
     fn any<T>(
         items: impl IntoIterator<Item = wasmparser::Result<T>>,

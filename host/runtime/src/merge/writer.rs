@@ -227,8 +227,9 @@ impl Reencode for Renumbering<'_> {
         Ok(self.part.first_data + index)
     }
 
-    /// Replaces a read of a global by its value, because a constant expression may read only
-    /// imported globals.
+    /// Translates a constant expression for the merged module, replacing a read of a global with
+    /// the global's value. WebAssembly lets a constant expression read only imported globals, and
+    /// merging turns imported globals into ones that the module defines itself.
     fn const_expr(&mut self, expression: wasmparser::ConstExpr<'_>) -> Result<ConstExpr> {
         if let Some(value) = self.linker.evaluate(&expression, &self.part.globals) {
             return Ok(ConstExpr::i32_const(value));

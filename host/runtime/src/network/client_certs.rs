@@ -102,8 +102,9 @@ pub(crate) fn key_files(path: &Path) -> Result<Vec<PathBuf>, NetworkError> {
     Ok(entries.map(|entry| folder.join(entry.key)).collect())
 }
 
-/// Returns the valid entries of the file, and adds every error to `problems`. A deleted file has no
-/// entries. If the file cannot be parsed, the `previous` entries are returned.
+/// Reads the file that assigns client certificates to processes and servers. Returns its valid
+/// entries, and adds every error to `problems`. A deleted file has no entries. If the file cannot
+/// be parsed, the `previous` entries are returned.
 pub(super) fn read(
     path: &Path,
     previous: &[Assignment],
@@ -137,8 +138,11 @@ pub(super) fn read(
 }
 
 impl Assignment {
-    /// Reads the certificate and its key, and adds every error to `problems`. Deleting either file
-    /// withdraws the certificate. After any other error, its `previous` version is returned.
+    /// Reads the client certificate and its key, and adds every error to `problems`.
+    ///
+    /// Returns `None` if either file was deleted, because that is how an operator withdraws a
+    /// certificate. After any other error, returns the copy of the certificate in `previous`, if
+    /// there is one.
     pub(super) fn load<'a>(
         &self,
         mut previous: impl Iterator<Item = &'a ClientCertificate>,

@@ -74,7 +74,8 @@ impl Proxies {
     }
 }
 
-/// Translates an entry of the list of hosts that bypass the proxy into the matcher's syntax.
+/// Translates one entry of the no-proxy list (the hosts that are reached directly) into the syntax
+/// of the library that selects the proxy.
 fn bypass_rule(entry: &str) -> String {
     match entry.trim() {
         // The matcher applies `*` only to names.

@@ -78,8 +78,10 @@ struct Reading {
 }
 
 impl Loaded {
-    /// Logs the problems that `previous` did not have. After an edit of the list, all problems are
-    /// logged again, because they may have kept the edit from taking effect.
+    /// Wraps newly read TLS configurations, and logs the problems that `previous` did not have.
+    ///
+    /// If the file that assigns client certificates was edited, known problems are logged again
+    /// too, because they may have kept the edit from taking effect.
     fn new(reading: Reading, previous: Option<&Self>) -> Self {
         let previous = previous.filter(|it| it.list_modified == reading.list_modified);
         let problems: Vec<String> = reading.problems.iter().map(ToString::to_string).collect();
@@ -222,7 +224,8 @@ pub(crate) struct TlsConfigs {
     /// older certificates are not reused.
     pub(crate) generation: u64,
     authorities: Vec<CertificateDer<'static>>,
-    /// The entries of the list, including those whose certificates could not be loaded.
+    /// The entries of the file that assigns client certificates to processes and servers, including
+    /// entries whose certificates could not be loaded.
     assignments: Vec<Assignment>,
     /// The configuration without a client certificate.
     pub(crate) anonymous: Arc<ClientConfig>,

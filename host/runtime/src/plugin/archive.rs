@@ -40,8 +40,9 @@ pub(crate) struct ArchivedVersion {
     /// stays in the archive so that its failures can be replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) rolled_back: bool,
-    /// Whether this version came back because the manifest named its file again. The version that
-    /// ran before it is then a newer one, to which a rollback must not go.
+    /// Whether the operator went back to this earlier version by naming its component file in the
+    /// manifest again. A rollback from this version is refused, because the version that ran before
+    /// it is the newer one that the operator has just left.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) reinstated: bool,
 }
@@ -53,8 +54,8 @@ pub(crate) struct ArchivedVersion {
 pub(crate) struct Pin {
     /// The digest of the older plugin version that is kept running.
     pub(crate) component: Digest,
-    /// The digest of the component file in the plugins directory that the older version runs in
-    /// place of. Replacing that file ends the rollback or rollout.
+    /// The digest of the component file that is in the plugins directory but is overridden by this
+    /// pin. Replacing that file ends the rollback or rollout.
     pub(crate) instead_of: Digest,
     /// The progress of the rollout that set this pin, or `None` if a rollback set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -86,8 +87,9 @@ pub(crate) struct Record {
     /// The rollback or rollout in effect, if any.
     #[serde(default)]
     pub(crate) pin: Option<Pin>,
-    /// Whether the component file was removed and no version has been loaded since. The archived
-    /// versions are then neither a fallback nor the current version of a new rollout.
+    /// Whether the plugin's component file was removed and no version has been loaded since. If so,
+    /// a new file counts as a fresh installation. No archived version runs if the new file fails to
+    /// load, and no gradual rollout starts from an archived version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) removed: bool,
 }
@@ -234,9 +236,10 @@ impl VersionArchive {
         records
     }
 
-    /// Logs that a plugin's version history file is unreadable. If the cause is an I/O error, the
-    /// file may become readable again, so archived components are no longer deleted in case it
-    /// refers to them. A corrupt file does not have this effect.
+    /// Logs that a plugin's version history file is unreadable.
+    ///
+    /// After an I/O error, this also stops the deletion of archived components, because the file
+    /// may become readable again and may refer to them. A corrupt file does not stop the deletion.
     fn skip(&mut self, path: &Path, error: &io::Error) {
         warn!(
             "\"{}\" cannot be read and is ignored ({error})",

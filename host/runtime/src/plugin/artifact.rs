@@ -55,8 +55,8 @@ impl Artifact {
         }
     }
 
-    /// Builds the artifact in this process, without limits on memory or time. An error is the line
-    /// that the compiler process reports.
+    /// Builds the artifact in this process, without limits on memory or time. On failure, returns a
+    /// one-line error message, which a compiler child process passes on to the host.
     pub(super) fn make(self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         match self {
             Self::Adapted => {

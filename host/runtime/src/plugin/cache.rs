@@ -51,7 +51,8 @@ impl Compiled {
 }
 
 impl Cache {
-    /// Opens the folder, which need not exist. `engine` is the compatibility hash in hexadecimal.
+    /// Opens the compile cache in `folder`, which need not exist. `engine` is the WebAssembly
+    /// engine's compatibility hash in hexadecimal.
     pub(crate) fn open(folder: PathBuf, engine: &str, max_bytes: u64) -> Self {
         let folder = whole(folder);
         sweep(&folder);

@@ -23,7 +23,8 @@ use crate::tasks::mode::Mode;
 use crate::tasks::state::KeyPage;
 use crate::tasks::task::Task;
 
-/// Returns the error for a synchronous call, which cannot wait for the host.
+/// Returns the error for a synchronous session call on a worker. A worker may have to wait for the
+/// host, so it supports only the asynchronous forms.
 fn not_awaited<T>(call: SessionCall<'_>) -> Result<T, PortError> {
     Err(PortError::Cancelled(format!(
         "a {call} on a worker must be asynchronous [internal]"

@@ -65,8 +65,9 @@ struct Running {
     window: Window,
     speculation: Speculation,
     max_output: Option<u64>,
-    /// How long the host had been silent when the handler last stopped waiting for it, in
-    /// milliseconds.
+    /// The length of the handler's latest wait for the host, in milliseconds, counting only the
+    /// time since the host was last heard from. It shows whether a silent link caused a missed
+    /// deadline.
     unanswered: Millis,
 }
 

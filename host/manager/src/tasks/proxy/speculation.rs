@@ -16,8 +16,8 @@ use crate::contract::worker_protocol::frames::{
 };
 use crate::tasks::task::Task;
 
-/// The maximum number of cached state keys. The next constant limits the size of one key with its
-/// value, in bytes.
+/// The maximum number of state keys that a worker caches in order to predict reads.
+/// `MAX_KNOWN_BYTES` limits the size of one cached key together with its value.
 const MAX_KNOWN: usize = 256;
 const MAX_KNOWN_BYTES: usize = 4096;
 

@@ -62,9 +62,11 @@ impl RemoteTask<'_> {
         }
     }
 
-    /// Discards the uncommitted puts and state changes of the open unit of work. The unit keeps the
-    /// messages that it took, and also takes over the prefetched ones. Returns the messages that
-    /// the worker had received.
+    /// Discards the uncommitted puts and state changes of the open unit of work. The messages that
+    /// the task took stay in the unit, and the prefetched messages are added to it.
+    ///
+    /// Returns the messages that had been sent to the worker, because any of them may have crashed
+    /// it.
     fn undo_all(&self) -> Vec<Arc<Delivered>> {
         let session = self.session;
         let mut unit = session.unit.lock();

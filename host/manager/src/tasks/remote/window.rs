@@ -32,8 +32,8 @@ const OVERDUE_MICROS: u64 = 10 * WINDOW_MICROS;
 /// of reserved message ids. It is applied after each successful window.
 pub(super) const GROWTH: usize = 4;
 
-/// The number of extra message ids that are reserved for a worker's puts, beyond the number it is
-/// expected to use. The next constant caps the ids sent at once.
+/// The number of message ids that are reserved for a worker's puts in addition to the number that
+/// it is expected to use. `MAX_IDS` limits the total that is sent at once.
 const SPARE_IDS: usize = 8;
 const MAX_IDS: usize = 4096;
 
@@ -302,9 +302,9 @@ impl RemoteTask<'_> {
     /// Reserves new message ids that the worker can assign to puts without asking the host. Returns
     /// `None` if the worker may not predict results.
     ///
-    /// Ids determine the order of messages in a queue, and a put must sort after whatever caused
-    /// it. The ids are therefore reserved anew for each window of messages and each reply to the
-    /// worker.
+    /// Ids determine the order of messages in a queue, and a new message must sort after the
+    /// message or operation that caused it. Ids reserved earlier could sort too early, so fresh
+    /// ones are reserved for each window of messages and for each response to the worker.
     pub(super) fn draw_ids(&mut self, expected: usize) -> Option<Ids> {
         let (spec, prefetch) = (&self.session.spec, &mut self.prefetch);
         let left = prefetch.ids.take();

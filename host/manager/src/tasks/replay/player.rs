@@ -32,8 +32,9 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 #[derive(Clone, Copy, Default)]
 struct ClockPosition {
     next: usize,
-    /// A pair of readings, recorded and real, from which the time is extrapolated once the recorded
-    /// readings run out.
+    /// A recorded clock reading, paired with the real clock's value at that point of the replay.
+    /// Once the recorded readings run out, the replayed time advances from this pair at the real
+    /// clock's rate.
     anchor: Option<(u64, u64)>,
     /// Whether the handler read the clock more often than was recorded.
     is_overrun: bool,

@@ -8,8 +8,8 @@ use wasmtime_wasi_http::{Error, WasiHttpHooks as _};
 
 use super::RequestFilter;
 
-/// The error text that a task's replay recording stores for a host name that was not found. The
-/// next constant is the text for an invalid host name.
+/// The error text that a task's replay recording stores for a host name that was not found.
+/// `INVALID_NAME` is the text for an invalid host name.
 const NOT_FOUND: &str = "DNS-error address not available";
 const INVALID_NAME: &str = "DNS-error invalid dns name";
 

@@ -15,11 +15,13 @@ use hyper::body::{Body, Frame};
 use tokio::time::timeout;
 use wasmtime_wasi_http::{Error, Result, WasiBody};
 
-/// How long a guest may take to write to the body or to finish it. The wait is limited, because a
-/// guest may leave an unused body open until it has the response.
+/// How long to wait for the guest to write the first bytes of a `GET` or `HEAD` request's body.
+/// After that, the request is sent without a body. The wait must be limited, because a guest may
+/// leave an unused body open until it has the response.
 const PROBE_TIME: Duration = Duration::from_millis(200);
 
-/// Makes a `GET` or `HEAD` request chunked if the guest writes a body of unknown length.
+/// Adds `Transfer-Encoding: chunked` to a `GET` or `HEAD` request if the guest writes a body of
+/// unknown length. Without that header, hyper would silently discard the body.
 pub(super) async fn keep_body(request: &mut Request<WasiBody>) -> Result<()> {
     if ![Method::GET, Method::HEAD].contains(request.method())
         || request.headers().contains_key(CONTENT_LENGTH)

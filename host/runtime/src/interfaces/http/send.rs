@@ -27,7 +27,8 @@ use crate::network::Network;
 use crate::network::connection::{Connection, Route};
 use crate::network::pool::{self, Key, Pool};
 
-/// How long a connection may take to become idle after the guest has dropped the response.
+/// How long to wait, after the guest has dropped a response, for the connection to become reusable.
+/// A connection that is still busy after this time is closed.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 
 /// Sends the requests of one instance.

@@ -185,8 +185,9 @@ fn with_grant(guest: &Guest) -> Option<(&Arc<TaskSession>, &Network)> {
     has_grant.then_some((session, network))
 }
 
-/// Returns whether the task runs in an environment that allows sockets at all. If it does not, the
-/// reason is reported.
+/// Returns whether the handler may use real sockets. That needs a grant, and is never allowed in a
+/// replay or a handler test. In those two cases, the refusal is also reported to the task's
+/// session.
 fn is_online(guest: &Guest) -> bool {
     let Some((session, network)) = with_grant(guest) else {
         return false;
