@@ -76,7 +76,9 @@ struct Scan {
     arrived: Origins,
 }
 
-/// Returns the backout queue that `queue` gives up by changing to `next`, if that queue is defined.
+/// Returns the current backout queue of `queue`, if changing the attribute to `next` would stop
+/// using it. Returns `None` if that backout queue is not defined or is the manager's dead-letter
+/// queue.
 pub(super) fn former_holder(
     catalog: &Catalog,
     queue: &QueueName,

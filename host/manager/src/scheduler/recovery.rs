@@ -76,9 +76,13 @@ impl Manager {
         self.prepare(recovered, stale_bindings).await
     }
 
-    /// Prepares the write that keeps a store that was just restored from the store `original` from
-    /// affecting other queue managers, and from repeating state revisions. The same write deletes
-    /// the record of the restore.
+    /// Prepares the write for the first start after a restore from a backup of the store
+    /// `original`.
+    ///
+    /// The write suspends the channels and queues through which stale messages could affect other
+    /// queue managers. It also keeps the key-value revisions from before the restore from being
+    /// issued again. Finally, it deletes the record of the restore, so that all this happens only
+    /// once.
     fn stage_restore(&self, original: u32) -> Staged<()> {
         let mut channels = self.shared.channels.all();
         channels.retain(|it| it.name.as_str() != self.shared.name);

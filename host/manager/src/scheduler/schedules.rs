@@ -245,8 +245,9 @@ impl ScheduleEntry {
         self.cron == format!("{} {}", schedule.cron, schedule.zone)
     }
 
-    /// Logs a warning if changing to `new` removes this schedule or drops an overdue run. Neither
-    /// raises an alarm, and a lost manifest removes a schedule without an operator's command.
+    /// Logs a warning if changing to `new` removes this schedule or skips an overdue run. The
+    /// warning may be the only sign, because neither case raises an alarm. A schedule can also be
+    /// removed without an operator's command, if its plugin's manifest goes missing.
     fn warn_if_ended(&self, queue: &QueueName, new: Option<&Schedule>, now: Timestamp) {
         if new.is_some_and(|new| self.is_of(new)) {
             return;

@@ -14,7 +14,8 @@ use crate::tasks::request_marks::{NAMESPACE, deletion};
 /// The maximum number of marks that one periodic check examines.
 const BATCH_MARKS: usize = 256;
 
-/// The time before the first pass over all marks, and between two passes, in milliseconds.
+/// The interval between two scans for the request marks of messages that no longer exist, in
+/// milliseconds. It is also the delay before the first scan.
 const PASS_INTERVAL: Millis = 10 * 60_000;
 
 /// The progress of the search for stale request marks.
@@ -32,7 +33,7 @@ impl StaleMarks {
         }
     }
 
-    /// Examines the next batch of marks, if a pass is due or in progress.
+    /// Deletes the stale request marks in the next batch, if a scan is due or in progress.
     pub(super) fn sweep(&mut self, cx: &Context, now: Timestamp) {
         let host = &cx.catalog.host;
         if now < self.next_pass || host.store_stopped || host.draining {
@@ -49,8 +50,8 @@ impl StaleMarks {
     }
 }
 
-/// Deletes the stale marks among those that follow the key `after`. Returns the key at which to
-/// continue, or `None` after the last mark.
+/// Examines one batch of request marks after the key `after`, and deletes those whose message no
+/// longer exists. Returns the key at which to continue, or `None` after the last mark.
 fn delete_batch(store: &dyn Store, after: Option<&str>) -> Result<Option<String>, StoreError> {
     let mut keys = store.state_keys(NAMESPACE, after, BATCH_MARKS)?;
     let mut unit = Unit::default();

@@ -27,7 +27,8 @@ pub(crate) struct StoreState {
 
 impl StoreState {
     /// Returns whether the scheduler's view of the store's health differs from what the store last
-    /// reported. If so, the store will send no event when writes become possible again.
+    /// reported, such as after a lease expiry that the store has not noticed. The store then sends
+    /// no event when writes become possible again.
     pub(super) fn is_unreported(&self) -> bool {
         self.stopped != self.told
     }
@@ -123,6 +124,7 @@ pub(super) fn check_damage_alarm(cx: &mut Context, now: Timestamp) {
 }
 
 /// Raises or clears the alarm of each queue that has used up its share of the disk or of memory.
+/// Also updates the alarms about repeated returns, repeated deferrals and dropped messages.
 pub(super) fn check_share_alarms(cx: &mut Context, now: Timestamp) {
     for (queue, detail) in cx.shared.share_refusals.alarms(now) {
         cx.set_alarm(Subject::Queue(queue), Alarm::ShareFull, detail, now);

@@ -25,8 +25,9 @@ fn fault(table: &str, name: &str, reason: impl std::fmt::Display) -> Fault {
     }
 }
 
-/// Describes why a binding is refused. The code `invalid-definition` is omitted, because the error
-/// that lists all faults ends with it.
+/// Returns the error text for a refused binding. The text omits the error code
+/// `invalid-definition`, because it becomes part of a list of validation errors that already ends
+/// with that code.
 fn routing_reason(error: RoutingError) -> String {
     match error.code() {
         Code::InvalidDefinition => error.to_string(),
@@ -34,7 +35,8 @@ fn routing_reason(error: RoutingError) -> String {
     }
 }
 
-/// Describes why a queue cannot be bound, and omits the same code as [`routing_reason`].
+/// Returns the error text for a queue that cannot be bound. Like [`routing_reason`], it omits the
+/// error code `invalid-definition`.
 fn target_reason(error: ApiError) -> String {
     match error.advice {
         Some(advice) if error.code == Code::InvalidDefinition => advice.render(|_| false),
@@ -46,13 +48,15 @@ fn target_reason(error: ApiError) -> String {
 #[derive(Default)]
 pub(super) struct NewDeclarations {
     pub(super) queues: BTreeMap<QueueName, Declaration>,
-    /// The names of those queues for which the set has no attributes besides the declaration.
+    /// The names of the entries in `queues` that the definition set only declares, without setting
+    /// any attributes.
     implied: BTreeSet<String>,
 }
 
 impl NewDeclarations {
-    /// Adds the set's new declared queues to its queue definitions. Each declared queue among
-    /// them gets the attributes that follow from its declaration, unless the set overrides those.
+    /// Adds a queue definition to `set` for each queue that the set declares and that does not
+    /// exist yet. Each declared queue in the set's definitions gets the attributes that its
+    /// declaration implies, unless the set overrides them.
     pub(super) fn add_to(
         catalog: &Catalog,
         set: &mut DefinitionSet,
@@ -107,7 +111,8 @@ impl NewDeclarations {
         new
     }
 
-    /// Lists each new queue's arguments in place of the attributes that only follow from them.
+    /// Rewrites a list of changes so that each newly declared queue shows the arguments of its
+    /// declaration, instead of the attributes that were derived from those arguments.
     pub(super) fn describe(&self, changes: Vec<DefinitionChange>) -> Vec<DefinitionChange> {
         let mut described = Vec::new();
         for change in changes {

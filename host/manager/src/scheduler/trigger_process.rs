@@ -218,7 +218,8 @@ impl Manager {
         }
     }
 
-    /// Returns whether a queue is held only because a client declared it and consumes it itself.
+    /// Returns whether `reason` is only that a client-declared queue has no process. This is
+    /// expected, because clients consume such a queue.
     fn is_expected(&self, queue: &QueueName, reason: &oncue_core::trigger::HoldReason) -> bool {
         matches!(reason, oncue_core::trigger::HoldReason::NoProcess(None))
             && (self.shared.queue_state(queue)).is_some_and(|it| it.declared.is_some())

@@ -16,8 +16,10 @@ pub(super) fn may_pass(catalog: &Catalog, reason: &HoldReason) -> bool {
     catalog.plugins_awaited || matches!(reason, HoldReason::ComponentCompiling(_))
 }
 
-/// Returns the text of the reason why a queue has no runnable handler. A plugin that was
-/// quarantined before it ever loaded defines no process, and installing it again would not help.
+/// Returns the text that explains why a queue has no runnable handler.
+///
+/// If the process is undefined because its plugin was quarantined before it ever loaded, the text
+/// names the quarantine. The usual advice to install the plugin would not help then.
 pub(super) fn unserved_text(catalog: &Catalog, reason: &HoldReason) -> String {
     if let HoldReason::NoProcess(Some(process)) = reason
         && let Some(plugin) = catalog.plugin_of(process)
@@ -73,8 +75,8 @@ pub(super) fn served_condition(catalog: &Catalog, entry: &QueueEntry) -> Option<
     })
 }
 
-/// Returns whether a queue is held only because it has no process, and a client declared it. That
-/// is no fault, because clients consume such a queue.
+/// Returns whether a client-declared queue starts no task only because it has no process. This is
+/// expected, because clients consume such a queue.
 pub(super) fn awaits_clients(catalog: &Catalog, entry: &QueueEntry) -> bool {
     entry.attributes.process.is_none()
         && entry.reason == Some(HoldReason::NoProcess(None).as_str())

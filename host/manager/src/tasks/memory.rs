@@ -23,9 +23,9 @@ const RESERVE_BYTES: u64 = 256 << 20;
 /// the handler's resource handles each have a separate limit of the same size.
 const UNIT_BYTES: u64 = 256 << 20;
 
-/// A task may exceed its memory limit by the limit divided by this number before it must borrow
-/// from the shared reserve. This lets a handler whose memory is full make small puts, regardless of
-/// other tasks.
+/// The divisor that gives a task's memory headroom. A task may use `limit / SPARE_PART` bytes
+/// beyond its limit before it must borrow from the shared reserve. This lets a handler whose memory
+/// is full make small puts, regardless of other tasks.
 const SPARE_PART: u64 = 8;
 
 /// A task's use of memory. Only the task itself changes it.

@@ -35,7 +35,8 @@ pub(crate) struct TakenMessage {
     pub(crate) in_flight: Option<u32>,
     /// Whether the message is the reply to a request of this unit of work.
     pub(crate) is_reply: bool,
-    /// Whether the handler made a request for this message, so that the message has a request mark.
+    /// Whether the handler sent a request while handling this message. If so, the store has a
+    /// record of that fact (a request mark).
     pub(crate) has_requests: bool,
     /// Whether the handler call for this message succeeded. If so, the message counts as committed
     /// once the unit of work is durable.
@@ -63,12 +64,15 @@ pub(crate) struct OpenUnit {
     pub(crate) puts: Vec<Put>,
     /// The results of the handler's publishes, which are counted after the commit.
     pub(super) publishes: Option<Box<PublishCounts>>,
-    /// The id of each forwarded copy that inherits an expiry time, with that time.
+    /// The puts that forward a message and inherit its expiry. Each entry has the put's id and the
+    /// inherited expiry time, beyond which the copy must not live.
     pub(crate) inherited_expiries: Vec<(MessageId, Timestamp)>,
-    /// When the timers of the puts were last moved, so that no time is added to them twice.
+    /// When [`Self::start_timers`] last postponed the delays and expiries of the puts. A later call
+    /// adds only the time that has passed since.
     timers_moved: Timestamp,
-    /// Whether a put has asked for a delay. A put to another queue manager has no `due` time,
-    /// because its envelope holds the delay, counted from the put time.
+    /// Whether any put has a delay. The puts' `due` times do not always show this, because a put to
+    /// another queue manager has none. Its delay is stored in its envelope instead, relative to the
+    /// put time.
     pub(crate) has_delays: bool,
     /// The total size of the bodies and properties in `puts` and of the entries in `writes`, in
     /// bytes.
@@ -367,10 +371,15 @@ impl OpenUnit {
     }
 }
 
-/// Returns whether a put keeps its put time for the sake of `trigger-max-wait`. The trigger reads
-/// the time of the queue's first message, which must not be later than those of the messages behind
-/// it. An expiry that may be the queue's own is the exception, because only the exact lifetime
-/// distinguishes it from the message's expiry. The queue then remembers the time of the put call.
+/// Returns whether a put must keep the time of the handler's put call, instead of taking the commit
+/// time.
+///
+/// This is needed on a queue with `trigger-max-wait`. The trigger reads only the put time of the
+/// queue's first message, so that time must not be later than those of the messages behind it.
+///
+/// If the queue also has a default expiry or `x-message-ttl`, the put takes the commit time anyway.
+/// Its lifetime must stay exact, because nothing else distinguishes the queue's expiry from a
+/// message's own. The time of the put call is then recorded separately for the trigger.
 fn keeps_put_time(shared: &ManagerState, put: &Put, now: Timestamp) -> bool {
     let keeps = shared.look_up(&put.queue, |queue| {
         let attributes = queue.attributes.load();

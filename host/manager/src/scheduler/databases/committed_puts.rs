@@ -15,12 +15,13 @@ use super::restores::relays;
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 
-/// The processes through which a repeated put could be committed to a database twice.
+/// The processes whose messages can lead to a database commit, directly or through other handlers.
+/// If a message for such a process is put again, the database could commit its work twice.
 #[derive(Default)]
 pub(super) struct InboxUsers {
     /// The processes that rely on an inbox to handle each message once.
     direct: BTreeSet<ProcessName>,
-    /// The processes without an inbox whose puts can reach one of the former.
+    /// The processes that have no inbox table, but whose puts can reach a process in `direct`.
     relays: BTreeSet<ProcessName>,
 }
 
@@ -44,7 +45,12 @@ impl InboxUsers {
     }
 }
 
-/// Returns a committed put whose id is unused in a form that the store accepts.
+/// Prepares a put that was recovered from an inbox row, so that the store will accept it. The put's
+/// id must still be unused.
+///
+/// The database has already committed, so the put must not be refused. It becomes a dead letter if
+/// its queue is gone or has puts disabled, or if its idempotency key was used for a different
+/// message.
 pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreError> {
     let known = match &put.key {
         Some(key) => shared
@@ -68,8 +74,9 @@ pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreErro
     Ok(dead_letter(shared, put, reason, problem))
 }
 
-/// Does the same as [`accepted`] for a put that may come from another copy of the store, such as
-/// the original of a backup. Returns `None` if the put's queue already has the message.
+/// Prepares a recovered put like [`accepted`], for a put that another copy of the store may have
+/// made. An example is the store from which a restored backup was taken. Returns `None` if the
+/// put's queue already has the message.
 pub(super) fn reapplied(
     shared: &ManagerState,
     mut put: Put,
@@ -129,8 +136,8 @@ pub(super) fn reapplied(
     Ok(Some(put))
 }
 
-/// Returns whether no message of this store has or can ever get a sequence number. `fresh` is one
-/// that the store has just issued.
+/// Returns whether `sequence` is safe to reuse, because no message in this store has it and the
+/// store will never issue it. `fresh` is a sequence number that the store has just issued.
 fn is_free(shared: &ManagerState, sequence: Sequence, fresh: Sequence) -> bool {
     let body = Body::Stored { sequence, size: 1 };
     sequence.0 >> SEQUENCE_BITS < fresh.0 >> SEQUENCE_BITS

@@ -44,7 +44,9 @@ impl<'a> RestoredExpiry<'a> {
         users.includes(process).then_some(process)
     }
 
-    /// Returns the move to the dead-letter queue, or `None` if the message may expire as usual.
+    /// Returns a disposition that moves an expired message to the dead-letter queue as `in-doubt`,
+    /// if a database may have committed the message before a restore or a repair. Returns `None` if
+    /// the message may expire as usual.
     pub(crate) fn keep(&self, queue: &QueueName, message: &Message) -> Option<Disposition> {
         let process = self.handler(queue, message)?;
         let detail = "the message is from before a restore or a repair and has expired, but a \

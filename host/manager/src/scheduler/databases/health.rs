@@ -24,8 +24,8 @@ const PAUSES: (Millis, Millis) = (100, 2_000);
 /// The pause between two attempts to settle messages that are stuck, in milliseconds.
 const STUCK_PAUSE: Millis = 1_000;
 
-/// The interval at which the inbox is pruned and at-least-once commits are rechecked, in
-/// milliseconds.
+/// The interval between two rounds of database maintenance, in milliseconds. Maintenance prunes the
+/// inbox table, and checks that the database has not lost any at-least-once commits.
 const PRUNE_PERIOD: Millis = 60_000;
 
 /// The maximum number of messages that are looked up in the database at once.
@@ -70,8 +70,9 @@ pub(super) struct Health {
     /// The messages in doubt whose inbox rows have not yet been looked up. No task starts until
     /// they have been, so that a message that must be retried keeps its place in the queue.
     unasked: VecDeque<Doubt>,
-    /// Since when such messages have waited without any answer. A lookup can take much longer to
-    /// fail than the alarm may wait.
+    /// The time since which the messages in `unasked` have waited for a response from the database.
+    /// It lets the alarm be raised on time, because a lookup can take much longer than that to
+    /// fail.
     unanswered_since: Option<Timestamp>,
     /// The messages whose transaction outcome cannot be settled yet, for a reason other than a
     /// database outage.
@@ -238,15 +239,17 @@ impl Health {
         Some((job, false))
     }
 
-    /// Starts or stops the periodic recheck of at-least-once commits. A promoted server can show
-    /// what it lost only until it restarts, so the check cannot wait for the next message.
+    /// Starts or stops the periodic check that the database has not lost at-least-once commits in a
+    /// failover. A standby server that was promoted can show which commits it lost only until it
+    /// restarts, so the check cannot wait for the next message.
     pub(super) fn schedule_recheck(&mut self, is_needed: bool, now: Timestamp) {
         let at = self.recheck_at.unwrap_or(now.after(PRUNE_PERIOD));
         self.recheck_at = is_needed.then_some(at);
     }
 
-    /// Returns the job of a recheck that is due. It opens a new connection, because an idle one may
-    /// still lead to a former primary.
+    /// Returns a job that checks the database for lost at-least-once commits, if that check is due.
+    /// The job opens a new connection, because an idle connection may still lead to the former
+    /// primary server.
     fn recheck(
         &mut self,
         shared: &ManagerState,

@@ -63,8 +63,9 @@ impl Database {
         is_busy.then(|| HoldReason::DatabaseBusy(name.clone()))
     }
 
-    /// Schedules the recheck of at-least-once commits, and stores what earlier checks have found,
-    /// so that a restart does not report a failover that was already checked.
+    /// Schedules the periodic check that the database has not lost at-least-once commits in a
+    /// failover. Also saves the results of earlier checks, so that the same failover is not
+    /// reported again after the host restarts.
     fn watch_plain_commits(&mut self, cx: &mut Context, name: &DatabaseName, now: Timestamp) {
         let pools = cx.shared.databases.pools.as_ref();
         let is_needed = pools.is_some_and(|it| it.expects_plain_commits(name))
@@ -212,8 +213,9 @@ impl DatabaseTable {
         held.map(|(_, reason)| reason)
     }
 
-    /// Asks the tasks of queues that have more connections than `queue` to end after their time
-    /// slice. Returns whether one of the database's tasks waits for a reply from `queue`.
+    /// Frees connections to a database for `queue`. Tasks of queues that hold more connections than
+    /// `queue` are asked to end after their time slice. Returns whether a task that uses the
+    /// database is waiting for a reply from `queue`.
     pub(super) fn make_room(&self, cx: &Context, name: &DatabaseName, queue: &QueueName) -> bool {
         let running = |queue: &QueueName| cx.catalog.running(queue).unwrap_or(0);
         let (own, mut is_awaited) = (running(queue), false);

@@ -37,7 +37,9 @@ pub(super) struct Round {
 }
 
 enum Verdict {
-    /// The row's content, and the record with which a later loss of the row is detected.
+    /// The transaction committed. The values are the content of its inbox row, and a record of the
+    /// commit. The record is stored so that the host can detect if the database later loses the
+    /// row.
     Committed(Effects, Box<Intent>),
     RolledBack,
     /// The outcome can never be established. The text says why.
@@ -51,7 +53,8 @@ struct Settlement {
     message: Option<Message>,
     disposition: Option<Disposition>,
     is_recovered: bool,
-    /// The commit that the inbox row has proved, whichever copy of the store made it.
+    /// A record of the database commit, if the inbox row proved that it happened. The commit may
+    /// have been made from another copy of the store, such as before a restore.
     commit: Option<Box<Intent>>,
 }
 

@@ -53,14 +53,17 @@ fn may_put(attributes: &ProcessAttributes, queue: &QueueName) -> bool {
     attributes.output.as_ref() == Some(queue) || attributes.grants.may_reach(queue)
 }
 
-/// Returns the id of a queue's oldest message. Messages from before a restore or a repair sort
-/// first, and have another origin than the store.
+/// Returns the id of a queue's oldest message, to check whether the queue has messages from before
+/// a restore or a repair. Such messages sort first, and the `origin` in their ids differs from the
+/// store's own.
 fn oldest(catalog: &Catalog, queue: &QueueName) -> Result<Option<MessageId>, StoreError> {
     let oldest = catalog.shared.store.earliest(queue, 1, 0)?;
     Ok(oldest.first().map(|it| it.message.header.id))
 }
 
-/// Returns whether a finding about a different inbox table still applies to a queue.
+/// Returns whether a queue must still wait because of `mismatch`, which says that the database's
+/// inbox table cannot be trusted to recognize its restored messages. The queue waits as long as it
+/// uses that database and has such messages.
 fn is_held_by(catalog: &Catalog, queue: &QueueName, mismatch: &Mismatch) -> bool {
     let origin = identity::own_origin(&catalog.shared);
     let entry = catalog.queues.get(queue);
@@ -91,8 +94,9 @@ pub(crate) enum Restored {
 }
 
 impl Restored {
-    /// Returns the reason why a queue must not start a task, if it has restored messages for a
-    /// relay or for a different inbox table.
+    /// Returns why a queue must not start a task, if a database could commit one of its restored
+    /// messages a second time. This can happen if the queue's process is a relay (see [`relays`]),
+    /// or if the inbox table may no longer recognize the messages.
     #[inline]
     pub(crate) fn refusal(&mut self, catalog: &Catalog, queue: &QueueName) -> Option<String> {
         if matches!(self, Self::No) || catalog.shared.database_definitions.is_empty() {

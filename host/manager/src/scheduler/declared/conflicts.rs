@@ -11,8 +11,9 @@ const NON_DURABLE: &str = "a client declared the queue as non-durable or exclusi
     deletes it with its messages; drain and delete the queue, define it again, and have the client \
     declare it as durable";
 
-/// Returns why a queue cannot be defined, if the host is going to delete it anyway. An operator who
-/// defines a queue relies on it to keep persistent messages across a restart.
+/// Returns a validation error if the host is going to delete the queue, because a client declared
+/// it as non-durable or its deletion has begun. An operator must not define such a queue, because a
+/// defined queue is expected to keep persistent messages across a restart.
 pub(crate) fn lifetime_fault(shared: &ManagerState, queue: &QueueName) -> Option<Fault> {
     let state = shared.queue_state(queue)?;
     let message = if state.is_deleting() {
@@ -28,16 +29,19 @@ pub(crate) fn lifetime_fault(shared: &ManagerState, queue: &QueueName) -> Option
     })
 }
 
-/// Returns why a manifest cannot take over a client's queue. A queue that is being deleted is no
-/// fault, because that state is brief and a refused manifest is not tried again.
+/// Returns a validation error if a plugin's manifest lists a queue that a client declared as
+/// non-durable.
+///
+/// A queue that is being deleted causes no error. The deletion ends soon, but a refused manifest
+/// would not be tried again.
 pub(crate) fn adoption_fault(shared: &ManagerState, queue: &QueueName) -> Option<Fault> {
     let fault = lifetime_fault(shared, queue).filter(|_| shared.may_exist(queue))?;
     let message = format!("cannot be applied, because {NON_DURABLE}");
     Some(Fault { message, ..fault })
 }
 
-/// Restores the declared `x-message-ttl` as the `default-expiry` of `definition`, if `patch` has
-/// reset that attribute and no manifest sets it.
+/// Sets `default-expiry` in `definition` back to the `x-message-ttl` with which a client declared
+/// the queue. This applies only if `patch` resets that attribute and no manifest sets it.
 pub(crate) fn restore_declared_expiry(
     shared: &ManagerState,
     queue: &QueueName,
@@ -56,8 +60,9 @@ pub(crate) fn restore_declared_expiry(
     }
 }
 
-/// Returns a fault for each attribute that `definition` changes to a value above the limit that the
-/// queue was declared with. A value that the queue already has only gets a warning.
+/// Returns a validation error for each attribute that `definition` raises above the limit with
+/// which a client declared the queue, such as `x-max-length`. An unchanged value above the limit is
+/// not an error, and causes only a warning.
 pub(crate) fn limit_faults(
     shared: &ManagerState,
     queue: &QueueName,

@@ -24,7 +24,8 @@ use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{queue_row, row};
 use crate::scheduler::staged::Staged;
 
-/// The name under which the queues of a host without tokens are counted.
+/// The placeholder token name for declared queues that no access token created, such as on a host
+/// without tokens. Declared queues are counted per token name for the quota.
 const LOCAL_TOKEN: &str = "local";
 
 type Created = Answer<Result<bool, ApiError>>;

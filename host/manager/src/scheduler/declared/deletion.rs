@@ -55,14 +55,15 @@ struct Deletion {
     progressed: Timestamp,
     /// The position of the search for messages that are not ready.
     cursor: Option<String>,
-    /// The cause to log when the first message is removed. Logging it earlier would report messages
-    /// whose acknowledgements are still being committed.
+    /// The reason for the deletion, until it has been logged. It is logged with the queue's depth
+    /// when the first message is removed. Any earlier, the depth would include messages whose
+    /// acknowledgements are still being committed.
     cause: Option<&'static str>,
     waiters: Vec<Answer<Result<(), ApiError>>>,
 }
 
-/// The declared queues that are being deleted. A deletion is never given up, because clients
-/// already find the queue missing.
+/// The client-declared queues that are being deleted. A deletion is retried until it succeeds,
+/// because clients already see the queue as deleted.
 #[derive(Default)]
 pub(crate) struct Deletions {
     by_queue: BTreeMap<QueueName, Deletion>,
@@ -212,9 +213,13 @@ impl Deletion {
         Step::Clearing(commit, (owner, places.collect()))
     }
 
-    /// Returns how a message leaves the queue. A deletion with `if-empty` keeps a message that
-    /// arrived after the check as a dead letter, because its put has been confirmed. A deletion
-    /// that rests on a possibly outdated declaration keeps every message.
+    /// Returns whether to remove a message of the queue that is being deleted, or to keep it as a
+    /// dead letter. Messages are kept in two cases:
+    ///
+    /// - The deletion has `if-empty`, and the message arrived after the queue was found empty. Its
+    ///   put has already been confirmed to the producer.
+    /// - The queue is deleted as non-durable after a repair, so its declaration may be outdated.
+    ///   All its messages are kept.
     fn disposition(&self, shared: &ManagerState, message: Sequence, now: Timestamp) -> Disposition {
         let declared = self.queue.declared.as_ref();
         let deletable = declared.and_then(|it| it.deletable.get());

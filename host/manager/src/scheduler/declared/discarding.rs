@@ -14,10 +14,11 @@ use crate::queues::declared::{Discard, Reservations};
 use crate::queues::pending::{HeldBy, settlement};
 use crate::queues::{ManagerState, Settler};
 
-/// The number of messages, or of dead letters, at which a unit of work is closed.
+/// The maximum batch size when discarding messages. A unit of work is submitted once it removes
+/// this many messages or puts this many dead letters.
 const UNIT_MESSAGES: usize = 1_000;
 
-/// The size of dead letters at which a unit of work is closed, in bytes.
+/// The total size of dead letters at which a batch of discarded messages is submitted, in bytes.
 const UNIT_BYTES: u64 = 4 << 20;
 
 /// The maximum number of units of work that wait for the disk.
@@ -27,7 +28,8 @@ const MAX_UNITS: usize = 4;
 /// claimed again at once, in a busy loop.
 const RETRY_DELAY: Millis = 1_000;
 
-/// How long dead letters are written to disk after memory was found full, in milliseconds.
+/// How long new dead letters are written to disk instead of kept in memory, in milliseconds. The
+/// period starts when the store refuses a commit because it is full.
 const SPILL_PERIOD: Millis = 10_000;
 
 struct Submitted {

@@ -42,7 +42,8 @@ pub(super) const RECHECK: Millis = 10;
 /// The shortest time between two checks of an expiring queue that is in use, in milliseconds.
 const IN_USE_RECHECK: Millis = 1_000;
 
-/// A longer time between two turns means that the host was suspended, in milliseconds.
+/// The longest normal gap between two iterations of the scheduler loop, in milliseconds. A longer
+/// gap means that the host was suspended.
 const MAX_TURN_GAP: Millis = 5 * MAX_SLEEP;
 
 /// The stored form of a declaration.
@@ -62,14 +63,19 @@ pub(super) fn row_deletion(shared: &ManagerState, queue: &QueueName) -> Option<R
     is_declared.then(|| delete_row(RecordKind::Host, row_name(queue)))
 }
 
-/// Returns the change that keeps a new, defined queue from inheriting a declaration. The deletion
-/// of an earlier queue of that name removed the row already, but a repair may lose that deletion.
+/// Returns the deletion of any client declaration that is stored under the name of a newly defined
+/// queue.
+///
+/// Normally no such row exists, because it was deleted with the earlier queue of that name. A
+/// repair of the store can lose that deletion, and the new queue would then inherit the
+/// declaration.
 pub(super) fn row_tombstone(queue: &QueueName) -> RecordChange {
     delete_row(RecordKind::Host, row_name(queue))
 }
 
-/// Returns why a queue must stay on this manager, if it must. A declaration does not move with its
-/// queue, so only a durable queue without arguments can have another home.
+/// Returns why a client-declared queue cannot move to another manager, or `None` if it can. A move
+/// does not transfer the declaration's options, so only a durable queue without other options or
+/// arguments may move.
 pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option<&'static str> {
     let plain = Declaration {
         durable: true,
@@ -82,7 +88,8 @@ pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option
     )
 }
 
-/// Returns a validation error if a definition gives a home to a queue that must stay here.
+/// Returns a validation error if a definition sets `home` to another manager, although the queue's
+/// declaration does not allow it to move (see [`pinned_because`]).
 pub(super) fn home_fault(
     shared: &ManagerState,
     queue: &QueueName,
@@ -102,7 +109,8 @@ pub(super) fn is_temporary(queue: &QueueState) -> bool {
 /// The scheduler's state of all declared queues.
 #[derive(Default)]
 pub(crate) struct DeclaredTable {
-    /// Whether a declared queue has existed in this run. Until then, a turn skips this feature.
+    /// Whether a client-declared queue has existed since the host started. Until then, the
+    /// scheduler loop skips all work for declared queues.
     is_used: bool,
     /// The stored declarations whose queues have not been recovered yet.
     recovered: BTreeMap<QueueName, DeclaredRow>,
@@ -262,7 +270,8 @@ impl DeclaredTable {
         }
     }
 
-    /// Renews every queue's `x-expires`, after a time in which clients could not use the host.
+    /// Restarts the idle timer of every queue with `x-expires`. Call this after a period in which
+    /// clients could not use the host.
     pub(super) fn renew_all(&self, shared: &ManagerState, now: Timestamp) {
         for name in self.checks.keys() {
             if let Some(queue) = shared.queue_state(name)
@@ -335,8 +344,11 @@ fn may_owe_dead_letters(cx: &Context, queue: &QueueState, end: Timestamp) -> boo
         || cx.shared.store.next_due().is_some_and(|due| due <= end)
 }
 
-/// Returns when a declared queue was last used. A consumer or a plugin keeps it in use. So do an
-/// outage, a shutdown, a pause and `get = "disabled"`, during which no client could have used it.
+/// Returns when a declared queue was last used, for its `x-expires` timer. The queue counts as in
+/// use while it has a consumer or a plugin.
+///
+/// It also counts as in use during an outage, a shutdown or a pause, and while `get = "disabled"`,
+/// because no client can use it then.
 fn last_use(cx: &Context, queue: &QueueState, now: Timestamp) -> Option<Timestamp> {
     let (declared, entry) = (
         queue.declared.as_ref()?,

@@ -120,8 +120,9 @@ impl Manager {
     }
 }
 
-/// Checks that no binding needs the channel. Without the channel, such a binding would fail every
-/// publish that matches it, also for the exchange's other queues.
+/// Checks that no exchange is bound to a remote queue through the channel. If the channel were
+/// deleted, every publish that matches such a binding would fail, and would not reach the
+/// exchange's other queues either.
 fn check_unbound(shared: &ManagerState, name: &ManagerName) -> Result<(), ApiError> {
     let table = shared.exchanges.read();
     for (source, exchange) in table.range(Bound::Unbounded) {

@@ -58,8 +58,8 @@ pub(crate) fn with_manifest_routing(
     stage_edits(cx, staged, plan, Some(plugin.clone()))
 }
 
-/// Adds the bindings that loaded manifests list for the exchanges that `plan` defines. The
-/// loaded manifest of the plugin `except` is being replaced.
+/// Adds to `plan` the bindings that plugin manifests list for the exchanges that `plan` defines.
+/// The plugin `except` is skipped, because its manifest is being replaced.
 pub(super) fn subscribe_waiting(cx: &Context, plan: &mut Plan<'_>, except: Option<&PluginName>) {
     if !plan.defines_exchanges() {
         return;
@@ -74,8 +74,8 @@ pub(super) fn subscribe_waiting(cx: &Context, plan: &mut Plan<'_>, except: Optio
     }
 }
 
-/// Raises or clears the alarm of every plugin whose manifest lists exchanges or bindings. The
-/// plugin `except` is checked later, because its loaded manifest is being replaced.
+/// Updates the `binding-missing` alarm of every plugin whose manifest lists exchanges or bindings.
+/// The plugin `except` is checked later, because its manifest is being replaced.
 pub(super) fn check_all_subscriptions(
     cx: &mut Context,
     except: Option<&PluginName>,
@@ -92,7 +92,8 @@ pub(super) fn check_all_subscriptions(
     }
 }
 
-/// Raises the alarm if something that a plugin's manifest lists is missing, and else clears it.
+/// Raises a plugin's `binding-missing` alarm if an exchange or binding in its manifest is not in
+/// effect, and clears the alarm otherwise.
 pub(crate) fn check_subscriptions(cx: &mut Context, plugin: &PluginName, now: Timestamp) {
     let routing = cx.catalog.plugins.get(plugin).and_then(routing_of);
     let problem = routing.and_then(|it| problem(&cx.shared, plugin, it));
@@ -105,8 +106,8 @@ fn routing_of(update: &PluginUpdate) -> Option<&PluginRouting> {
     update.definitions.as_ref().map(|it| &it.routing)
 }
 
-/// Adds a manifest's binding to a plan, if its exchange admits the plugin. A failure is reported by
-/// the alarm.
+/// Adds a binding from a plugin's manifest to `plan`, if the exchange allows the plugin to bind.
+/// Errors are ignored here, because the `binding-missing` alarm reports them.
 fn subscribe(shared: &ManagerState, plan: &mut Plan<'_>, plugin: &PluginName, binding: &Binding) {
     if plan
         .exchange(&binding.source)

@@ -126,8 +126,9 @@ pub(crate) fn recover_exchanges(
     Ok(stale)
 }
 
-/// Logs each exchange whose alternate does not exist. A non-durable alternate is gone after a
-/// restart, and the messages that it would have kept are then confirmed and dropped.
+/// Logs a warning for each exchange whose alternate exchange does not exist. This happens after a
+/// restart if the alternate was not durable. Messages that match no binding are then confirmed to
+/// the publisher and dropped.
 fn warn_of_missing_alternates(table: &ExchangeTable) {
     for (name, exchange) in table.range(Bound::Unbounded) {
         if let Some(alternate) = &exchange.entry.definition.alternate

@@ -185,9 +185,12 @@ impl Manager {
         staged.then(|_, _| Ok(answer))
     }
 
-    /// Blocks this manager's puts to a queue that is moving here, and reports when all its earlier
-    /// puts have reached the old manager. The earlier messages then come back with the rest of the
-    /// queue, so that later puts cannot overtake them.
+    /// Preserves the order of this manager's own puts to a queue that is moving here. Blocks new
+    /// puts, and reports whether all earlier puts have reached the manager that still stores the
+    /// queue.
+    ///
+    /// The earlier messages are then moved here with the rest of the queue, so later puts cannot
+    /// overtake them.
     fn flush(
         &mut self,
         queue: &QueueName,

@@ -35,8 +35,9 @@ const PAGE: usize = 400;
 #[derive(Default)]
 pub(super) struct Claims {
     next: Option<Timestamp>,
-    /// Tracks the running check of whether another manager agrees on who stores each queue. The
-    /// weak reference expires when the check ends.
+    /// Tracks whether a comparison with other managers is in progress. The comparison finds queues
+    /// whose `home` the managers disagree about. It owns this list of the queues claimed here, so
+    /// the weak reference expires when it ends.
     asking: Weak<Vec<QueueName>>,
     disputed: BTreeMap<ManagerName, BTreeSet<QueueName>>,
     /// The managers that have responded to a check since this host started.

@@ -64,7 +64,8 @@ pub(crate) struct HomeTable {
     /// can continue once the relevant messages below this sequence number have been sent.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
-    /// When this run first found a queue that is held after a restore.
+    /// The time at which this run first found a restored queue with an unconfirmed home. Such a
+    /// queue starts no tasks, because it may have moved to another manager after the backup.
     unconfirmed_since: Option<Timestamp>,
     /// Whether the write that stores this manager's name has been submitted.
     is_name_kept: bool,
@@ -100,9 +101,9 @@ impl HomeTable {
         }
     }
 
-    /// Saves this manager's name in the store. Queue definitions refer to their storing manager by
-    /// name. After a restart under another name, this manager would forward the messages of its own
-    /// queues.
+    /// Saves this manager's name in the store, because the name must not change. A queue's `home`
+    /// attribute refers to a manager by name. If this manager restarted under another name, it
+    /// would treat its own queues as remote and forward their messages.
     fn keep_name(&mut self, cx: &mut Context) {
         if !std::mem::replace(&mut self.is_name_kept, true)
             && let Some(write) = own_name::keep(&cx.shared)

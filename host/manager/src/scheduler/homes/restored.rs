@@ -19,14 +19,17 @@ use crate::scheduler::rows::row;
 use crate::scheduler::staged::Staged;
 
 impl Manager {
-    /// Prepares the write that holds every queue whose `home` attribute names this manager.
+    /// Prepares the write that suspends, after a restore, every queue whose `home` attribute names
+    /// this manager. Such a queue may have moved to another manager since the backup was taken.
     pub(crate) fn stage_unconfirmed_homes(&self) -> Staged<()> {
         let queues = self.cx.catalog.queues.iter();
         let claimed = queues.filter(|entry| is_claimed(&self.shared, entry));
         self.stage_holds(claimed.map(|entry| entry.name.clone()).collect(), true)
     }
 
-    /// Prepares the write that releases the held queues that no other manager claims.
+    /// Prepares the write that resumes the queues that were suspended after a restore. A queue
+    /// resumes once all other managers have responded and none of them disputes that it is stored
+    /// here.
     pub(super) fn stage_confirmed_homes(&self) -> Staged<()> {
         let claims = &self.homes.claims;
         let mut queues = Vec::from_iter(self.shared.homes.unconfirmed.read().iter().cloned());

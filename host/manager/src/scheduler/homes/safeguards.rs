@@ -30,7 +30,9 @@ use crate::scheduler::context::Context;
 use crate::scheduler::targets::Targets;
 use crate::tasks::request_marks;
 
-/// The maximum number of request marks that the main loop examines before a move sends messages.
+/// The maximum number of request marks that the scheduler examines before a queue move begins to
+/// send messages. A request mark records that a handler sent a request for a message, which
+/// prevents moving that message.
 const MARKS_EXAMINED: usize = 1_000;
 
 impl HomeTable {
@@ -255,7 +257,8 @@ fn message_with_request(
     }))
 }
 
-/// Explains why a move that has begun cannot send a message for which a request was sent.
+/// Returns the text that explains why a queue move is stuck at message `id`. A handler has sent a
+/// request for that message, and a retry on the destination manager would repeat the request.
 pub(super) fn request_stall(shared: &ManagerState, queue: &QueueName, id: MessageId) -> String {
     format!(
         "a handler has sent a request for message {id}, and a retry at the destination queue \

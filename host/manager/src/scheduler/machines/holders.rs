@@ -61,8 +61,9 @@ impl Holding<'_> {
 }
 
 impl Machines {
-    /// Describes which tasks hold the resource that a queue lacks, and the setting that provides
-    /// more. Returns an empty string for other reasons. Only visible queues are named.
+    /// Describes which tasks hold the slots, memory or fuel that a queue is waiting for, and which
+    /// setting raises the limit. Returns an empty string if `reason` is not a lack of those
+    /// resources. Only the queues in `seen` are named.
     pub(crate) fn describe_holders(
         &self,
         tasks: &TaskTable,

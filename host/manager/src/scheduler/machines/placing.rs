@@ -82,7 +82,8 @@ impl Starter<'_> {
     }
 }
 
-/// Fails if the host itself uses the secret, as a database's credential or a channel's token.
+/// Checks that a secret may be granted to a handler. Fails if the host itself uses the secret as a
+/// database's credential or a channel's token.
 fn check_grant(shared: &ManagerState, host: &dyn TaskHost, secret: &str) -> Result<(), StartError> {
     let is_same = |own: &str| is_same_secret(own, secret) || host.is_same_secret_file(own, secret);
     let pools = shared.databases.pools.as_ref();

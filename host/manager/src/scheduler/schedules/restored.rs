@@ -16,7 +16,8 @@ use crate::scheduler::catalog::Catalog;
 use crate::scheduler::databases::relays;
 use crate::scheduler::rows::{delete_row, row};
 
-/// The prefix of the rows that hold the origin of the store in which each schedule was set.
+/// The prefix of the rows that record in which store each schedule was set. The value is that
+/// store's origin (its id), which changes in a restore or a repair.
 const ROW_PREFIX: &str = "schedule-origin/";
 
 /// The schedules whose position comes from another store.
@@ -30,7 +31,8 @@ pub(super) struct RestoredSchedules {
 }
 
 impl RestoredSchedules {
-    /// Finds the schedules that were neither set nor last run in this store.
+    /// Finds the schedules that date from before a restore or a repair, and that have neither run
+    /// nor been set since.
     pub(super) fn recover(
         &mut self,
         recovered: &Recovered,
@@ -54,8 +56,10 @@ impl RestoredSchedules {
         row(RecordKind::Host, &name, &self.origin)
     }
 
-    /// Turns the put that was scheduled for the time `due` into an `in-doubt` dead letter, if a
-    /// database could commit that run twice.
+    /// Redirects the scheduled put for the time `due` to the dead-letter queue as `in-doubt`, if
+    /// that run may already have been handled before a restore or a repair. This applies only if
+    /// the queue's handler can cause a database commit, which would then be repeated. Other puts
+    /// are returned unchanged.
     pub(super) fn divert(&self, catalog: &Catalog, due: Timestamp, mut put: Put) -> Put {
         if due > self.loaded || !self.queues.contains(&put.queue) {
             return put;

@@ -16,12 +16,14 @@ use crate::scheduler::unserved::{
     consumers_text, explain_declared, served_condition, unserved_text,
 };
 
-/// The offset in an explanation at which the last failure's error belongs, that error, and the
-/// outcome of the failed task.
+/// The cause of a queue's last failure, for use in an explanation. The fields are the offset in the
+/// explanation's text at which to insert the error message, the error message, and the failed
+/// task's outcome.
 type LastCause = (usize, String, Outcome);
 
-/// The text for a queue that an AMQP consumer reads. It has no counts, because the trigger rule
-/// counts a subscription as a waiting get, and does not count its deliveries as leases.
+/// The explanation for a queue that has an AMQP consumer. It omits the trigger rule's counts,
+/// because they would be misleading. The rule counts a subscription as a waiting get, and does not
+/// count its deliveries as leases.
 const SUBSCRIBED: &str = "an external consumer is subscribed to the queue";
 
 impl Manager {
@@ -112,8 +114,9 @@ impl Manager {
         }
     }
 
-    /// Describes the queue's messages in flight if AMQP consumers hold any of them. The trigger
-    /// rule counts those messages together with the ones in the units of work of tasks.
+    /// Returns a phrase that says who holds the queue's in-flight messages, or `None` if AMQP
+    /// consumers hold none of them. The trigger rule cannot tell, because it has one count for the
+    /// messages held by tasks and by AMQP consumers.
     fn amqp_holders(&self, entry: &QueueEntry) -> Option<&'static str> {
         let holders = match entry.gate.running() {
             0 => "awaiting acknowledgement by AMQP consumers",
@@ -294,8 +297,10 @@ fn source(entry: &QueueEntry, source: ConditionSource) -> String {
     }
 }
 
-/// Returns the code that clients see for a hold. The metrics count the hold after a restore as
-/// `home-elsewhere`, but a client must not be sent to another manager for it.
+/// Returns the code that tells clients why a queue starts no task.
+///
+/// A restored queue whose home is not yet confirmed gets `home-disputed`. The metrics count that
+/// case as `home-elsewhere`, but that code would wrongly direct a client to another manager.
 pub(super) fn reason_code(reason: &HoldReason) -> &'static str {
     match reason {
         HoldReason::HomeUnconfirmed(_) => "home-disputed",

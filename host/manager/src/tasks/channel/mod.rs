@@ -78,8 +78,9 @@ fn reason(error: &LinkError) -> String {
     format!("{:.MAX_REASON$}", error.to_string())
 }
 
-/// Returns whether a receiver could not decode a batch because it predates AMQP. Such a release
-/// reports this only with the text of its JSON decoder.
+/// Returns whether a receiver's error message shows that it runs a release without AMQP support.
+/// Such a release cannot decode the batch, and has no error code for that, so the text of its JSON
+/// decoder is the only evidence.
 fn released_text_means_no_amqp(message: &str) -> bool {
     message.contains("missing field")
 }

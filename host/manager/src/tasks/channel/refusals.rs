@@ -27,8 +27,10 @@ use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 const MAX_REFUSALS: u32 = 2;
 
 /// The number of consecutive broken connections after which a large message is dead-lettered. Some
-/// proxies close the connection instead of refusing a request. An outage looks different, because
-/// the small status request between two attempts fails too.
+/// proxies close the connection instead of refusing a request that is too large.
+///
+/// An outage does not count towards this limit. It is recognized because the small status request
+/// between two attempts fails too.
 const MAX_BROKEN_CONNECTIONS: u32 = 5;
 
 /// The minimum size of a message that can be blamed for a broken connection, in bytes.
@@ -168,7 +170,8 @@ impl Sender<'_> {
         self.settle(message, move_to_dead_letters(message, record))
     }
 
-    /// Builds the record with which a redrive returns a message to the transmission queue.
+    /// Builds the dead-letter record for a message that the channel cannot send. The record names
+    /// the transmission queue, so that a redrive returns the message there.
     pub(super) fn record_for(
         &self,
         message: &Message,

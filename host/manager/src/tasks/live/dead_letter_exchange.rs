@@ -16,8 +16,9 @@ use crate::tasks::open_unit::TakenMessage;
 /// store would refuse a unit that is too large at every attempt.
 const MAX_BYTES: u64 = 32 << 20;
 
-/// Replaces the unit's moves to the manager's dead-letter queue with puts to dead-letter exchanges.
-/// Returns the counts to pass to [`ManagerState::count_committed`] after the commit.
+/// Sends the unit's failed messages to their queues' dead-letter exchanges where possible, instead
+/// of to the manager's dead-letter queue. Returns the statistics of those publishes, to pass to
+/// [`ManagerState::count_committed`] after the commit.
 #[cold]
 pub(super) fn redirect(
     shared: &ManagerState,
@@ -51,8 +52,9 @@ pub(super) fn redirect(
     counts
 }
 
-/// Returns the puts that replace a failed message, and deducts their size from `room`.
-/// Returns `None` if the message must go to the manager's dead-letter queue.
+/// Returns the puts that publish a failed message to its queue's dead-letter exchange, and deducts
+/// their size from `room`. Returns `None` if the message must go to the manager's dead-letter queue
+/// instead.
 fn letters(
     shared: &ManagerState,
     failed: &Delivered,

@@ -51,8 +51,9 @@ impl LiveSession {
         answer
     }
 
-    /// Applies a queue's declaration to a get. It refuses an exclusive queue, and renews
-    /// `x-expires`. The task's own queue needs neither, because it was assigned to the process.
+    /// Enforces the options of a client-declared queue on a handler's get. Fails if the queue is
+    /// exclusive, and otherwise restarts its `x-expires` timer. Does nothing for the task's own
+    /// queue, because that queue was assigned to the process.
     #[cold]
     fn begin_declared_get(&self, queue: &QueueState, get: &GetOptions) -> Result<(), PortError> {
         if queue.name == self.spec.queue {

@@ -89,11 +89,12 @@ impl ChainState {
     }
 }
 
-/// Returns whether a task may submit a unit of work before the previous one is durable.
+/// Returns whether a task may submit a unit of work before the previous one is durable. This
+/// requires a message-style handler and a store that supports it.
 ///
-/// A task that can call external services, or whose queue has a target, may not, because such calls
-/// cannot be undone if the earlier commit fails. A task of trigger type `every` has no need to,
-/// because it handles only one message.
+/// It is not allowed if the task can call external services or its queue has a `target`, because
+/// external calls cannot be undone if the earlier commit fails. It is not needed for trigger type
+/// `every`, whose tasks handle only one message.
 fn may_pipeline(Task { shared, spec, .. }: &Task) -> bool {
     !spec.component.style.works_the_queue()
         && spec.queue_attributes.trigger != TriggerType::Every
@@ -193,7 +194,8 @@ impl Pipeline {
         self.submit_now(task, namespace_guard, None, None);
     }
 
-    /// Submits the open unit of work as [`Self::submit`] does, together with deletions of intents.
+    /// Submits the open unit of work like [`Self::submit`]. The same commit applies `deletions`,
+    /// which delete intents (the records that a database transaction may have committed).
     pub(super) async fn submit_deleting(&self, task: &Task, deletions: Vec<StateWrite>) {
         let namespace_guard = self.wait_for_namespace(task).await;
         self.submit_now(task, namespace_guard, Some(deletions), None);

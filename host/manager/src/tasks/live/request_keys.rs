@@ -18,8 +18,8 @@ use crate::contract::port::PutRequest;
 use crate::contract::put::REQUEST_KEY_PREFIX;
 use crate::tasks::open_unit::OpenUnit;
 
-/// The first bytes of a SHA-256 hash. A handler's own requests are only compared with each other,
-/// so this is long enough.
+/// The first six bytes of a SHA-256 hash. This is long enough, because a request is compared only
+/// with other requests of the same handler.
 type ShortHash = [u8; 6];
 
 fn shorten(hash: &[u8]) -> ShortHash {
@@ -62,8 +62,9 @@ pub(super) struct Requester<'a> {
 }
 
 impl Requester<'_> {
-    /// Returns a digest in which one half identifies the process, and the other half its queue.
-    /// A stored key may have this digest alone, without the request's hashes.
+    /// Returns a digest that identifies the handler. The first half is a hash of the process name,
+    /// and the second half a hash of the queue name. Older releases stored this digest unchanged
+    /// with a request's idempotency key.
     fn handler_digest(&self) -> [u8; 32] {
         let mut digest = [0; 32];
         digest[..16].copy_from_slice(&Sha256::digest(self.process.as_bytes())[..16]);
@@ -71,8 +72,9 @@ impl Requester<'_> {
         digest
     }
 
-    /// Returns the digest to store with a new key. It is the handler's digest, with one of the
-    /// request's hashes at the end of each half.
+    /// Returns the digest to store with a request's new idempotency key. It is
+    /// [`Self::handler_digest`], except that `gets` replaces the end of the first half and
+    /// `content` replaces the end of the second half.
     pub(super) fn digest(&self) -> [u8; 32] {
         let mut digest = self.handler_digest();
         digest[10..16].copy_from_slice(&self.gets);
@@ -80,9 +82,12 @@ impl Requester<'_> {
         digest
     }
 
-    /// Returns whether an earlier attempt of this handler stored the key. One matching half is
-    /// enough, so that neither renaming the process nor redriving the message to another of its
-    /// queues repeats a request. Only the requests of older releases have no digest.
+    /// Returns whether an earlier attempt of this handler stored the idempotency key.
+    ///
+    /// It is enough that either the process or the queue matches the key's digest. A request is
+    /// therefore not repeated after the process is renamed, or after the message is redriven to
+    /// another queue of the process. A key without a digest matches too, because only older
+    /// releases stored requests without one.
     fn owns(&self, known: &KnownKey) -> bool {
         known.body_digest.is_none_or(|stored| self.is_own(&stored))
     }
@@ -109,8 +114,8 @@ impl Requester<'_> {
         !self.has_changed(known) || known.body_digest.is_some_and(has_same_gets)
     }
 
-    /// Returns the key for the request that `name` identifies, and the stored key if an earlier
-    /// attempt has put the request.
+    /// Chooses the idempotency key for the request that `name` identifies. If an earlier attempt
+    /// has already put the request, also returns the store's record of that key.
     pub(super) fn key(
         &self,
         name: &str,

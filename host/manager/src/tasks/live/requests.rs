@@ -34,8 +34,9 @@ use crate::tasks::puts::check_accepts;
 use crate::tasks::request_marks::RequestMark;
 use crate::tasks::task::Task;
 
-/// How long a request's idempotency key is kept, in milliseconds. A later retry is recognized by
-/// its message's [`RequestMark`], and is refused.
+/// How long a request's idempotency key is kept, in milliseconds. If the handler retries the
+/// request after that, the [`RequestMark`] of its input message shows that it may be a duplicate,
+/// and the request is refused.
 const REQUEST_KEY_LIFE: Millis = 7 * 24 * 3_600_000;
 
 /// The minimum interval between two searches for a reply, in milliseconds. A search is needed when
@@ -64,7 +65,8 @@ enum Search {
 }
 
 enum PreparedRequest {
-    /// The put, its span, and the write that marks the message being handled.
+    /// A request that must be put. The values are the put, its trace span, and the write that
+    /// records a [`RequestMark`] for the input message.
     Put(Box<Put>, Option<Sending>, Option<StateWrite>),
     /// An earlier attempt has already put the request.
     Known(MessageId),
@@ -168,7 +170,8 @@ impl LiveSession {
         }
     }
 
-    /// Commits a request, unless an earlier attempt has done so, and returns its id and its tag.
+    /// Commits a request, unless an earlier attempt has done so. Returns the request's message id
+    /// and its tag, which is the unguessable value that ties a reply to this request.
     async fn commit_request(
         &self,
         route: &Route,
@@ -214,8 +217,10 @@ impl LiveSession {
     }
 
     /// Builds the put for a request. Its idempotency key is derived from the message being handled
-    /// and the request's sequence number within the call. Also returns whether an older release
-    /// has already put the request, without a tag.
+    /// and the request's sequence number within the call.
+    ///
+    /// The returned flag is true if an older release has already put the request. That request then
+    /// lacks the tag that ties a reply to it.
     fn build_request(
         &self,
         route: &Route,
@@ -285,7 +290,9 @@ impl LiveSession {
         Ok((prepared, is_untagged))
     }
 
-    /// Counts a request, and returns the name that it also has in a retry.
+    /// Returns the name from which the next request's idempotency key is derived, and increments
+    /// the request counter. The name consists of the input message's id and the counter, so a retry
+    /// produces the same name. Without an input message, the task's id is used.
     fn next_request_name(&self, unit: &mut OpenUnit) -> String {
         match unit.input {
             Some(input) => {
@@ -300,8 +307,11 @@ impl LiveSession {
         }
     }
 
-    /// Checks that a request without a stored key is new. Returns the write that marks the message
-    /// if this is the handler's first request for it.
+    /// Checks a request for which no idempotency key was found. Fails if the [`RequestMark`] of
+    /// `input` shows that the key of an earlier request may have expired, because this request
+    /// could then be a duplicate.
+    ///
+    /// Returns the write that records the mark if this is the handler's first request for `input`.
     fn check_mark(
         &self,
         input: MessageId,
@@ -413,8 +423,9 @@ impl LiveSession {
     }
 }
 
-/// Logs that a retry gets the reply to a request with other content. Refusing the retry would break
-/// every handler whose requests contain a timestamp.
+/// Warns that a retried handler changed the content of its request, but receives the reply to the
+/// first attempt's request. This is not an error, because that would break every handler whose
+/// requests contain a timestamp.
 fn warn_of_changed_request(process: &str, first: MessageId) {
     tracing::warn!(
         process,

@@ -64,7 +64,8 @@ impl Submitted {
         }
     }
 
-    /// Counts the publishes of a unit of work that is durable, or may become so without its task.
+    /// Adds the unit of work's publishes to the exchange statistics. Call this once the unit is
+    /// durable, or when the task leaves the unit to the scheduler.
     #[inline]
     pub(super) fn count_publishes(&self, task: &Task) {
         if let Some(publishes) = &self.publishes {
@@ -72,7 +73,8 @@ impl Submitted {
         }
     }
 
-    /// Counts the messages that a durable or orphaned unit of work sends to dead-letter exchanges.
+    /// Counts the messages that the unit of work sends to dead-letter exchanges. Call this once the
+    /// unit is durable, or when its task ends while the commit is still pending.
     #[inline]
     pub(super) fn count_discards(&mut self, task: &Task) {
         if let Some(discards) = &mut self.discards {

@@ -73,8 +73,9 @@ impl LiveSession {
     }
 }
 
-/// Converts a failed commit to the handler's error. A grant to publish does not allow a handler to
-/// learn the names, depths or limits of an exchange's queues.
+/// Converts a commit error to the error that the handler sees. Hides the names, depths and limits
+/// of queues that the handler reaches only through an exchange, because a grant to publish does not
+/// allow it to learn them.
 #[cold]
 fn port_error(error: &CommitError, grants: &Grants) -> PortError {
     match error {

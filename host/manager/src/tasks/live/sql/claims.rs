@@ -17,8 +17,9 @@ use crate::contract::task::Delivered;
 use crate::queues::databases::identity;
 use crate::tasks::live::session::LiveSession;
 
-/// The number of messages that a task prefetches, so that their intents are synced while earlier
-/// transactions commit. A commit to a busy store takes up to two syncs.
+/// The number of messages that a task with a database prefetches. Each message needs a durable
+/// intent record before its transaction commits, and prefetching lets those records sync while
+/// earlier transactions commit. A commit to a busy store takes up to two syncs.
 const PREFETCH: usize = 3;
 
 /// Returns the key of a message's inbox row.
@@ -105,8 +106,9 @@ impl LiveSession {
         }
     }
 
-    /// Claims `keys`, beginning the transaction if necessary, and submits their intents. Returns
-    /// the keys that an earlier transaction has completed.
+    /// Locks the inbox rows of `keys`, beginning the transaction if necessary, and submits their
+    /// intent records to the store. Returns the keys of the messages that an earlier transaction
+    /// has already processed.
     pub(super) async fn claim(
         &self,
         sql: &SqlWork,

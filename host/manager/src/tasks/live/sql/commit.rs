@@ -64,10 +64,12 @@ impl Drop for Committing<'_> {
     }
 }
 
-/// Returns the puts to store in the row of each of `keys`, which must not be empty.
+/// Distributes a unit of work's puts over its inbox rows. Returns one list of puts for each of
+/// `keys`, which must not be empty.
 ///
-/// The puts of a call go into the first row of that call's messages, because a backup or a redrive
-/// may bring back only part of a batch. Those of a trigger-style handler go into the first row.
+/// Each handler call's puts are stored in the first row that belongs to one of that call's
+/// messages, because a backup or a redrive may bring back only part of a batch. All puts of a
+/// trigger-style handler are stored in the first row.
 fn puts_by_row(puts: &[Put], calls: &[SuccessfulCall], keys: &[InboxKey]) -> Vec<Vec<StoredPut>> {
     let mut rows: Vec<Vec<StoredPut>> = keys.iter().map(|_| Vec::new()).collect();
     let mut rest = puts.iter().cloned().map(StoredPut::from);
@@ -168,9 +170,12 @@ impl LiveSession {
         }
     }
 
-    /// Ensures that every message that the unit removes has a locked row and a durable intent.
-    /// Returns the rows' keys, and whether they belong to real messages. The first key is that of
-    /// the message that is most likely to be in any backup that has one of the others.
+    /// Ensures that every message that the unit removes has a locked inbox row and a durable intent
+    /// record. Returns the rows' keys, and whether they belong to real messages. If the unit
+    /// removes no message, a placeholder key provides a row for its puts.
+    ///
+    /// The keys are sorted so that the message most likely to be in a backup comes first.
+    /// Persistent messages are preferred, then those without an expiry, then older ones.
     async fn prepare_commit(
         &self,
         sql: &SqlWork,

@@ -19,7 +19,8 @@ use crate::tasks::task::Task;
 pub(super) struct Intents {
     /// A random name for the task, which is unique even among copies of a store.
     pub(super) token: String,
-    /// The intents by message, each with the number of the commit that writes it.
+    /// The task's intents by message id, each with the number of the task's store commit that
+    /// writes it.
     written: BTreeMap<MessageId, (Intent, u64)>,
     /// The commits whose results have not been read, oldest first.
     pending: VecDeque<(u64, Commit)>,
@@ -39,7 +40,8 @@ impl Intents {
         }
     }
 
-    /// Submits intents for those of `keys` that have none for this transaction's inbox.
+    /// Submits an intent to the store for each of `keys`, without waiting for the commit. Keys that
+    /// already have an up-to-date intent for this transaction's inbox table are skipped.
     pub(super) fn write(
         &mut self,
         task: &Task,
@@ -126,7 +128,8 @@ impl Intents {
         }
     }
 
-    /// Forgets all intents except those for `keep`, and returns the writes that delete them.
+    /// Forgets all intents except those for `keep`, and returns the writes that delete the
+    /// forgotten intents from the store.
     pub(super) fn retire(&mut self, keep: &[InboxKey]) -> Vec<StateWrite> {
         let mut deletions = Vec::new();
         self.written.retain(|message, _| {

@@ -7,7 +7,8 @@ use crate::contract::database::DatabaseError;
 use crate::observe::traces::Statement;
 use crate::tasks::task::Task;
 
-/// The keywords that a span may be named after. Any other first word could be a message's data.
+/// The SQL keywords that may name a statement's trace span. If a statement starts with any other
+/// word, that word is not used, because it could be data from a message.
 const OPERATIONS: [&str; 7] = [
     "SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "WITH", "CALL",
 ];

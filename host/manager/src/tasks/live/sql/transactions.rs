@@ -77,8 +77,8 @@ impl Transactions {
         *self = Self::default();
     }
 
-    /// Begins the exactly-once transaction and claims `keys`. Returns the keys that an earlier
-    /// transaction has completed.
+    /// Begins the exactly-once transaction and locks the inbox rows of `keys`. Returns the keys of
+    /// the messages that an earlier transaction has already processed.
     pub(super) async fn begin_with_inbox(
         &mut self,
         task: &Task,
@@ -100,7 +100,8 @@ impl Transactions {
         Ok(begun.completed)
     }
 
-    /// Returns the plain transaction on a database, which is begun on first use.
+    /// Returns the at-least-once transaction on a database, beginning it on first use. Such a
+    /// transaction does not use the inbox table.
     pub(super) async fn plain(
         &mut self,
         task: &Task,
@@ -122,8 +123,12 @@ impl Transactions {
         Ok(&mut self.at_least_once[index])
     }
 
-    /// Returns the exactly-once database, if its transaction must commit. A unit with puts needs
-    /// inbox rows even if it ran no SQL, because its puts would get new ids after a restore.
+    /// Returns the database of the exactly-once transaction, or `None` if that transaction has
+    /// nothing to commit.
+    ///
+    /// A unit of work with puts must commit even if it ran no SQL, so that its puts are saved in
+    /// inbox rows. Otherwise the handler would run again after a restore, and its puts would get
+    /// new ids.
     pub(super) fn database_to_commit(&self, has_puts: bool) -> Option<DatabaseName> {
         let inbox = self.exactly_once.as_ref()?;
         (inbox.is_used || has_puts).then(|| inbox.open.database.clone())
