@@ -204,8 +204,10 @@ pub trait Store: Send + Sync + 'static {
     fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp>;
 
     /// Returns the put time of the oldest message that is ready, leased, retrying, parked or
-    /// blocked by its group. The time that this takes grows with the number of older messages that
-    /// are delayed or deferred, so the scheduler must not call it.
+    /// blocked by its group.
+    ///
+    /// The search has to skip every older message that is delayed or deferred. It can therefore be
+    /// slow, and the scheduler must not call it.
     ///
     /// # Errors
     /// Fails if the store cannot be read.
@@ -323,8 +325,9 @@ pub struct Take {
 pub enum Select {
     /// The next messages in delivery order.
     Next,
-    /// Like `Next`, but an owner that holds a message of a group gets no other message of that
-    /// group. This is for an owner that passes its messages on to several consumers.
+    /// Selects like `Next`, but skips every message group that already has a message in flight,
+    /// even with the same owner. This is for an owner that distributes its messages among several
+    /// consumers.
     NextOfIdleGroups,
     Id(MessageId),
     /// The next messages that have this correlation id.

@@ -41,7 +41,8 @@ const QUEUES_PER_CALL: usize = 2;
 const MESSAGES_PER_TAKE: usize = 32;
 
 thread_local! {
-    /// An empty list of count changes, whose allocation the thread's next call reuses.
+    /// A reusable buffer for the changes to queue counts that one call collects. It is empty
+    /// between calls, and is kept to avoid an allocation per call.
     static SPARE_CHANGES: Cell<Vec<(QueueName, Counts)>> = const { Cell::new(Vec::new()) };
 }
 

@@ -68,7 +68,8 @@ pub fn run_jobs(jobs: impl FnOnce()) {
     );
 }
 
-/// Makes a panic fatal in a background task that the process cannot do without.
+/// Runs a background task that the process cannot do without. A panic in the task ends the whole
+/// process.
 pub async fn essential<T>(task: impl Future<Output = T>) -> T {
     let mut task = pin!(task);
     poll_fn(|context| {

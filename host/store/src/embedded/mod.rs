@@ -272,8 +272,8 @@ impl EmbeddedStore {
         cleared.map_err(WriteFault::Write)
     }
 
-    /// Takes messages from a queue. If `chain` is given, messages that are not yet durable may
-    /// follow the durable ones.
+    /// Takes messages from a queue, starting with the durable ones. If `chain` is given, the result
+    /// may also include messages whose puts are not yet durable.
     fn take_with(&self, take: &Take, chain: Option<&Chain>) -> Result<Vec<Message>, StoreError> {
         let engine = self.shared.engine.read();
         let engine = engine.as_ref().ok_or_else(closed)?;

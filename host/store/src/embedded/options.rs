@@ -18,11 +18,13 @@ pub struct EmbeddedOptions {
     /// A file outside the store's directory that records how far the log has been written. It
     /// reveals that the directory was replaced by an older copy. Only a local store uses it.
     pub witness: Option<PathBuf>,
-    /// The ids of the stores that a newer store has replaced in this location. Opening such a store
-    /// counts as a loss, because it lacks the newer store's commits. Only a local store uses this.
+    /// The ids of earlier stores that were in this location before a newer store replaced them. If
+    /// the store being opened has one of these ids, it is treated as having lost data, because it
+    /// lacks the newer store's commits. Only a local store uses this.
     pub superseded: Vec<u32>,
-    /// Whether the store is known to be a copy that has replaced its original. It then becomes a
-    /// restored store, with a new id. Only a local store uses this.
+    /// Whether the caller has detected that the data directory was replaced by a copy of itself.
+    /// The store is then treated as if it were restored from a backup, and gets a new id. Only a
+    /// local store uses this.
     pub is_put_back: bool,
     /// Whether each start skips a random amount of commit numbers and sequence numbers, so that an
     /// older copy of the store does not repeat the state revisions and message ids of the original.
@@ -184,7 +186,8 @@ pub enum OpenError {
         file = path.display()
     )]
     Stray { path: PathBuf },
-    /// The high-water file outside the store cannot be read, or is a link that must not be used.
+    /// The [witness file](EmbeddedOptions::witness) cannot be read. It may also be a symbolic link
+    /// whose target is missing or belongs to another data directory.
     #[error(
         "high-water file \"{file}\" cannot be used: {error} [store-stopped]",
         file = path.display()

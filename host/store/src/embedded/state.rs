@@ -46,8 +46,8 @@ pub(super) struct StoreState {
     pub(super) inbox: AdaptiveMutex<Inbox>,
     /// The messages that tasks may take before they are durable.
     pub(super) uncommitted: AdaptiveMutex<Uncommitted>,
-    /// Whether any queue's puts are tracked in `uncommitted`. It lets the common case skip that
-    /// lock.
+    /// Whether `uncommitted` tracks the not yet durable puts of any queue. Usually it does not, and
+    /// checking this flag avoids locking `uncommitted`.
     pub(super) is_tracking: AtomicBool,
     /// Wakes the committer when a unit of work arrives or the store closes.
     pub(super) arrived: Condvar,
@@ -220,8 +220,9 @@ impl StoreState {
         true
     }
 
-    /// Works like [`Self::stop_if_missing`], and also checks the active log file. That check waits
-    /// for an append in progress.
+    /// Stops all writes and returns `true` if the store's directory or its active log file was
+    /// deleted or replaced. Unlike [`Self::stop_if_missing`], which does not check the active log
+    /// file, this blocks while a batch is being appended.
     pub(super) fn stop_if_displaced(&self, engine: Option<&Engine>) -> bool {
         if self.stop_if_missing() {
             return true;

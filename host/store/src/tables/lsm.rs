@@ -48,8 +48,8 @@ struct Tree {
     /// A lock that is held in shared mode while files are written, and exclusively while cleaning
     /// up after a failed write.
     writing: RwLock<()>,
-    /// A lock that is held while rows are ingested, and while an empty key range is checked and
-    /// dropped. It must be acquired before `writing`.
+    /// A lock that keeps rows from being ingested between the check that a key range holds only
+    /// deleted rows and the removal of that range's files. It must be acquired before `writing`.
     ingesting: Mutex<()>,
 }
 

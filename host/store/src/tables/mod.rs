@@ -73,7 +73,8 @@ pub trait Tables: Rows {
     }
 
     /// Returns the number of the newest log batch whose rows a keyspace may contain, as recorded by
-    /// [`Self::set_newest_batch`]. The result may be lower than the recorded number.
+    /// [`Self::set_newest_batch`]. The result can be too low, because that record may have been
+    /// lost or damaged.
     fn newest_batch(&self, _space: Space) -> io::Result<u64> {
         Ok(0)
     }

@@ -97,8 +97,11 @@ impl Screen {
         }
     }
 
-    /// Discards the output once the reader of stdout has closed the pipe. By default, that ends the
-    /// command with exit code 0, which is wrong if the command has work left or could still fail.
+    /// Makes the command continue when the reader of stdout closes the pipe. Further output is
+    /// discarded.
+    ///
+    /// By default, a broken pipe ends the command with exit code 0. That is wrong for a command
+    /// that has work left or could still fail.
     pub fn ignore_broken_pipe(&mut self) {
         self.ignores_broken_pipe = true;
     }

@@ -82,8 +82,11 @@ pub fn last_words(detail: &str) -> &str {
     }
 }
 
-/// Rewords a failure detail for display. The stored marker before the handler's standard error
-/// output cannot change, because replays and golden cases compare details.
+/// Rewords a failure description for display, replacing the marker before the handler's standard
+/// error output with `stderr:`.
+///
+/// The marker is replaced only for display. The stored text cannot change, because replays and
+/// golden test cases compare it with the descriptions of new failures.
 pub fn detail_text(detail: &str) -> String {
     detail.replacen(LAST_WORDS, "; stderr: ", 1)
 }

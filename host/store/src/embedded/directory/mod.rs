@@ -227,9 +227,11 @@ impl DataDir {
         self.is_real && is_diverged_copy(&self.path)
     }
 
-    /// Sets or removes the marker which records that this copy has commits that the database has
-    /// lost; see [`Self::has_diverged`]. A failure is only logged, because the `high-water` file
-    /// also keeps the host from using the copy.
+    /// Creates or removes the marker file that [`Self::has_diverged`] checks. The marker records
+    /// that this host's copy of a shared store has commits that the database has lost.
+    ///
+    /// A failure is only logged. Even without the marker, the `high-water` file keeps the host from
+    /// using a diverged copy.
     pub(crate) fn set_diverged(&self, has_diverged: bool) {
         if !self.is_real || has_diverged == self.has_diverged() {
             return;

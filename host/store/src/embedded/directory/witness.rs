@@ -45,8 +45,11 @@ impl Witness {
         }
     }
 
-    /// Fails if `path` is a symbolic link to a file that another data directory wrote and still
-    /// links to. A directory that was moved passes, because nothing is left at its old path.
+    /// Checks that the witness file at `path` does not belong to another data directory.
+    ///
+    /// `path` may be a symbolic link, and a copy of a data directory then links to the same file as
+    /// the original. The check fails if the file was written by another directory that still links
+    /// to it. A directory that was only moved passes, because nothing is left at its old path.
     pub(crate) fn check_owner(path: &Path) -> io::Result<()> {
         // `find_loss` reports a link whose target is missing.
         let (true, Some(name)) = (path.is_symlink() && path.exists(), path.file_name()) else {

@@ -98,11 +98,12 @@ impl Flush<'_> {
         }
     }
 
-    /// Returns whether deleting a key requires a tombstone, because the on-disk tables may contain
-    /// the key.
+    /// Returns whether the flush must write a tombstone for a deleted key. A tombstone is needed if
+    /// the on-disk tables may contain the key.
     ///
-    /// Keyspaces whose rows are never overwritten need no lookup. Their memtable keeps a deletion
-    /// only if the row may have been flushed.
+    /// For a keyspace whose rows are never overwritten, this returns `true` without reading the
+    /// tables. The memtable records a deletion in such a keyspace only if the row may already have
+    /// been flushed.
     fn must_delete(&self, space: Space, key: &[u8]) -> bool {
         if canary("fold-forgets-deletes") {
             return false;

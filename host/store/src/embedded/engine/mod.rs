@@ -82,8 +82,9 @@ pub(crate) struct Damage {
 }
 
 impl Damage {
-    /// Returns whether a block of a table file was unreadable. Such damage is local to this disk,
-    /// whereas a damaged row may have been copied from the log.
+    /// Returns whether a block of a table file was unreadable. Such damage affects only this host's
+    /// disk, so rebuilding the local copy of a shared store can fix it. A row that is damaged
+    /// inside a readable block may instead have been damaged in the log already.
     pub(crate) fn has_bad_block(&self) -> bool {
         self.has_bad_block.load(Ordering::Relaxed)
     }
@@ -163,9 +164,11 @@ impl Engine {
         self.follow(u64::MAX)
     }
 
-    /// Loads the log's batches that follow the last loaded one into the memtable. The tables may
-    /// already contain rows from batches up to number `maybe_flushed`, but must contain none from
-    /// later batches.
+    /// Reads new batches from the log into the memtable, starting after the last batch that was
+    /// loaded.
+    ///
+    /// `maybe_flushed` is the number of the newest batch whose rows may already be in the tables.
+    /// The tables must contain no rows from later batches.
     pub(crate) fn follow(&self, maybe_flushed: u64) -> io::Result<Findings> {
         let mut rows = Vec::new();
         self.log.read_after(self.end(), &mut |position, batch| {

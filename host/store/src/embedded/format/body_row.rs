@@ -127,8 +127,9 @@ pub(crate) fn parts_of(size: u64) -> u32 {
     u32::try_from(size.div_ceil(PART_BYTES)).expect("the manager bounds bodies far below 4 PiB")
 }
 
-/// A body row that was encoded before the commit. It is valid only if the message's queue still has
-/// the number `queue` when the row is written.
+/// A message's body row, encoded ahead of its commit. The row contains the queue number `queue`, so
+/// it must be encoded again if the message's queue has a different number by the time of the
+/// commit.
 #[derive(Debug)]
 pub(crate) struct EncodedBody {
     pub(crate) queue: QueueNo,
@@ -158,7 +159,8 @@ struct HeaderRow<'a> {
     #[serde(borrow)]
     put_by: Option<&'a str>,
     size: u64,
-    /// The stored form of a [`Publication`]. Without one, the row ends after `size`.
+    /// The message's AMQP exchange, routing key and properties, as an encoded [`Publication`]. If
+    /// the message has none, this field is omitted and the row ends after `size`.
     #[serde(
         borrow,
         skip_serializing_if = "Option::is_none",
@@ -167,7 +169,8 @@ struct HeaderRow<'a> {
     amqp: Option<&'a [u8]>,
 }
 
-/// Writes the bytes with one copy. A slice would be written one byte at a time.
+/// Serializes a byte slice with a single copy. By default, serde would serialize it one byte at a
+/// time.
 fn as_bytes<S: Serializer>(bytes: &Option<&[u8]>, to: S) -> Result<S::Ok, S::Error> {
     struct Whole<'a>(&'a [u8]);
 

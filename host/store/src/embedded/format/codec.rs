@@ -243,8 +243,11 @@ pub(crate) struct GroupCountsRow {
 
 impl GroupCountsRow {
     /// Returns the sequence number and priority of the group's next deliverable message, or `None`
-    /// if the group is empty or blocked. Messages that tasks have taken are treated as still
-    /// available. This is the only message of the group that the `Requeued` index lists.
+    /// if the group is empty or blocked. The `Requeued` index lists this message and no other
+    /// message of the group.
+    ///
+    /// The result reflects only the stored state, so a message that a task has taken still counts
+    /// as available.
     pub(crate) fn open(&self) -> Option<(u64, u8)> {
         let barrier = self.barrier.unwrap_or(u64::MAX);
         self.first
@@ -305,7 +308,8 @@ pub(crate) struct DedupRow {
     pub(crate) until: Timestamp,
 }
 
-/// The stored lowest key and total size of a keyspace whose rows are deleted oldest first.
+/// A metadata row that records where scans of a keyspace can start. It is kept for keyspaces whose
+/// rows are deleted oldest first. For the keyspace of task records, it also holds their total size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BoundsRow {
     /// A lower bound for the keys in the keyspace, at which scans start.

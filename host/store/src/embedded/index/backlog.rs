@@ -92,7 +92,9 @@ impl BacklogSearch {
     }
 }
 
-/// Opens a scan, or returns `None` if its index cannot list a message that has not been covered.
+/// Returns an iterator over the index rows that `scan` has yet to read. Returns `None` if that
+/// index can be skipped, because it is empty or lists no backlog message that the other scans would
+/// miss.
 fn rows<'a>(engine: &Engine, index: &'a Index, number: QueueNo, scan: &Scan) -> Option<Rows<'a>> {
     let (queue, inverse) = (index.queues.get(&number)?, MAX_PRIORITY - scan.priority);
     let Some(kind) = scan.index else {

@@ -11,7 +11,8 @@ use crate::embedded::format::layout::QueueNo;
 #[derive(Default)]
 pub(crate) struct DamagedMessages {
     by_queue: BTreeMap<QueueNo, BTreeSet<u64>>,
-    /// The messages that deliveries and timers skip, because they have reported the error once.
+    /// The damaged messages that deliveries and timers skip. The read error of each has already
+    /// been reported once.
     skipped: QuickSet<u64>,
 }
 
@@ -34,7 +35,8 @@ impl DamagedMessages {
         self.skipped.contains(&sequence)
     }
 
-    /// Forgets a message that was settled after all, for example from the cache.
+    /// Stops counting a message as damaged. A message with a damaged row can still be processed and
+    /// settled, for example if it was delivered from the in-memory cache.
     #[inline]
     pub(crate) fn forget(&mut self, queue: QueueNo, sequence: u64) {
         if let Some(sequences) = self.by_queue.get_mut(&queue) {

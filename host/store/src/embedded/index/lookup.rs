@@ -100,8 +100,10 @@ impl Index {
         found
     }
 
-    /// Finds a message by an id that a caller has supplied. Damage is recorded against the queue
-    /// only if the queue lists the message, because the id may belong to another queue.
+    /// Finds a message by an id that a caller has supplied.
+    ///
+    /// If the message cannot be read, it is counted among this queue's damaged messages only if the
+    /// queue's indexes list it. The caller may have supplied the id of a message in another queue.
     pub(crate) fn locate_requested(
         &mut self,
         engine: &Engine,

@@ -181,8 +181,9 @@ pub(crate) struct Index {
     /// Whether expired idempotency keys are being swept. During a sweep, a batch deletes such keys
     /// even if it has nothing else to write.
     pub(crate) sweeps_keys: bool,
-    /// The latest expiry time of the messages that have been dropped from the cached indexes but
-    /// not yet deleted from disk.
+    /// The latest expiry time among the expired messages that were dropped from the in-memory
+    /// indexes to speed up delivery. Such messages remain on disk until the expiry sweep deletes
+    /// them.
     pub(crate) expired_hidden: Option<Timestamp>,
     /// The normal number of rows that each index may cache. A lower limit applies when all indexes
     /// together have cached too many rows.

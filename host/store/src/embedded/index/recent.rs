@@ -6,8 +6,9 @@ use std::collections::VecDeque;
 /// The number of sequence numbers that one word of the bitmap covers.
 const WORD: u64 = 64;
 
-/// The maximum length of the bitmap in 64-bit words, which covers 65,536 sequence numbers in 8 KiB.
-/// A message is normally put long before that many later ids are allocated.
+/// The maximum length of the bitmap in 64-bit words. At this length it takes 8 KiB and covers
+/// 65,536 sequence numbers. That is enough because a message is normally put soon after its id is
+/// allocated, while the bitmap still covers the id.
 const WORDS_MAX: u64 = 1024;
 
 /// A sliding bitmap of the most recently put sequence numbers.

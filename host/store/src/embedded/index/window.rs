@@ -71,7 +71,8 @@ impl<K: Ord + Copy, V> Window<K, V> {
         }
     }
 
-    /// Records that a row was written for a message that is already in flight.
+    /// Records that an index row was written for a message that is already in flight. The row is
+    /// marked as taken, so that the message is not delivered a second time.
     pub(crate) fn insert_taken(&mut self, key: K) {
         self.loaded.remove(&key);
         self.taken.insert(key);

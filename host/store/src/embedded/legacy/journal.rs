@@ -32,8 +32,9 @@ pub(super) struct JournalBackup {
 }
 
 impl JournalBackup {
-    /// Replaces each journal with a copy and keeps the original. The originals of an interrupted
-    /// earlier attempt are restored first.
+    /// Backs up the journal files in `folder` before the old storage engine (fjall) opens them.
+    /// Each original is kept under another name, and a fresh copy takes its place. If an earlier
+    /// backup was interrupted, its originals are moved back first.
     pub(super) fn set_aside(folder: &Path) -> io::Result<Self> {
         let kept = Self {
             folder: folder.to_owned(),

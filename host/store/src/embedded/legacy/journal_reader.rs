@@ -194,9 +194,12 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Estimates the minimum length in bytes of a journal batch that cannot be parsed. Value lengths
-/// are trusted, because the journal stores each twice. The length of the last key is not counted,
-/// because it may be damaged.
+/// Returns a lower bound for the length in bytes of a journal batch that cannot be parsed
+/// completely.
+///
+/// The bound adds up the lengths in the item headers that can still be read. Value lengths are
+/// trusted, because the journal stores each twice. The length of the last key is left out, because
+/// it may be damaged.
 fn own_length(bytes: &[u8]) -> usize {
     let mut input = Input(bytes.get(START_BYTES..).unwrap_or_default());
     let mut length = 1;

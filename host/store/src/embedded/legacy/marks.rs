@@ -21,8 +21,8 @@ pub(super) struct MarkRow {
 #[derive(Default, Deserialize)]
 pub(super) struct MetaMarkRow {
     pub(super) commit: u64,
-    /// The last commit to each keyspace, indexed by keyspace number. For the `Meta` entry, see
-    /// [`MetaMarkRow::previous`].
+    /// The number of the last commit that wrote to each keyspace, indexed by keyspace number. The
+    /// entry for the `Meta` keyspace has a different meaning; see [`MetaMarkRow::previous`].
     pub(super) spaces: Vec<u64>,
     pub(super) next_queue: u32,
 }
@@ -38,8 +38,8 @@ impl MetaMarkRow {
         slot.filter(|previous| *previous != self.commit)
     }
 
-    /// Returns whether this commit record was written by a repair. A repair is recognised by the
-    /// same commit number for all keyspaces.
+    /// Returns whether this commit record was written by a repair. Such a record lists its own
+    /// commit number as the last commit of every keyspace.
     pub(super) fn ends_rebuild(&self) -> bool {
         self.spaces.iter().all(|commit| *commit == self.commit)
     }

@@ -84,8 +84,11 @@ pub(super) fn upgrade(
     convert(engine, meta, folder).map_err(|error| dir.read_error(error))
 }
 
-/// Opens the legacy database, and returns it with the metadata rows that replace its commit
-/// markers. Fails if commits are lost and the loss has not been accepted.
+/// Opens the database of an old-format store and checks it for lost commits. Fails if commits are
+/// lost and the loss has not been accepted.
+///
+/// Also returns the metadata rows that the new format uses in place of the old format's records of
+/// the last commit.
 fn open_checked(
     dir: &DataDir,
     options: &EmbeddedOptions,

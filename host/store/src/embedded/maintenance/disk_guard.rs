@@ -19,8 +19,9 @@ pub(crate) struct DiskGuard {
     shared: Arc<StoreState>,
     /// Whether the current failure to write a checkpoint has already been logged.
     has_warned: bool,
-    /// The time elapsed in the current period of measuring write activity, and the total bytes
-    /// written to the log before that period.
+    /// The state of the measurement of write activity. The first value is the time elapsed in the
+    /// current measuring period. The second is the total number of bytes written to the log when
+    /// that period began.
     watched: (Duration, u64),
     reclaim: Reclaim,
 }

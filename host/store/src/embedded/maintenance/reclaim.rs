@@ -19,9 +19,11 @@ pub(crate) const GAIN_MIN: u64 = 1024 * 1024;
 /// It is used to estimate how long a rewrite will take.
 const REWRITTEN_PER_PERIOD: u64 = 256 * 1024 * 1024;
 
-/// The limit on the data that is expected to arrive during a rewrite of the tables, as a multiple
-/// of the `layer_bytes` option. If more is expected, the rewrite is postponed. Normal compaction is
-/// suspended during a rewrite, so four times this amount would stall commits.
+/// The write load above which a rewrite of the tables is postponed. It is the amount of new data
+/// expected to arrive while the rewrite runs, as a multiple of the `layer_bytes` option.
+///
+/// Normal compaction is suspended during a rewrite, so new data piles up. Commits would stall at
+/// four times this amount.
 const LAYERS_MEANWHILE_MAX: u64 = 16;
 
 /// A rewrite of the tables is repeated only if the previous rewrite freed at least 1/N of their
@@ -42,11 +44,13 @@ const REWRITE_OVERHEAD: u64 = 32 * 1024;
 
 #[derive(Default)]
 pub(crate) struct Reclaim {
-    /// The total size of the live messages, and the disk space of the tables that hold them, at the
-    /// time of the last request to rewrite those tables.
+    /// Two sizes in bytes, recorded when a rewrite of the message tables was last requested: the
+    /// size of the live messages, and the disk space of the tables. They are used to avoid
+    /// repeating a rewrite when little has changed.
     asked_at: Option<(u64, u64)>,
-    /// The total size of the live messages when a flush was last requested to free space on a full
-    /// disk. A flush is requested if there is no room to rewrite the tables.
+    /// The total size of the live messages when a flush was last requested to free disk space. If a
+    /// full disk has no room for a rewrite, a flush is requested instead, because table files that
+    /// hold only removed messages are deleted after a flush.
     flushed_at: Option<u64>,
 }
 

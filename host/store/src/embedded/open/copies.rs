@@ -10,22 +10,30 @@ use crate::embedded::format::codec::{FormatRow, seal};
 use crate::embedded::format::layout::{self, FORMAT_KEY, Space};
 use crate::embedded::options::{EmbeddedOptions, OpenError};
 
-/// The amount added to the store's startup count by a restore. The original store may have been
-/// started again after the backup, and a handler's database can bring back the puts of those runs.
-/// They can keep their ids only if the restored store never issues the same sequence numbers.
+/// The amount that a restore adds to the store's startup count, from which sequence numbers are
+/// derived.
+///
+/// The original store may have run again after the backup was made. Messages that it put during
+/// those runs can be recovered from a handler's database. They can keep their ids only if the
+/// restored store never allocates the same sequence numbers.
 pub(crate) const LATER_OPENINGS_MAX: u32 = 1024;
 
-/// The maximum number of commit numbers that a start skips. Revisions stay exact as JSON numbers
-/// (below 2^53) for ten million starts.
+/// The limit on the random amount by which each startup advances the commit number.
+///
+/// Commit numbers serve as revisions of plugin state. With this limit they stay below 2^53, and are
+/// therefore exact as JSON numbers, for ten million startups.
 const COMMIT_SKIP_MAX: u64 = 1 << 30;
 
-/// The maximum number of sequence numbers that a start skips, which is an eighth of its range.
+/// The limit on the random amount by which each startup advances the sequence number. It is an
+/// eighth of the range of sequence numbers that one run of the store can use.
 const SEQUENCE_SKIP_MAX: u64 = 1 << 37;
 
-/// Advances the counters of a store by random amounts, if the options ask for it.
+/// Advances the store's commit number and sequence number by random amounts, if the
+/// `randomizes_counters` option is set.
 ///
-/// A store cannot always tell that it has lost its newest commits, and never knows which numbers
-/// they used. Stored revisions and ids are not changed, so they stay valid across a restart.
+/// A store may have lost its newest commits without knowing it, for example if it was replaced by
+/// an older copy. The random jump makes it unlikely to reuse the revisions and message ids of those
+/// commits. Stored revisions and ids are not changed, so they stay valid across a restart.
 pub(crate) fn randomize_counters(opened: &mut Opened, options: &EmbeddedOptions) {
     if options.randomizes_counters {
         let mut random = options.random.fork();
@@ -34,8 +42,11 @@ pub(crate) fn randomize_counters(opened: &mut Opened, options: &EmbeddedOptions)
     }
 }
 
-/// Turns a copy that was put back into a restored store with the id `origin`, and returns its new
-/// startup count. The log must have been claimed with the count `opening`.
+/// Marks the store as restored from a backup, after its directory was replaced by a copy of itself.
+/// The store gets the new id `origin` and a higher startup count, which is returned.
+///
+/// The caller must already have claimed the log for writing. `opening` is the startup count that
+/// the claim returned.
 pub(super) fn mark_restored(
     dir: &DataDir,
     engine: &Engine,

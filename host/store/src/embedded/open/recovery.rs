@@ -178,9 +178,12 @@ fn find_superseded(dir: &DataDir, engine: &Engine, options: &EmbeddedOptions) ->
     })
 }
 
-/// Finds the keyspaces whose table files are inconsistent with the rest of the store, and describes
-/// each in `losses`. A keyspace is inconsistent if it is older than the store's metadata, or newer
-/// than both the metadata and the log. Outdated indexes are described in the result instead.
+/// Finds the keyspaces whose table files are inconsistent with the rest of the store. A keyspace is
+/// inconsistent if it is older than the store's metadata, or newer than both the metadata and the
+/// log.
+///
+/// A description of each is added to `losses`. An index that is too old can be rebuilt without
+/// loss, so its description goes into the result's `outdated_indexes` instead.
 fn compare_tables(
     dir: &DataDir,
     engine: &Engine,

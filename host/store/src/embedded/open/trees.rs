@@ -18,7 +18,8 @@ use crate::fail_point;
 use crate::log::FileLog;
 use crate::tables::{self, LsmTables, Space, files};
 
-/// The number of bytes per keyspace whose file checksums are verified at every start.
+/// The maximum number of bytes that are read from each keyspace at startup to verify the checksums
+/// of its files.
 const INSPECTED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 pub(crate) fn open_tables(

@@ -50,8 +50,9 @@ pub(crate) struct LocalCopy {
     pub(crate) log: Arc<SharedLog>,
     /// Tables that the caller supplied, which are used instead of those in the directory.
     external_tables: Option<Arc<dyn Tables>>,
-    /// The id of the last snapshot in the database whose size was compared with the disk usage of
-    /// this local copy. The comparison detects that the store has shrunk.
+    /// The id of the last base snapshot (a full copy of the store in the database) that was checked
+    /// for its size. Each new snapshot is compared once with the disk usage of this local copy. If
+    /// the local copy is much larger, the store has shrunk and disk space can be reclaimed.
     compared: u64,
     pub(crate) options: EmbeddedOptions,
     /// The locked data directory. It is the last field, so that the lock is released last.

@@ -50,7 +50,8 @@ pub struct Follower {
     /// The number of the shared log's last entry when this follower first polled. The local tables
     /// may already contain rows up to that entry.
     first_end: Option<u64>,
-    /// The reason given in this follower's most recent attempt to claim the lease.
+    /// Why ownership of the store is changing, such as a handover. This is the reason that the
+    /// follower gave in its most recent attempt to claim the ownership lease.
     reason: Option<Reason>,
     is_claimed: bool,
     /// The id of a base snapshot that was found to be damaged.

@@ -117,9 +117,10 @@ impl SalvagedCopy {
         &self.warnings
     }
 
-    /// Returns the time at which an operator last agreed to continue although commits were lost, as
-    /// recorded in this copy. If that happened again later, the copy may differ from the database
-    /// without any sign of it.
+    /// Returns the time of the last use of `--accept-loss` that this copy has recorded.
+    ///
+    /// If another host was started with `--accept-loss` after that time, this copy is out of date.
+    /// The copy itself shows no sign of that.
     #[must_use]
     pub fn loss_accepted(&self) -> Option<Timestamp> {
         self.loss_accepted
@@ -135,8 +136,9 @@ fn last_accepted_loss(dir: &DataDir) -> io::Result<Option<Timestamp>> {
     Ok(time.filter(|time| time.0 > 0))
 }
 
-/// Flushes a copy's memtable before the copy is closed. If the database is lost, the copy holds the
-/// only remaining messages.
+/// Flushes the memtable of this host's copy of a shared store before the copy is closed. The copy
+/// should be complete on disk, because it is the only remaining source of the messages if the
+/// database is lost.
 pub(crate) fn flush_before_closing(dir: &DataDir, engine: &Engine) {
     let room = dir.free_bytes().map_or(u64::MAX, |free| free / 2);
     if let Err(error) = engine.flush(Extent::All, room) {

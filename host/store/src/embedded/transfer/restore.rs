@@ -94,8 +94,11 @@ impl EmbeddedStore {
         Ok(())
     }
 
-    /// Closes the store, and ensures that messages put after it is reopened get higher sequence
-    /// numbers than the message `id`, and than those of the original store's next runs.
+    /// Closes the restored store after raising its startup count, so that messages put later get
+    /// higher sequence numbers than the message `id`.
+    ///
+    /// The count is raised by a wide margin. That also skips the sequence numbers that the original
+    /// store may have used in runs after the backup.
     fn close_above(self, id: MessageId) -> Result<(), RestoreError> {
         if self.next_id().origin == id.origin {
             return Err(RestoreError::store(
