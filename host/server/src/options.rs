@@ -36,8 +36,9 @@ pub struct ServerOptions {
     /// occupy. A few extra connections are accepted for health probes and other reads. Any further
     /// connections wait in the kernel's backlog.
     pub max_connections: usize,
-    /// The queue quota for tokens that may define queues only through a grant, not through their
-    /// role. Each such token may define a share of this number of queues.
+    /// The total from which each token's queue quota is computed. A token may define only a share
+    /// of this many queues. The quota applies to tokens whose right `define` comes from a grant and
+    /// not from their role.
     pub shared_queues: usize,
     /// The maximum number of extra connections that are only waiting to receive a 503 or to be
     /// closed cleanly.

@@ -15,8 +15,9 @@ pub(crate) enum RequestSpan<'a> {
 }
 
 impl<'a> RequestSpan<'a> {
-    /// Creates the tracing span of an HTTP request. If the request is a simple put, `put` is its
-    /// queue. The span of such a put is only opened when it is needed, unless debug logging is on.
+    /// Creates the tracing span of an HTTP request. If the request is a plain put, `put` is the
+    /// name of its queue. Opening a span formats its fields, so a put's span is not opened until
+    /// [`Self::opened`] is called, unless debug logging is on.
     pub(crate) fn new(id: &'a str, request: &Request, put: Option<&'a QueueName>) -> Self {
         match put {
             Some(queue) if LevelFilter::current() < LevelFilter::DEBUG => Self::Put { id, queue },

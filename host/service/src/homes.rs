@@ -44,8 +44,8 @@ pub struct Home {
 }
 
 impl Home {
-    /// Redacts an error that the home returned. The home has applied only the rights of the
-    /// channel's token, which may exceed the caller's.
+    /// Redacts an error from the remote queue manager that stores the queue. That manager redacted
+    /// the error only for the channel's token, which may have more rights than the caller.
     #[must_use]
     pub fn redact(&self, mut error: ApiError) -> ApiError {
         if !self.shows_cause {

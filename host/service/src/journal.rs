@@ -14,7 +14,8 @@ use crate::service::Service;
 pub(crate) struct Record {
     pub(crate) entry: Entry,
     pub(crate) failure: Option<Code>,
-    /// Lets the next start write an entry if the host is killed before this record is written.
+    /// The on-disk marker of the change in progress. If the host is killed before this record is
+    /// written, the next startup finds the marker and writes an audit entry for the change.
     pub(crate) in_progress: Option<InProgress>,
 }
 

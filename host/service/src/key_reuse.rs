@@ -28,9 +28,11 @@ const MAX_MISMATCHES: u8 = 3;
 /// is a put that reuses a key with a different message.
 const MAX_KEYS: usize = 10_000;
 
-/// The minimum time for which a put that reused an idempotency key with a different message is
-/// remembered, in milliseconds. The queue manager that stores the queue may remember keys for
-/// longer than the local definition says.
+/// The minimum time for which a mismatch is remembered, in milliseconds. A mismatch is a put that
+/// reuses an idempotency key with a different message.
+///
+/// The queue's idempotency window alone is not enough. If another queue manager stores the queue,
+/// it may remember keys for longer than the local definition says.
 const MIN_MEMORY: Millis = 600_000;
 
 /// For each caller's name, counts the recent puts that reused an idempotency key with a different
@@ -55,8 +57,8 @@ struct Mismatches {
 }
 
 impl Mismatches {
-    /// Records a put that reuses an idempotency key. Returns whether the caller may learn if its
-    /// message equals the original one, which `is_same` says.
+    /// Records a put that reuses an idempotency key. `is_same` says whether its message equals the
+    /// original one. Returns whether the caller may be told the result of that comparison.
     fn admit(&mut self, key: u64, is_same: bool, now: Timestamp, until: Timestamp) -> bool {
         let known = self.by_key.get(&key).filter(|(_, until)| now < *until);
         let count = known.map_or(0, |(count, _)| *count);
@@ -120,8 +122,11 @@ impl Session {
         Err(ApiError::new(Code::NotPermitted, text))
     }
 
-    /// Applies [`Self::check_key_reuse`] to a put to the local store. The check precedes the
-    /// commit, because the other puts of a unit of work would reveal whether the unit was accepted.
+    /// Applies [`Self::check_key_reuse`] to a put to the local store.
+    ///
+    /// The check must run before the commit. Otherwise the caller could add other puts to the same
+    /// unit of work, and learn the result of the comparison from whether those messages were
+    /// stored.
     pub(crate) fn check_key_reuse_here(&self, put: &PutRequest, key: &str) -> Result<()> {
         self.warn_if_keys_are_ignored(&put.queue);
         if self.may_read(&put.queue) {

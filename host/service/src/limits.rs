@@ -25,8 +25,9 @@ pub struct Bounds {
     pub changes: usize,
     /// The maximum number of concurrent waiting gets and event streams.
     pub waiting: usize,
-    /// The queue quota for tokens that may define queues only through a grant, not through their
-    /// role. Each such token may define a share of this number of queues.
+    /// The total from which each token's queue quota is computed. A token may define only a share
+    /// of this many queues. The quota applies to tokens whose right `define` comes from a grant and
+    /// not from their role.
     pub queues: usize,
     /// The maximum size of one request body, in bytes.
     pub body_limit: usize,

@@ -47,8 +47,8 @@ pub enum Admission {
     /// The operation counts against the limit on waiting requests, but only while it actually
     /// waits.
     Waiting,
-    /// The operation takes no permit, because an unauthenticated client could hold the permit by
-    /// never finishing its request.
+    /// The operation is part of logging in, and takes no permit. Its client is not authenticated
+    /// yet, and could otherwise hold a permit by never finishing its request.
     Unfinished,
     /// The operation takes a permit from the pool for workers. The rate limit does not apply,
     /// because the host controls how often workers call.
@@ -231,7 +231,7 @@ operations! {
     DefineQueue => change(OnQueue(Define), "queue-define"),
     /// Alters a queue. Some attributes need further rights.
     AlterQueue => change(OnQueue(Define), "queue-alter"),
-    /// Creates a queue that a client declares. The log omits a queue that deletes itself.
+    /// Creates a queue that a client declares. Creating a temporary queue is not audited.
     DeclareQueue => change(OnQueue(Define), "queue-declare"),
     /// Creates an exclusive queue that the server names. The log records only a refusal.
     DeclarePrivateQueue => change(Identity, "queue-declare"),

@@ -36,8 +36,8 @@ pub(crate) fn handler_text(identity: &Identity, text: &mut String) {
     }
 }
 
-/// Hides the message of a queue's schedule, unless the identity may read the queue's messages or
-/// work with its definition.
+/// Hides the body and properties of the message that a queue's schedule puts. They stay visible to
+/// an identity with the right `observe`, `define`, `get` or `browse` on the queue.
 fn scheduled_message(identity: &Identity, view: &mut QueueView) {
     let Some(schedule) = &mut view.attributes.schedule else {
         return;
@@ -52,9 +52,9 @@ fn scheduled_message(identity: &Identity, view: &mut QueueView) {
     schedule.properties.clear();
 }
 
-/// Redacts the reason why a queue does not start a task, and the warning that repeats it. The other
-/// warnings describe only the attributes that the view shows.
-/// Also redacts the message of the queue's schedule.
+/// Redacts a queue's view: its scheduled message, the reason why the queue does not start a task,
+/// and the warning that repeats that reason. The other warnings need no redaction, because they
+/// describe only attributes that the view shows anyway.
 pub(crate) fn queue(identity: &Identity, view: &mut QueueView) {
     scheduled_message(identity, view);
     if let Some(text) = &mut view.reason_text {
@@ -151,8 +151,8 @@ pub(crate) fn ping(identity: &Identity, mut view: PingView) -> PingView {
     view
 }
 
-/// Redacts the cause that holds up a queue's move, which can quote a channel's error or name the
-/// task of another queue.
+/// Hides why a queue's move to another queue manager is delayed, unless the identity has the right
+/// `observe`. That text can quote a channel's error or name a task of another queue.
 pub(crate) fn home(identity: &Identity, mut view: HomeView) -> HomeView {
     if !identity.may(Right::Observe)
         && let Some(moving) = view.moving.as_mut().filter(|it| it.hindrance.is_some())
@@ -209,8 +209,9 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
     Some(record)
 }
 
-/// The refused calls whose target is free text. A handler often takes that text from its message,
-/// such as the URL of a webhook.
+/// The kinds of handler call whose target is arbitrary text, such as a URL or an address. When the
+/// host refuses such a call, the target is as confidential as a message, because a handler often
+/// takes it from the message that it is processing.
 const FREE_TARGETS: [&str; 8] = [
     "request",
     "resolve",
@@ -222,8 +223,8 @@ const FREE_TARGETS: [&str; 8] = [
     "use database",
 ];
 
-/// Masks the target of a call that the host refused to the handler of `queue`, unless the identity
-/// may know that target.
+/// Redacts `what`, which describes a call that a handler of `queue` made and the host refused. The
+/// call's target, such as a queue, exchange or URL, is masked unless the identity may see it.
 fn refused_call(identity: &Identity, queue: &QueueName, what: &mut String) {
     let masked = match what.split_once(' ') {
         Some((verb @ ("put" | "get" | "browse"), name)) => QueueName::new(name)

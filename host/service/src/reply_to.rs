@@ -42,8 +42,9 @@ impl Session {
         self.require(Right::Put, &local)
     }
 
-    /// Returns the addresses that the caller, a sending queue manager, may name as reply-to. The
-    /// right `transfer` on an address is enough, because it allows sending the reply itself.
+    /// Returns a filter for the reply-to addresses that the caller may use, where the caller is
+    /// another queue manager that sends messages to this one. The right `transfer` on an address is
+    /// enough, because with that right the caller could send a message there directly.
     pub(crate) fn reply_addresses_of_sender(&self) -> VisibleQueues {
         let session = self.clone();
         VisibleQueues::by(move |address| {
@@ -52,8 +53,9 @@ impl Session {
         })
     }
 
-    /// Returns whether the caller could learn a reply address without the right to take the
-    /// request, by listing queues or by browsing. Knowing the address then proves nothing.
+    /// Returns whether the caller could discover a reply address by listing queues or browsing
+    /// messages, without having the right to get the request. In that case, knowing the address
+    /// does not show that the caller received the request.
     pub(crate) fn can_look_up(&self, address: &QueueName) -> bool {
         let identity = self.identity();
         !identity.may(Right::Get) && (identity.sees(address) || self.can_browse_others())

@@ -87,8 +87,12 @@ pub(crate) struct Shared {
     stopping: watch::Sender<bool>,
 }
 
-/// Returns the check for tokens whose queues may not delay a publish. A revoked token is not among
-/// them, because replacing an administrator's token must not make its queues drop messages.
+/// Returns a callback that tests whether a token is only a subscriber of an exchange, which means
+/// that it may neither publish to nor define the exchange. Such a token's queues may not apply back
+/// pressure to publishers.
+///
+/// The callback returns `false` for a revoked token. Otherwise, replacing an administrator's token
+/// would make the queues of the old token start dropping messages.
 fn subscriber_check(access: Access) -> SubscriberCheck {
     Box::new(move |name: &str, exchange: &ExchangeName| {
         let tokens = access.tokens().map(|(_, all)| all).unwrap_or_default();

@@ -196,7 +196,9 @@ impl Session {
         checked.or_else(|error| self.unless_private(right, queue, error))
     }
 
-    /// Waives a missing right on a queue that the server named for the caller's exclusive use.
+    /// Returns the permission error `error`, unless `queue` is one of the caller's private queues.
+    /// A private queue is an exclusive queue that the server named. Its owner needs no grant for
+    /// the rights `put`, `get` and `define`.
     #[cold]
     fn unless_private(&self, right: Right, queue: &QueueName, error: ApiError) -> Result<()> {
         let is_own = |name| self.handle().declared().is_private_to(queue, name);
@@ -206,14 +208,16 @@ impl Session {
         }
     }
 
-    /// Returns whether the caller may read messages that arrive on a queue, which may be one of its
-    /// private queues.
+    /// Returns whether the caller may read the messages on a queue, either through its rights or
+    /// because the queue is one of its private (exclusive, server-named) queues.
     pub(crate) fn may_receive_on(&self, queue: &QueueName) -> bool {
         self.may_read(queue) || self.require(Right::Get, queue).is_ok()
     }
 
-    /// Returns whether the caller could work on the dead letters of `queue`, or choose their
-    /// process, only because of where they go. `has_there` tests a right on their destination.
+    /// Returns whether moving messages from `queue` to another queue would give the caller a new
+    /// way to process them. That is so if the caller has the right `work` or `bind` on the
+    /// destination, but lacks that right on `queue`. `has_there` tests whether the caller has a
+    /// right on the destination.
     pub(crate) fn gains_processing(
         &self,
         queue: &QueueName,
@@ -223,8 +227,9 @@ impl Session {
         gains(Right::Work) || gains(Right::Bind)
     }
 
-    /// Requires the right to read a queue whose dead letters the caller sends to a destination that
-    /// it can read. Otherwise the right `define` would be enough to read the queue's messages.
+    /// Requires the right `get` or `browse` on `queue`. Call this when a change would send the
+    /// queue's dead letters to a destination that the caller can read. Without this check, the
+    /// right `define` would be enough to read the queue's messages.
     pub(crate) fn require_read_to_divert(&self, queue: &QueueName) -> Result<()> {
         if self.may_read(queue) {
             return Ok(());

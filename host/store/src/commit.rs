@@ -19,9 +19,9 @@ enum CommitState {
     Waiting(tokio::sync::oneshot::Receiver<Result<Receipt, CommitError>>),
 }
 
-/// The sending half of a [`Commit`], through which the store reports the result. If an error is
-/// sent or the sender is dropped, the later units of work that depend on this commit are aborted
-/// first.
+/// The sending half of a [`Commit`], through which the store reports the result. Sending an error
+/// or dropping the sender fails the commit. The later units of work that depend on the commit are
+/// aborted before the submitter is notified.
 #[derive(Debug)]
 pub struct CommitAnswer {
     sender: Option<tokio::sync::oneshot::Sender<Result<Receipt, CommitError>>>,

@@ -35,8 +35,8 @@ pub trait DiskFile: Send {
 
     fn set_size(&self, size: u64) -> io::Result<()>;
 
-    /// Makes all earlier writes durable. After an error, reads may return bytes that no later sync
-    /// will write to the disk.
+    /// Makes all earlier writes durable. If this fails, those writes may never reach the disk, even
+    /// if reads still return their bytes and a later sync succeeds.
     fn sync(&self) -> io::Result<()>;
 
     /// Returns `true` if the file was certainly deleted, moved or replaced since it was opened.

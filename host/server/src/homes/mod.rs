@@ -45,8 +45,11 @@ pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(VIA)
 }
 
-/// Adapts a message for the client of a forwarded request. That client's rights are unknown here,
-/// so a dead-letter record names no queue except its source.
+/// Adapts a message for the response to a request that another queue manager forwarded. The
+/// `reply-to` name is rewritten so that it is valid on that manager.
+///
+/// The rights of that manager's client are unknown here. The message's dead-letter record therefore
+/// hides the names of all exchanges, and of all queues except the one that the message came from.
 pub(crate) fn adapt_message(session: &Session, request: &HeaderMap, message: &mut Message) {
     name_reply_for(session, request, &mut message.header);
     if let Some(record) = &mut message.dead_letter

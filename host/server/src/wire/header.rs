@@ -2,9 +2,9 @@
 
 /// The prefix of the headers for message fields that have no standard HTTP header.
 pub(crate) const PREFIX: &str = "oncue-";
-/// The header that marks a forwarded put which may match an earlier put with the same idempotency
-/// key, but must not create a message. An older host rejects the header as unknown, and so stores
-/// nothing either.
+/// The header that tells the receiving queue manager to treat a forwarded put only as a retry. The
+/// put may get the result of an earlier put with the same idempotency key, but must not create a
+/// message. An older host rejects the header as unknown, so it creates no message either.
 pub(crate) const REPEAT_ONLY: &str = "oncue-repeat-only";
 /// The prefix of a header that carries one message property.
 pub(crate) const PROPERTY_PREFIX: &str = "oncue-property-";

@@ -210,8 +210,12 @@ fn config_error(url: &str, failed: &CallError) -> Option<(Code, String)> {
     })
 }
 
-/// Returns whether a refusal means that the host has no route for workers. A host requires the
-/// right `admin` for unknown routes. Only released hosts lack this route, so the text is stable.
+/// Returns whether the text of a `not-permitted` error means that the host is too old to have the
+/// API route for workers.
+///
+/// A host answers a request for an unknown route by demanding the right `admin`. Matching on that
+/// text is safe, because only versions that are already released lack the route, and their text
+/// cannot change.
 fn released_text_means_unknown_route(refusal: &str) -> bool {
     refusal.contains("right \"admin\"")
 }

@@ -16,8 +16,9 @@ use crate::error::{Result, internal};
 const ATTRIBUTES: [&str; 4] = ["backout-queue", "default-expiry", "max-depth", "put"];
 
 impl Definitions<'_> {
-    /// Checks that deleting a queue would reveal neither its own later failures, nor those of the
-    /// queues whose backout queue it is.
+    /// Checks that deleting `queue` would not send failed messages that the caller may not read to
+    /// the dead-letter queue, where the caller could read them. This covers later failures on
+    /// `queue` itself, and on the queues that use `queue` as their backout queue.
     pub(super) fn check_fallback_of_deletion(self, queue: &QueueName) -> Result<()> {
         if !self.gains_from_fallback(queue) {
             return Ok(());
@@ -26,7 +27,9 @@ impl Definitions<'_> {
         self.check_as_backout_queue(queue)
     }
 
-    /// Checks that setting an attribute would reveal no failed messages. A null `value` resets it.
+    /// Checks that setting a queue attribute would not send failed messages that the caller may not
+    /// read to the dead-letter queue, where the caller could read them. A null `value` resets the
+    /// attribute.
     pub(super) fn check_fallback_of_change(
         self,
         queue: &QueueName,
@@ -61,7 +64,9 @@ impl Definitions<'_> {
         Ok(())
     }
 
-    /// Returns whether the caller may read or process the dead-letter queue, but not `queue`.
+    /// Returns whether the caller would gain access to the messages of `queue` if they moved to the
+    /// dead-letter queue. That is so if it may not read `queue`, but may read or process the
+    /// dead-letter queue.
     pub(super) fn gains_from_fallback(self, queue: &QueueName) -> bool {
         let dead_letter = QueueName::dead_letter();
         let has_there = |right| self.identity().may_on(right, &dead_letter);
@@ -69,8 +74,11 @@ impl Definitions<'_> {
             && !self.may_read(queue)
     }
 
-    /// Refuses if an unreadable queue has a backout queue that the caller may not read either. If
-    /// that queue does not exist, failed messages already go to the dead-letter queue.
+    /// Refuses a change to `queue` if its failed messages now go to a backout queue that the caller
+    /// may not read. Call this only if the caller may not read `queue` either.
+    ///
+    /// The change is allowed if the backout queue does not exist, because the failed messages then
+    /// already go to the dead-letter queue.
     fn check_as_source(self, queue: &QueueName) -> Result<()> {
         let letters = self.handle().dead_letters();
         let backout = letters.backout_queue(queue);
@@ -80,7 +88,8 @@ impl Definitions<'_> {
         }
     }
 
-    /// Refuses if an unreadable queue is the backout queue of another unreadable queue.
+    /// Refuses a change to `queue` if it is the backout queue of a queue that the caller may not
+    /// read. Call this only if the caller may not read `queue` either.
     fn check_as_backout_queue(self, queue: &QueueName) -> Result<()> {
         let sources = self.handle().dead_letters().sources_of(queue);
         match sources.iter().all(|source| self.may_read(source)) {
@@ -89,8 +98,9 @@ impl Definitions<'_> {
         }
     }
 
-    /// Returns the refusal. It names only the queue of the request, because the caller may not see
-    /// the others.
+    /// Returns the error for a change that could expose failed messages on the dead-letter queue.
+    /// The error names only the queue in the request, because the caller may not be allowed to see
+    /// the other queues involved.
     fn fallback_refusal(self, queue: &QueueName) -> ApiError {
         let text = format!(
             "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", and \

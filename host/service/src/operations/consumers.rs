@@ -163,7 +163,8 @@ impl Receiver {
         self.inner.poll_flushed(cx)
     }
 
-    /// Returns whether a flush or commit is waiting for a temporary refusal to end.
+    /// Returns whether a flush or commit was refused for a temporary reason, such as a full store,
+    /// and is being retried.
     pub fn is_stalled(&self) -> bool {
         self.inner.is_stalled()
     }

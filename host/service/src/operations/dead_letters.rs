@@ -83,8 +83,9 @@ impl DeadLetters<'_> {
         Ok(view)
     }
 
-    /// Returns the non-empty dead-letter and backout queues that the caller may browse. As in
-    /// [`Self::summary`], only a caller that may observe the host learns which queues these are.
+    /// Returns the non-empty dead-letter and backout queues that the caller may browse. The list is
+    /// empty unless the caller has the right `observe`, which [`Self::summary`] also requires
+    /// before it reveals which queues are backout queues.
     #[must_use]
     pub fn holders(self) -> Vec<QueueName> {
         if !ShowDeadLetters.is_open_to(self.identity()) {
@@ -178,8 +179,9 @@ impl DeadLetters<'_> {
             .await
     }
 
-    /// Requires the right `publish` on the exchange that an imported message names, because readers
-    /// trust that the message was published there.
+    /// Checks that the caller has the right `publish` on the exchange that an imported message
+    /// records as its origin. Consumers trust that the message was really published to that
+    /// exchange.
     fn check_exchange_of(self, letter: &ExportedLetter) -> Result<()> {
         let name = letter.options.amqp.as_ref().map_or("", |it| it.exchange());
         if name.is_empty() {
@@ -195,8 +197,9 @@ impl DeadLetters<'_> {
         self.require_on_exchange(ExchangeRight::Publish, &exchange)
     }
 
-    /// Returns a filter that matches only text that the caller may read, because the number of
-    /// matches would reveal any other. Matching on the handler's error message requires `browse`.
+    /// Restricts a dead-letter filter so that it matches only text that the caller may read.
+    /// Otherwise the caller could guess hidden text from the number of matches. Filtering by the
+    /// handler's error message requires the right `browse`.
     fn restricted(self, queue: &QueueName, filter: &DeadLetterFilter) -> Result<DeadLetterFilter> {
         if filter.detail.is_some() || filter.cause.is_some() {
             self.require(Right::Browse, queue)?;

@@ -38,8 +38,8 @@ pub enum QueueChoice {
     DirectReply,
 }
 
-/// A connection as the owner of its exclusive queues. They are deleted when the last clone is
-/// dropped.
+/// Identifies a connection as the owner of its exclusive queues. Those queues are deleted when the
+/// last clone of this value is dropped.
 #[derive(Clone)]
 pub struct QueueOwner(Arc<Owner>);
 
@@ -150,7 +150,9 @@ impl Declared<'_> {
         Err(ApiError::new(Code::QueueInUse, text))
     }
 
-    /// Checks that the caller could itself publish to where the queue's dead letters will go.
+    /// Checks that the caller may publish to the dead-letter exchange in a queue's `arguments`. For
+    /// the default exchange, the caller needs the right `put` on every queue that the dead letters
+    /// could reach.
     pub(super) fn check_dead_lettering(self, arguments: &Arguments) -> Result<()> {
         let key = arguments.dead_letter_routing_key.as_deref();
         match (arguments.dead_letter_exchange.as_deref(), key) {
@@ -194,7 +196,7 @@ impl Declared<'_> {
     }
 
     /// Fails with `queue-locked` if the queue is exclusive to another connection. A caller that may
-    /// not see the queue learns nothing, and is refused by the operation that follows.
+    /// not see the queue gets a permission error instead, which does not reveal who owns the queue.
     pub fn check_access(self, queue: &QueueName, owner: &QueueOwner) -> Result<()> {
         let checked = self
             .handle()

@@ -131,8 +131,9 @@ impl Definitions<'_> {
         Err(ApiError::new(Code::QueueLocked, text))
     }
 
-    /// Refuses to create a queue with a name like those that the host generates. Handlers may reply
-    /// to such a queue without a grant, which is safe only if its name is random.
+    /// Refuses to create a queue whose name has a prefix that is reserved for host-generated names.
+    /// Handlers may send replies to such queues without a grant, which is safe only because
+    /// generated names are random.
     async fn check_not_server_named(self, queues: &BTreeSet<QueueName>) -> Result<()> {
         for queue in queues {
             if queue.is_server_named() && self.handle().queues().get(queue.clone()).await.is_err() {
@@ -253,7 +254,8 @@ impl Definitions<'_> {
         Err(ApiError::new(Code::TooManyDefinitions, detail))
     }
 
-    /// Checks the same rights that creating each part of a set's topology on its own would need.
+    /// Checks the caller's rights for the exchanges, declared queues and bindings in a set of
+    /// definitions. Each needs the same rights as if it were created by a separate request.
     fn check_topology(self, set: &DefinitionSet) -> Result<()> {
         let topology = &set.topology;
         for (name, it) in &topology.exchanges {
@@ -313,8 +315,9 @@ impl Definitions<'_> {
             .try_for_each(|queue| self.check_queue_change(queue))
     }
 
-    /// Checks that moving the failed messages of `queue` to `backout` would let the caller neither
-    /// put to `backout` nor read `queue` without the right to do so.
+    /// Checks that the caller may make `backout` the backout queue of `queue`. Failed messages will
+    /// move from `queue` to `backout`. That must not let the caller put messages on `backout`, or
+    /// read the messages of `queue`, unless it already has the right to do so.
     fn check_backout(self, queue: &QueueName, backout: &QueueName) -> Result<()> {
         let identity = self.identity();
         // A private queue or a direct reply queue takes puts from callers that have no grant. Any

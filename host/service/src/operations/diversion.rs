@@ -33,7 +33,8 @@ pub(super) fn can_divert(attribute: &str) -> bool {
 }
 
 impl Session {
-    /// Checks that altering or deleting a queue cannot reveal messages to the caller.
+    /// Checks that altering or deleting a queue cannot divert messages that the caller may not read
+    /// to a place where it could read them, such as an alternate exchange or the dead-letter queue.
     pub(super) fn check_queue_change(&self, queue: &QueueName) -> Result<()> {
         if self.may_receive_on(queue) || !self.could_read_elsewhere(queue) {
             return Ok(());
@@ -51,7 +52,9 @@ impl Session {
         Ok(())
     }
 
-    /// Checks that altering or deleting an exchange cannot reveal messages to the caller.
+    /// Checks that altering or deleting an exchange cannot divert messages that the caller may not
+    /// read to a place where it could read them, such as an alternate exchange or the dead-letter
+    /// queue.
     pub(super) fn check_exchange_change(&self, name: &ExchangeName) -> Result<()> {
         let identity = self.identity();
         let reads_somewhere = READING_RIGHTS.iter().any(|it| identity.may_somewhere(*it))
@@ -67,8 +70,9 @@ impl Session {
         Ok(())
     }
 
-    /// Checks that the caller may read a queue that has these arguments, if it could read the
-    /// queue's dead letters.
+    /// Checks that the dead-letter exchange in `arguments` does not expose the messages of `queue`.
+    /// If the caller could read the dead letters at their destination, it must also have the right
+    /// to read `queue` itself.
     pub(super) fn check_diversion(&self, queue: &QueueName, arguments: &Arguments) -> Result<()> {
         let key = arguments.dead_letter_routing_key.as_deref();
         let could_read = match (arguments.dead_letter_exchange.as_deref(), key) {
@@ -88,16 +92,17 @@ impl Session {
         }
     }
 
-    /// Returns whether the caller could read messages of `queue` after they have moved to `to` and
-    /// from there to a dead-letter exchange.
+    /// Returns whether the caller could read messages of `queue` that first move to the queue `to`,
+    /// and that `to` then passes on to its own dead-letter exchange.
     pub(super) fn could_read_past(&self, queue: &QueueName, to: &QueueName) -> bool {
         let declaration = self.handle().declared().declaration(to);
         declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
             && self.could_read_elsewhere(queue)
     }
 
-    /// Returns whether the caller could read dead letters of `queue` that are addressed to `to`,
-    /// either there or wherever `to` sends the messages that it refuses, fails or discards.
+    /// Returns whether the caller could read the dead letters that `queue` sends to the queue `to`.
+    /// It might read them on `to` itself. It might also read them at their next destination, if
+    /// `to` refuses or discards them or their processing fails there.
     fn could_read_at(&self, queue: &QueueName, to: &QueueName) -> bool {
         let has_backout_queue = self.handle().dead_letters().backout_queue(to).is_some();
         self.may_receive_on(to)
@@ -107,7 +112,8 @@ impl Session {
             || (has_backout_queue && self.could_read_elsewhere(queue))
     }
 
-    /// Returns whether there is any place at which the caller could read messages of `queue`.
+    /// Returns whether the caller has a right on any queue or exchange that would let it read
+    /// messages of `queue` if they were diverted there.
     fn could_read_elsewhere(&self, queue: &QueueName) -> bool {
         let identity = self.identity();
         identity.may_somewhere(Right::Get)
@@ -116,9 +122,9 @@ impl Session {
             || self.gains_processing(queue, |right| identity.may_somewhere(right))
     }
 
-    /// Returns whether a caller that may read somewhere could gain the messages that a destination
-    /// no longer takes. They go to an alternate exchange or, if they are dead letters, to the
-    /// dead-letter queue.
+    /// Returns whether the caller could read messages that are rerouted because `to` no longer
+    /// accepts them. Published messages then go to an alternate exchange, and dead letters go to
+    /// the dead-letter queue. Assumes that the caller may read from at least one queue or exchange.
     fn could_read_rerouted(&self, to: &Destination) -> bool {
         let (identity, exchanges) = (self.identity(), self.handle().exchanges());
         let is_closed = |it: &ExchangeName| !identity.may_on_exchange(ExchangeRight::Subscribe, it);
@@ -134,8 +140,9 @@ impl Session {
             && exchanges.dead_letter_sources(to).iter().any(gains)
     }
 
-    /// Returns the refusal for a missing right. It names only the object of the request, because
-    /// the caller may not see the others.
+    /// Returns the error for a change that could divert messages to the caller, which lacks
+    /// `right`. The error names only the object in the request, because the caller may not be
+    /// allowed to see the other objects involved.
     fn diversion_refusal(&self, right: &str) -> ApiError {
         let text = format!(
             "token \"{token}\" lacks the right {right}, and this change could send its messages \

@@ -17,7 +17,8 @@ impl Exchanges<'_> {
     /// exchange was created.
     ///
     /// # Errors
-    /// `exchange-mismatch` if the exchange is non-durable, unless `patch` says so too.
+    /// Returns `exchange-mismatch` if the existing exchange is non-durable and `patch` does not
+    /// set `durable` to `false`.
     pub async fn patch(self, name: &ExchangeName, patch: &Raw) -> Result<(ExchangeView, bool)> {
         self.require_on_exchange(ExchangeRight::Define, name)?;
         let current = self.show(name).ok();

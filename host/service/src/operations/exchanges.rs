@@ -131,8 +131,11 @@ impl Exchanges<'_> {
         self.change(DeleteExchange, change, rights).await
     }
 
-    /// Adds a binding. Returns whether it is new. A subscriber may repeat a binding that it could
-    /// not have added, because clients repeat their bindings at every start.
+    /// Adds a binding, and returns whether it is new.
+    ///
+    /// If the binding already exists, the caller does not need the extra rights for binding a
+    /// destination that can refuse messages. Clients repeat their bindings at every start,
+    /// including those that a more privileged token added.
     pub async fn bind(self, binding: Binding) -> Result<bool> {
         let rights = self.check_new_binding(&binding);
         let may_only_repeat = rights.is_err() && self.check_binding(&binding).is_ok();
@@ -154,8 +157,11 @@ impl Exchanges<'_> {
         self.change(RemoveBinding, change, rights).await
     }
 
-    /// Makes a change. Clients repeat their declarations at every connection, and create transient
-    /// objects all the time, so only durable changes and refusals for lack of a right are audited.
+    /// Applies a change to an exchange or binding. `rights` is the result of checking the caller's
+    /// rights for that change.
+    ///
+    /// Only durable changes and permission errors are audited, because clients repeat their
+    /// declarations on every connection and create transient objects all the time.
     async fn change(
         self,
         operation: Operation,
@@ -232,8 +238,9 @@ impl Session {
         }
     }
 
-    /// Checks the rights to define an exchange. Admitting plugins needs `subscribe` too, because
-    /// they receive the exchange's messages.
+    /// Checks the caller's rights to define an exchange. `subscribers` selects the plugins that may
+    /// bind to the exchange. Listing any requires the right `subscribe` too, because those plugins
+    /// can receive the exchange's messages.
     pub(crate) fn check_exchange(
         &self,
         name: &ExchangeName,
@@ -257,7 +264,8 @@ impl Session {
         }
     }
 
-    /// Checks the rights to create an exchange. An alternate exchange counts as a binding.
+    /// Checks the caller's rights to create an exchange. Setting an alternate exchange also needs
+    /// the rights to bind this exchange to the alternate one.
     fn check_definition(&self, name: &ExchangeName, definition: &ExchangeDefinition) -> Result<()> {
         self.require_on_exchange(ExchangeRight::Define, name)?;
         let Some(alternate) = &definition.alternate else {
@@ -357,8 +365,9 @@ impl Session {
         }
     }
 
-    /// Refuses to change the bindings of another token's exclusive queue, except for operators and
-    /// administrators. The right `put` is not enough, because a responder has it on reply queues.
+    /// Refuses to change the bindings of a queue that is exclusive to another token's connection.
+    /// Operators and administrators are exempt. Having the right `put` on the queue is not enough,
+    /// because a service that answers requests has that right on its clients' reply queues.
     fn check_not_exclusive_to_another(&self, queue: &QueueName) -> Result<()> {
         let (declared, identity) = (self.handle().declared(), self.identity());
         let is_exclusive = declared.declaration(queue).is_some_and(|it| it.exclusive);

@@ -133,8 +133,12 @@ impl Leases<'_> {
         self.perform(RejectLease, OnHost, work).await.map(drop)
     }
 
-    /// Settles leases and puts messages atomically. `origins` has the queue of each lease that may
-    /// be on another queue manager. The result is that of [`Messages::put_unit`](super::Messages).
+    /// Settles leases and puts messages in one unit of work. Returns the same values as
+    /// [`Messages::put_unit`](super::Messages).
+    ///
+    /// `origins` pairs leases with their queues, where another queue manager might store the queue.
+    /// The request fails if another manager holds one of those leases, because a unit of work
+    /// cannot span two queue managers.
     pub async fn settle(
         self,
         request: LeaseSettlement,

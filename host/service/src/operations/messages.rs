@@ -303,9 +303,10 @@ impl Messages<'_> {
         .await
     }
 
-    /// Requires the right `publish` on the original's exchange if an edit changes the content. The
-    /// copy names that exchange, and readers trust that its content was published there. Operators
-    /// are exempt, because they repair messages.
+    /// Checks that the caller may resend, with changed content, a message that was published to an
+    /// exchange. This needs the right `publish` on that exchange, because the copy still names the
+    /// exchange and consumers trust that its content was published there. Operators are exempt,
+    /// because they repair messages.
     fn check_exchange_of_edit(self, original: &Message, edit: &Edit) -> Result<()> {
         let name = original.header.amqp.as_ref().map_or("", |it| it.exchange());
         let changes_content = edit.body.is_some()

@@ -36,8 +36,9 @@ impl Exchanges<'_> {
         admitted.map(drop).map_err(|error| self.redact(error))
     }
 
-    /// Reports that the `Unroutable` result of one of the caller's publishes was neither refused
-    /// nor returned, so that its message is lost.
+    /// Reports that a message which the caller published is lost. The message matched no queue
+    /// (`Unroutable`), and the front end neither refused the publish nor returned the message to
+    /// the client.
     pub fn report_dropped(self, publish: &Publish) {
         self.handle().exchanges().report_dropped(publish);
     }
@@ -76,9 +77,12 @@ impl Session {
         Ok(routed)
     }
 
-    /// Returns whether a direct reply address has a random name, so that knowing the name proves
-    /// that a reply is wanted. That is not so for a defined queue, whose name was chosen, or for a
-    /// remote name, which the transmission queue takes unchecked.
+    /// Returns whether a direct reply address can be trusted to have a random name. Knowing such a
+    /// name shows that the caller received the request, so it may reply without a grant.
+    ///
+    /// Returns `false` for a defined queue, because a user chose its name. Also returns `false` for
+    /// an address on another queue manager, because the transmission queue accepts any name
+    /// unchecked.
     fn is_random(&self, address: &QueueName) -> bool {
         let declared = self.handle().declared();
         let is_missing = || declared.can_refuse_copies(address).is_none();

@@ -24,9 +24,11 @@ const EXPLAINED_CONSUMERS: usize = 100;
 /// The start of the note about consumers that ends an explanation's sentence.
 const CONSUMERS_NOTE: &str = " (AMQP consumers: ";
 
-/// Removes the note about consumers from another queue manager's explanation. That manager sends
-/// the note only as part of the finished sentence, and its list of consumers may be truncated, so
-/// the note cannot be rebuilt from the other fields.
+/// Cuts the note about a queue's consumers off the explanation text that another queue manager
+/// sent.
+///
+/// The note has to be found by searching the text, because it is not sent as a separate field. Nor
+/// can it be rebuilt from the explanation's list of consumers, which may be truncated.
 fn remove_consumers_note(sentence: &mut String) {
     if let Some(start) = sentence.rfind(CONSUMERS_NOTE) {
         sentence.truncate(start);
@@ -142,8 +144,9 @@ impl Queues<'_> {
         redaction::remote_explanation(self.identity(), queue, reason, sentence);
     }
 
-    /// Removes what the caller may not see from the value of a condition in another queue manager's
-    /// explanation. `reason` is the explanation's reason code if this condition decides.
+    /// Redacts one condition in another queue manager's explanation of why a queue does or does not
+    /// start a task. If this condition determines the outcome, `reason` is the explanation's reason
+    /// code.
     pub fn redact_condition(
         self,
         name: &str,

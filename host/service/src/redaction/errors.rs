@@ -8,8 +8,8 @@ use oncue_core::quantity::number_of;
 use oncue_core::redact;
 use oncue_manager::contract::error::{Advice, ApiError, NEEDS_OBSERVE, Suggestion};
 
-/// Renders the advice of an error. An object that it suggests is named only if the identity may see
-/// that object.
+/// Renders the hint that accompanies an error. If the hint suggests an object, such as a queue,
+/// that object is named only if the identity may see it.
 pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
     advice.render(|suggestion| match suggestion {
         Suggestion::Queue(queue) | Suggestion::Cause(queue) => identity.sees(queue),
@@ -17,8 +17,9 @@ pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
     })
 }
 
-/// Returns the fixed text for a code whose messages describe the host. They can quote a file's
-/// path, a server's address, a secret's name, a worker's name or a manifest.
+/// Returns a generic replacement for the error message with this code, or `None` if the code needs
+/// none. The original error messages can reveal details of the host: a file's path, a server's
+/// address, a secret's name, a worker's name or a manifest.
 const fn summary(code: Code) -> Option<&'static str> {
     Some(match code {
         Code::StoreStopped => "the store is not available; try again later",

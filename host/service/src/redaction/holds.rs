@@ -8,7 +8,8 @@ use oncue_access::identity::{Identity, Right};
 
 use super::{NEEDS_OBSERVE, handler_text};
 
-/// The reasons whose text describes only the queue itself, its process, its target or its database.
+/// The reason codes whose text may be shown to a caller without the right `observe`. That text
+/// describes only the queue itself, its process, its target or its database.
 const OPEN_REASONS: &[&str] = &[
     "empty",
     "below-trigger-priority",
@@ -44,7 +45,9 @@ const OPEN_REASONS: &[&str] = &[
     "queue-moving",
 ];
 
-/// The reasons whose text is open, but which an explanation follows with the state of each worker.
+/// The reason codes for a shortage of resources. Their own text may be shown to a caller without
+/// the right `observe`. An explanation appends the state of each worker to that text, however, and
+/// may then no longer be shown.
 const SHORTAGES: &[&str] = &["insufficient-memory", "insufficient-fuel", "no-task-slot"];
 
 /// The conditions whose value is open in every state.
@@ -95,7 +98,8 @@ fn is_open(reason: &str) -> bool {
     OPEN_REASONS.contains(&reason) || SHORTAGES.contains(&reason)
 }
 
-/// Returns the fixed text for the code of a reason or an alarm.
+/// Returns the generic text that replaces the description of a reason or alarm for a caller without
+/// the right `observe`.
 fn summary(code: &str) -> String {
     let fact = match code {
         "component-quarantined" => "the component is quarantined",
@@ -133,7 +137,8 @@ pub(crate) fn unserved_warning(identity: &Identity, queue: &str, code: &str, tex
     }
 }
 
-/// Redacts the sentence of an explanation. Set `has_workers` if the sentence may describe workers.
+/// Redacts the sentence that explains why a queue does or does not start a task. Set `has_workers`
+/// if the sentence may describe workers.
 pub(crate) fn sentence(
     identity: &Identity,
     queue: &str,
@@ -150,8 +155,8 @@ pub(crate) fn sentence(
     }
 }
 
-/// Redacts the value of a condition. `reason` is the code of the reason why the condition is not
-/// met, if that is known.
+/// Redacts the value of one of the conditions that a queue must meet to start a task. `reason` is
+/// the code of the reason why the condition is not met, if that is known.
 pub(crate) fn condition(
     identity: &Identity,
     name: &str,

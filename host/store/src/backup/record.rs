@@ -49,7 +49,8 @@ pub struct Summary {
         skip_serializing_if = "Option::is_none"
     )]
     pub shared_files: Option<Box<FileVersions>>,
-    /// `None` if the version that wrote the backup did not record the tokens.
+    /// A summary of the host's access tokens. It is `None` if the version of oncue that wrote the
+    /// backup did not record one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens: Option<TokenSummary>,
     #[serde(flatten)]

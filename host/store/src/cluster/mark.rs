@@ -17,8 +17,9 @@ const SLOTS: [u64; 2] = [0, 4096];
 /// and checksum of the last durable log entry, and its own checksum.
 const SLOT_BYTES: usize = 20;
 
-/// The size of the timestamp and checksum that follow each stored high-water mark, which is the
-/// record of the last durable log entry. Older versions neither read nor write them.
+/// The size in bytes of the trailer that follows each high-water mark on disk. The mark records the
+/// last durable log entry, and the trailer holds a timestamp and a checksum. Older versions neither
+/// read nor write the trailer.
 const TRAILER_BYTES: usize = 12;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

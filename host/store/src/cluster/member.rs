@@ -302,7 +302,8 @@ impl Member {
         self.host_state.lock().roster.clone()
     }
 
-    /// Tells the other hosts that the store has data which only hosts with AMQP can open.
+    /// Tells the other hosts that the store now contains AMQP data, such as exchanges. Versions of
+    /// oncue without AMQP support cannot open such a store.
     pub fn announce_amqp(&self) {
         self.note(AMQP_NOTE, Some(AMQP_IN_USE.to_owned()));
     }

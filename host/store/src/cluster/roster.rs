@@ -23,7 +23,8 @@ pub fn reports_unfit(trouble: &str) -> bool {
 /// The status note of a host that understands exchanges, declared queues and AMQP properties.
 pub(super) const AMQP_NOTE: &str = "amqp";
 
-/// The value of [`AMQP_NOTE`] on a host that has found any of them in the store.
+/// The value of [`AMQP_NOTE`] on a host that has found exchanges, declared queues or AMQP
+/// properties in the store.
 pub(super) const AMQP_IN_USE: &str = "in-use";
 
 /// The status that a host publishes about itself.

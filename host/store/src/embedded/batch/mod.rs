@@ -71,7 +71,8 @@ pub(crate) enum Effect {
         sequence: u64,
         /// The message's new queue and state, or `None` if it was removed.
         to: Option<(QueueNo, Placement)>,
-        /// The new dead-letter record. It is `Some` only if a non-persistent message was moved.
+        /// The replacement for the message's dead-letter record, where `Some(None)` removes the
+        /// record. It is `Some` only if a non-persistent message was moved.
         dead_letter: Option<Option<Box<DeadLetter>>>,
     },
     Put {
@@ -264,8 +265,9 @@ impl Batch {
         self.deferred.insert(sequence, deferred);
     }
 
-    /// Adds the puts of a unit of work to their queues' depths, although the unit is postponed to
-    /// the next batch. This keeps later puts from using up the room in those queues.
+    /// Reserves room on their queues for the puts of a unit of work that is postponed to the next
+    /// batch. The puts are counted in the queues' depths now, so that later puts cannot fill those
+    /// queues first.
     pub(crate) fn reserve_depth(&mut self, index: &Index, unit: &Unit) {
         for put in &unit.puts {
             if let Some(number) = self.number(index, &put.queue) {

@@ -15,9 +15,9 @@ use crate::CommitError;
 use crate::embedded::format::layout::QueueNo;
 use crate::embedded::index::{Index, StoredTotals};
 
-/// The amount of free disk space above the reserve at which each queue becomes limited to a share
-/// of the remaining space, as a multiple of the reserve. With more free space there is no such
-/// limit, so one backlog can still use almost all of a large disk.
+/// The threshold for limiting each queue to a share of the disk, as a multiple of the disk reserve.
+/// The limit applies once the free space beyond the reserve falls below this threshold. Until then
+/// there is no such limit, so one backlog can still use almost all of a large disk.
 const SHARED_RESERVES: u64 = 4;
 
 /// The most disk space that is attributed to a message besides its body, in bytes. It is the size
@@ -46,8 +46,11 @@ struct ScarceDisk {
 }
 
 impl ScarceDisk {
-    /// Returns the disk space that `depth` messages take besides their bodies. The average includes
-    /// the store's fixed size, so it must not be applied to messages that have arrived since.
+    /// Estimates the disk space that `depth` messages take besides their bodies.
+    ///
+    /// The count is capped at the number of messages from which the average overhead was computed.
+    /// That average includes the store's fixed size, so applying it to more messages would
+    /// overestimate.
     fn overhead_of(self, depth: u64) -> u64 {
         depth.min(self.messages).saturating_mul(self.overhead)
     }

@@ -78,8 +78,9 @@ pub(crate) struct QueuedUnit {
     pub(crate) tracked: Vec<TrackedPut>,
     /// The body rows of the unit's puts, if the submitting thread has already encoded them.
     pub(crate) encoded: Vec<Option<EncodedBody>>,
-    /// Whether this unit of work has already been postponed to a later batch. A put is postponed at
-    /// most once, so that it can share a disk sync with the commit that consumes its message.
+    /// Whether this unit of work has already been postponed to a later batch, which may happen only
+    /// once. A put is postponed so that it can share a disk sync with the commit that consumes its
+    /// message.
     pub(crate) waited: bool,
 }
 

@@ -108,8 +108,8 @@ impl Archive {
         self.report_as(Harm::DataLost, losses)
     }
 
-    /// Reports damage like [`Self::report`]. The first line of the report summarizes the worst harm
-    /// so far.
+    /// Reports damage like [`Self::report`], with `harm` as its severity. The report's first line
+    /// summarizes the most severe harm that the repair has found so far.
     pub(crate) fn report_as(&self, harm: Harm, findings: &[String]) -> io::Result<()> {
         let mut reported = self.lines.lock();
         let mut lines = findings.to_vec();
