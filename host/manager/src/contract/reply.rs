@@ -47,8 +47,11 @@ pub(crate) fn set_request(properties: &mut Vec<(String, String)>, request: Optio
     properties.extend(request.map(|value| (REQUEST.to_owned(), value.to_owned())));
 }
 
-/// Returns whether `reply`, whose correlation id already matches, is a valid reply to the request
-/// with this id and `tag`. The tag is [`UNTAGGED`] if an older release put the request.
+/// Returns whether `reply` really belongs to the request with this id and `tag`. The caller has
+/// already matched the correlation id.
+///
+/// The tag is the request's [`REQUEST`] property, or [`UNTAGGED`] if an older release put the
+/// request.
 pub(crate) fn answers(reply: &Header, request: MessageId, tag: &str) -> bool {
     match request_of(reply) {
         Some(named) => named == tag,

@@ -27,8 +27,8 @@ pub const NON_DURABLE_EXCHANGE: &str = "a client declared the exchange as non-du
     restart deletes it with its bindings; delete the exchange, define it again, and have the \
     client declare it as durable";
 
-/// Returns whether the token of this name exists, and may neither publish to nor define the
-/// exchange.
+/// A function that takes a token name and an exchange, and returns whether the token is only a
+/// subscriber. That means the token exists, but may neither publish to the exchange nor define it.
 pub type SubscriberCheck = Box<dyn Fn(&str, &ExchangeName) -> bool + Send + Sync>;
 
 /// A message to publish to an exchange.
@@ -56,7 +56,8 @@ impl Publish {
 pub struct Routed {
     pub(crate) publish: Publish,
     pub(crate) queues: Vec<QueueName>,
-    /// The queues whose copies are left out. They are counted when the publish is committed.
+    /// The queues that will not get their copy of the message, each with the reason. These dropped
+    /// copies are counted when the publish is committed.
     pub(crate) dropped: Vec<(QueueName, Loss)>,
     /// The queues that the store has reported as deleted.
     pub(crate) missing: Vec<QueueName>,
@@ -85,8 +86,9 @@ impl Routed {
     }
 }
 
-/// Describes a bound queue's refusal and its fix, without revealing anything about the queue.
-/// Returns `None` if the code does not belong to such a refusal.
+/// Returns the error text and the suggested fix for a publish that failed because a queue bound to
+/// `exchange` refused its copy. The text does not identify the queue. Returns `None` if `code` is
+/// not an error with which a queue refuses a message.
 pub(crate) fn refusal_of_copy(
     exchange: &ExchangeName,
     code: Code,
@@ -129,8 +131,8 @@ pub enum Published {
     },
     /// The message matched no queue.
     Unroutable(Box<Publish>),
-    /// This queue was declared to reject messages at its length limit, and did so. The other queues
-    /// have their copies.
+    /// The named queue rejected its copy of the message, because it is at its length limit and was
+    /// declared to reject publishes then. The other queues received their copies.
     Rejected(QueueName),
     /// No queue has a copy, unless the error is `commit-unknown`.
     Refused(ApiError),
@@ -152,7 +154,8 @@ pub enum RoutingChange {
     Unbind(Binding),
 }
 
-/// Selects bindings by their ends. An end that is `None` matches all bindings.
+/// Selects bindings by source exchange and by destination. A field that is `None` matches all
+/// bindings.
 #[derive(Clone, Debug, Default)]
 pub struct BindingFilter {
     pub source: Option<ExchangeName>,

@@ -4,7 +4,8 @@ pub use oncue_api_types::{MessageOutcome, PutCount, TaskRecord};
 
 use super::task::TaskId;
 
-/// The refusal that a task's record lists if its handler opens a socket in a handler test.
+/// The denied operation that is listed in a task's record if the handler tries to open a socket
+/// while it runs in a handler test.
 pub const SOCKET_IN_TEST: &str = "open a socket in a test";
 
 /// A snapshot of the running tasks.

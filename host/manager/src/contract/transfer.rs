@@ -74,8 +74,9 @@ pub struct Transfer {
     pub home: Option<HomeRequest>,
 }
 
-/// The form of a request that has messages with AMQP properties. An older receiver cannot decode
-/// it. Given a plain [`Transfer`], it would store the messages without those properties.
+/// A wrapper for a channel request whose messages have AMQP properties. An older receiver fails to
+/// decode the wrapper, which is intended. If it were sent a plain [`Transfer`], it would store the
+/// messages and silently lose those properties.
 #[derive(Serialize, Deserialize)]
 struct WithAmqp<T> {
     amqp: T,
@@ -190,8 +191,8 @@ impl CarriedKey {
         }
     }
 
-    /// Converts the key for the local store. Returns `None` if the key is longer than any put
-    /// allows.
+    /// Converts this idempotency key to the form that the local store uses. Returns `None` if the
+    /// key exceeds the maximum length of a put's key.
     pub(crate) fn here(self, now: Timestamp) -> Option<IdempotencyKey> {
         (self.key.len() <= MAX_TEXT).then(|| IdempotencyKey {
             key: self.key,

@@ -20,7 +20,8 @@ const SLOTS: usize = 32_768;
 /// The number of history table entries that are allocated at once, when the first of them is used.
 const BLOCK: usize = 64;
 
-/// The capacity of the table of failed messages and their ancestors, which takes at most 5 MiB.
+/// The capacity of the long-lived history table, which holds the histories of failed messages and
+/// of the messages that led to them. The full table takes at most 5 MiB.
 const MAX_KEPT: usize = 8_192;
 
 /// The maximum number of events kept per message. The oldest are dropped.
@@ -166,7 +167,8 @@ impl History {
         }
     }
 
-    /// Records the final event of a message that is no longer at hand. `entry` was built from it.
+    /// Records the final event in a message's history, for a caller that no longer has the message
+    /// itself. `entry` is the history entry that was built from the message earlier.
     pub(crate) fn note_end(&self, entry: &Entry, has_failed: bool, event: Event) {
         let mut slot = self.slot(entry.id).lock();
         slot.take_if(|other| other.id != entry.id);

@@ -17,10 +17,12 @@ use crate::contract::routing::Publish;
 /// How long the alarm stays raised after the last loss, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
 
-/// The maximum number of exchanges that are remembered. The alarm is already raised for any more.
+/// The maximum number of exchanges for which lost messages are tracked. Further exchanges need no
+/// entry, because the tracked ones already keep the host's alarm raised.
 const MAX_EXCHANGES: usize = 1_000;
 
-/// The exchanges whose alternates have recently lost a message, with the time of the last loss.
+/// The exchanges that recently dropped a message because their alternate exchange was unusable,
+/// each with the time of the last drop.
 #[derive(Debug, Default)]
 pub(crate) struct AlternateLosses(Mutex<BTreeMap<ExchangeName, Timestamp>>);
 
@@ -58,7 +60,8 @@ impl AlternateLosses {
 }
 
 impl ManagerState {
-    /// Records a loss if an accepted message reached no queue because of an unusable alternate.
+    /// Records that an accepted publish was lost, if it reached no queue because an alternate
+    /// exchange was unusable.
     #[cold]
     pub(crate) fn report_dropped(&self, publish: &Publish) {
         if let Some((exchange, alternate)) = self.unusable_alternate(publish) {
@@ -66,10 +69,11 @@ impl ManagerState {
         }
     }
 
-    /// Returns an exchange and its alternate if a message reaches no queue because that alternate
-    /// is unusable.
+    /// Checks whether a publish reaches no queue because it falls back to an alternate exchange
+    /// that cannot route any message. If so, returns the exchange that fell back and its alternate
+    /// exchange.
     ///
-    /// The message is routed a second time here, so that routed messages do not pay for the check.
+    /// This repeats the routing, so that the check adds no cost to messages that do reach a queue.
     #[cold]
     pub(crate) fn unusable_alternate(
         &self,

@@ -80,7 +80,8 @@ impl Channels {
         self.by_name.read().values().cloned().collect()
     }
 
-    /// Returns a channel whose token is in a secret whose name satisfies `matches`.
+    /// Returns the name of a channel that reads its access token from a matching secret. `matches`
+    /// is called with the name of each channel's secret.
     pub(crate) fn with_token(&self, matches: &dyn Fn(&str) -> bool) -> Option<ManagerName> {
         let mut all = self.all().into_iter();
         let channel = all.find(|it| matches(&it.attributes().token_secret))?;
@@ -104,8 +105,8 @@ pub(crate) struct RefusedMessage {
     pub(crate) why: String,
     /// The number of consecutive attempts that have failed because of the message.
     pub(crate) attempts: u32,
-    /// Whether enough attempts have failed to give up. If the channel has several addresses, each
-    /// attempt goes to the next one.
+    /// Whether the message has been refused often enough for the channel to give up on it. If the
+    /// channel has several addresses, each attempt goes to the next address.
     pub(crate) is_confirmed: bool,
 }
 
@@ -121,8 +122,8 @@ pub(crate) struct Status {
     pub(crate) full: FullTargets,
     pub(crate) size: BatchSize,
     pub(crate) refused: Option<RefusedMessage>,
-    /// The cursor of an incremental scan that deletes outdated records of message groups blocked by
-    /// a dead letter.
+    /// The position of the incremental cleanup of blocked message groups. Each group that a dead
+    /// letter blocks has a stored record, and the cleanup deletes the records that are outdated.
     pub(crate) cleaning_cursor: Option<String>,
     /// Whether the sender and the receiver are known to agree on the last delivered batch. No batch
     /// is built or sent until they do.
@@ -217,15 +218,19 @@ impl Channel {
         self.first_id.origin
     }
 
-    /// Returns whether the local store is known to have been restored or repaired since the last
-    /// reset. This is known even before the channel has stopped.
+    /// Returns whether the channel needs a reset because the local store was restored or repaired
+    /// since the last reset. This compares store ids locally, so it can be true before the channel
+    /// has stopped.
     pub(crate) fn awaits_reset(&self) -> bool {
         let origins = self.status.lock().progress.origins;
         origins.is_some_and(|known| known.sender != self.origin())
     }
 
-    /// Makes a channel that had never sent a batch wait for a reset, as the others do after a
-    /// restore from the store `original`. Returns the write that makes this durable.
+    /// Makes a channel that has never sent a batch wait for a reset after a restore. Other channels
+    /// detect the restore themselves, because they have recorded the id of the old store.
+    /// `original` is that id.
+    ///
+    /// Returns the write that makes the change durable, or `None` if the channel needs no change.
     pub(crate) fn mark_restored(&self, original: u32) -> Option<StateWrite> {
         let mut status = self.status.lock();
         if status.progress.origins.is_some() {

@@ -18,9 +18,11 @@ pub(crate) fn check_complete(queue: &QueueName, damaged: u64) -> Result<(), Stor
 }
 
 impl ManagerState {
-    /// Fails if the queue is known to have a damaged message. Call this before telling a client
-    /// that no message is available, because a damaged message also blocks the rest of its group.
-    /// This includes a search by id or correlation id, which the damaged message may match.
+    /// Fails if the queue is known to have a damaged message.
+    ///
+    /// Call this before telling a client that no message is available, because a damaged message
+    /// also blocks the rest of its group. Call it too when a search by id or correlation id finds
+    /// nothing, because the damaged message may be the match.
     pub(crate) fn check_undamaged(&self, queue: &QueueName) -> Result<(), StoreError> {
         check_complete(queue, self.store.damaged_messages(queue))
     }

@@ -71,8 +71,8 @@ impl DatabaseDefinitions {
         Some(name.clone())
     }
 
-    /// Returns a database whose client key may be the given secret. Only the file's name is
-    /// compared, because the directories of secrets differ between hosts.
+    /// Returns a database whose client key file may be the file of the secret named `secret`. Only
+    /// the file name is compared, because each host may keep its secrets in a different directory.
     pub(crate) fn with_key_file(&self, secret: &str) -> Option<DatabaseName> {
         let by_name = self.by_name.read();
         let mut all = by_name.iter();

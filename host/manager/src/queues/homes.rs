@@ -88,7 +88,8 @@ pub(crate) fn unconfirmed(queue: &QueueName) -> ApiError {
 }
 
 impl ManagerState {
-    /// Fails if the queue is held after a restore, because its messages may be copies.
+    /// Fails if the queue is on hold after a restore. The queue may have moved to another manager
+    /// after the backup was taken, in which case its messages here are duplicates.
     #[inline]
     pub(crate) fn check_confirmed(&self, queue: &QueueName) -> Result<(), ApiError> {
         match self.homes.is_used() && self.homes.unconfirmed.read().contains(queue) {

@@ -43,8 +43,9 @@ const TASK: usize = SLOT - 8;
 /// The maximum length of a queue name that fits into an entry, in bytes.
 const MAX_NAME: usize = TASK - NAME;
 
-/// Returns the name that an entry has in place of an encoded queue name that does not fit. It
-/// contains the name's FNV-1a hash, and no queue can be defined with it.
+/// Returns a short substitute for an encoded queue name that is too long for an entry of the
+/// in-flight file. The substitute contains the name's FNV-1a hash, and no queue can be defined with
+/// it as its name.
 #[cold]
 fn abbreviation(queue: &QueueName) -> String {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);

@@ -23,14 +23,17 @@ struct MovedPut {
     committed: Timestamp,
 }
 
-/// The puts whose put time was moved, and which may still be on their queues. Both times
-/// increase along a queue's list. The lists are not in [`QueueState`], so that they add nothing to
-/// the size of an idle queue.
+/// For each queue, the puts whose put time was changed from the time of the put call to the time of
+/// the commit. Only puts that may still be on the queue are listed. Each list is in ascending order
+/// of both times.
+///
+/// The lists are not in [`QueueState`], so that they add nothing to the size of an idle queue.
 #[derive(Debug, Default)]
 pub(crate) struct MovedPuts(Mutex<BTreeMap<QueueName, Vec<MovedPut>>>);
 
 impl MovedPuts {
-    /// Records a put. Call this before its commit, which makes the scheduler check the trigger.
+    /// Records the call time and the commit time of a put. Call this before committing the put,
+    /// because the commit makes the scheduler evaluate the trigger.
     pub(crate) fn note(&self, queue: &QueueState, called: Timestamp, mut committed: Timestamp) {
         let mut queues = self.0.lock();
         // Nothing would remove the list of a queue that is already deleted.
@@ -49,8 +52,11 @@ impl MovedPuts {
         }
     }
 
-    /// Returns the time from which `trigger-max-wait` counts, given the put time that the store
-    /// reports as the oldest. Forgets the puts from before that time, because they hide nothing.
+    /// Returns the time from which `trigger-max-wait` is measured. This is `oldest`, the oldest put
+    /// time according to the store, unless a remembered put was called earlier.
+    ///
+    /// Also forgets the puts that were committed before `oldest`, because they no longer hide the
+    /// age of any message.
     pub(crate) fn waiting_since(&self, queue: &QueueName, oldest: Timestamp) -> Timestamp {
         let mut queues = self.0.lock();
         let Some(puts) = queues.get_mut(queue) else {

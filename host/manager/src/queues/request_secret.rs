@@ -14,11 +14,13 @@ use ring::hmac;
 
 use super::ManagerState;
 
-/// The namespace and key under which the secret is stored. No plugin can have this name.
+/// The state namespace that stores the secret used to tie replies to their requests. No plugin can
+/// have this name.
 const NAMESPACE: &str = "oncue/manager";
 const KEY: &str = "request-secret";
 
-/// The secret to use while the store has none. Concurrent first requests all write this value.
+/// The request secret to use until one has been saved in the store. It is generated once, so that
+/// concurrent first requests all save the same value.
 #[derive(Default)]
 pub(crate) struct RequestSecret(OnceLock<Bytes>);
 

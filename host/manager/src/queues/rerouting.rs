@@ -18,8 +18,9 @@ use crate::contract::error::ApiError;
 use crate::contract::routing::{Publish, Routed};
 
 impl ManagerState {
-    /// Returns whether `queue` is still the queue that the message was routed to. A new queue of
-    /// the same name counts only for the default exchange, which needs no binding.
+    /// Returns whether `queue` is still the same queue that the message was routed to. A queue that
+    /// was deleted and created again does not qualify, because it lacks the old bindings. The
+    /// exception is a publish to the default exchange, which needs no binding.
     pub(crate) fn is_still_routed(&self, routed: &Routed, queue: &QueueName) -> bool {
         let is_same = || {
             self.look_up(queue, |it| {
@@ -31,11 +32,13 @@ impl ManagerState {
         queue.is_remote() || is_same() == Some(true)
     }
 
-    /// Removes a message's deleted queues, and adds the queues that it reaches without them.
+    /// Routes a message again after some of its destination queues were deleted. Removes those
+    /// queues, and adds any queues that the message reaches now, such as through an alternate
+    /// exchange.
     ///
     /// # Errors
-    /// `fan-out-too-large`, or `unknown-exchange` if no queue is left and the exchange has been
-    /// deleted together with its setting for an alternate.
+    /// `fan-out-too-large`, or `unknown-exchange` if no queue is left and the exchange, which had
+    /// an alternate exchange, has been deleted too.
     #[cold]
     pub(crate) fn route_again(&self, routed: &mut Routed) -> Result<(), ApiError> {
         let table = self.exchanges.read();

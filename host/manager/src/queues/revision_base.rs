@@ -13,14 +13,16 @@ use oncue_store::{Store, StoreError};
 const NAMESPACE: &str = "oncue/restore";
 const KEY: &str = "revision-base";
 
-/// Returns the base, which is 0 for a store that was never restored.
+/// Returns the revision base, which is added to a commit number to get the state revision that
+/// clients see. It is 0 for a store that was never restored.
 pub(crate) fn read(store: &dyn Store) -> Result<u64, StoreError> {
     let stored = store.state(NAMESPACE, KEY)?;
     let bytes = stored.and_then(|(bytes, _)| bytes.first_chunk::<8>().copied());
     Ok(bytes.map_or(0, u64::from_be_bytes))
 }
 
-/// Returns the write that sets the base of a store that first starts at the wall-clock time `now`.
+/// Returns the write that sets a new revision base for a restored store. `now` is the wall-clock
+/// time of the store's first start.
 pub(crate) fn renewal(now: Timestamp) -> StateWrite {
     let base = now.0.saturating_mul(1000);
     StateWrite {

@@ -71,8 +71,9 @@ impl Route {
         }
     }
 
-    /// Makes a declared queue's default expiry count from the end of a copy's delay. A subscriber's
-    /// short time to live would otherwise fail every delayed publish.
+    /// Adds the delay of a delayed publish to the declared queue's default expiry, so that the time
+    /// to live starts when the delay ends. Otherwise, one subscriber's queue with a short time to
+    /// live would make every delayed publish fail.
     #[inline]
     pub(crate) fn extend_expiry_of_copy(&self, options: &mut PutOptions) {
         if let Some(delay) = options.delay

@@ -19,14 +19,17 @@ use crate::contract::state_value;
 /// The namespace of the rows. No plugin can have this name.
 pub(crate) const NAMESPACE: &str = "oncue/state-expiry";
 
-/// The first character of every row's key. No key of a plugin starts with it.
+/// The first character of the key of every row in [`NAMESPACE`]. No state key of a plugin starts
+/// with this character.
 pub(crate) const MARK: char = '\u{1e}';
 
-/// The prefix of the rows that list plugins. They sort after the index rows.
+/// The key prefix of the rows that list the plugins which have used state expiry. These rows sort
+/// after the rows of the expiry index.
 const PLUGIN_ROW: &str = "\u{1e}plugin/";
 
-/// The name of a process row that older versions cannot parse. It makes them refuse the store,
-/// because they would give handlers the header of an expiring value as part of the value.
+/// The name of a marker row that makes older versions refuse to open the store. It is stored as a
+/// process definition that they cannot parse. Those versions do not know state expiry, so they
+/// would pass a value's expiry header to handlers as part of the value.
 pub(crate) const GUARD_ROW: &str = "oncue/state-expiry";
 
 /// Returns the change that writes [`GUARD_ROW`]. It must commit together with an expiring value.

@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 use super::ManagerState;
 use crate::contract::error::ApiError;
 
-/// The name of a process row that older versions cannot parse, so that they refuse the store.
+/// The name of a marker row that makes versions without AMQP support refuse to open the store. It
+/// is stored as a process definition that they cannot parse.
 pub(crate) const AMQP_ROW: &str = "oncue/amqp";
 
 /// The first revision of the process attributes whose workers understand AMQP properties.
@@ -136,8 +137,9 @@ impl ManagerState {
         }));
     }
 
-    /// Adds [`AMQP_ROW`] to `unit` if the row was submitted but is not known to be durable. The
-    /// unit's data then cannot be stored without the row, even if the row's own commit fails.
+    /// Adds the marker row [`AMQP_ROW`] to `unit` if the marker was submitted in its own commit but
+    /// is not yet known to be durable. This ensures that the unit's data is never stored without
+    /// the marker, even if that other commit fails.
     #[inline]
     pub(crate) fn add_amqp_mark(&self, unit: &mut Unit) {
         let is_marked = || self.amqp_gate.is_marked.load(Ordering::Acquire);

@@ -105,8 +105,8 @@ impl AlarmQueues {
         self.by_name.insert(name, receiver);
     }
 
-    /// Queues a notice that an alarm was raised or cleared for every receiver that could not
-    /// itself cause the alarm.
+    /// Buffers a notification that an alarm was raised or cleared, for each queue that receives
+    /// alarms. A queue is skipped if a message put on it could itself raise or clear this alarm.
     pub(super) fn send(
         &mut self,
         catalog: &Catalog,

@@ -245,8 +245,9 @@ fn alarm_view(
     }
 }
 
-/// Returns the fix for an alarm. Raising `max-depth` is no fix if `x-max-length` limits the queue,
-/// and a queue without a process has no tasks to check.
+/// Returns the suggested fix for an alarm. The usual advice is replaced where it would not help.
+/// For example, raising `max-depth` has no effect if `x-max-length` limits the queue, and a queue
+/// without a process has no tasks to check.
 fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
     if let (Subject::Queue(queue), Alarm::DepthHigh | Alarm::QueueFull) = (subject, alarm)
         && let Some(state) = shared.queue_state(queue)

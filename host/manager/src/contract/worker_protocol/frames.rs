@@ -216,9 +216,9 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Returns whether the host releases the messages that it sent to the worker in advance when it
-    /// executes this operation. If so, both sides discard the unprocessed messages of the current
-    /// batch.
+    /// Returns whether this operation cancels the current batch of prefetched messages. The host
+    /// then releases the messages that it sent to the worker in advance, and both sides discard the
+    /// batch's unprocessed messages.
     pub(crate) fn ends_window(&self) -> bool {
         matches!(self, Self::Get(_) | Self::Browse(..) | Self::Depth(_)) || self.is_final()
     }

@@ -42,8 +42,9 @@ impl Budget {
 }
 
 impl Account {
-    /// Returns whether the token may use more memory. It may use as much as it leaves free, so the
-    /// next token always finds some.
+    /// Returns whether this token's consumers may use more memory. All tokens share one budget, and
+    /// a token may grow only while it uses less than the budget's free part. Some memory is
+    /// therefore always left for another token.
     pub(super) fn has_room(&self) -> bool {
         let free = TOTAL_BYTES.saturating_sub(self.used_by_all.load(Ordering::Relaxed));
         self.used.load(Ordering::Relaxed) < free

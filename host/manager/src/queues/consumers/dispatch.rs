@@ -21,12 +21,13 @@ use super::subscribers::{State, Subscribers};
 use crate::contract::error::ApiError;
 use crate::queues::{ManagerState, Phase};
 
-/// The maximum number of messages in one take. The store reads their bodies, of up to 1 MiB each,
-/// before their size is known here.
+/// The maximum number of messages that are taken from the store in one call. The limit is needed
+/// because the store reads the bodies, of up to 1 MiB each, before the caller knows their size.
 const MAX_TAKE: u64 = 64;
 
-/// The maximum number of takes in one distribution. The rest is left to the dispatcher, so that no
-/// client's thread is kept busy with other clients' messages.
+/// The maximum number of batches that one dispatch takes from the store. Any remaining messages are
+/// left to the queue's dispatcher, so that no client's thread is kept busy delivering to other
+/// clients.
 const MAX_TAKES: usize = 16;
 
 impl Subscribers {
@@ -183,7 +184,8 @@ impl Subscribers {
         to_wake.into_iter().for_each(Waker::wake);
     }
 
-    /// Takes the next message for a get. A paused queue has none to give.
+    /// Takes the queue's next message for a client's get request. Returns `None` if no message is
+    /// ready or the queue is paused.
     pub(crate) fn take_one(
         self: &Arc<Self>,
         shared: &ManagerState,

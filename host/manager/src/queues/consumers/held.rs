@@ -22,8 +22,9 @@ pub(super) const HELD_BYTES: u64 = 512;
 /// A message that a client holds.
 pub(crate) struct Held {
     pub(super) subscribers: Arc<Subscribers>,
-    /// The queue's number of evictions when the message was taken. After another eviction the
-    /// message no longer belongs to the client.
+    /// The queue's eviction counter at the time when the message was taken. An eviction takes all
+    /// unacknowledged messages back from the queue's clients. If the counter has changed since, the
+    /// client no longer holds this message.
     pub(super) epoch: u64,
     /// The subscription, or `None` for a get.
     pub(crate) consumer: Option<Arc<Consumer>>,
@@ -46,7 +47,8 @@ impl Held {
         self.past.is_some() || self.attempts != Attempts::default()
     }
 
-    /// Returns whether the message was last lost with a connection, and so may crash consumers.
+    /// Returns whether the message is suspected of crashing consumers, because the last client that
+    /// held it lost its connection before settling it.
     pub(crate) fn is_suspect(&self) -> bool {
         self.past.is_some_and(|past| past.losses > 0)
     }

@@ -17,17 +17,21 @@ use super::held::{HELD_BYTES, Held};
 use super::subscribers::Consumer;
 use crate::contract::consumer::{Client, ConsumerEvent, ConsumerState, Spawner};
 
-/// A mailbox accepts no further message while it holds this many bytes. This is all that a client
-/// which never reads can keep from other consumers, beyond what it was already sent.
+/// A mailbox accepts no further message while it buffers this many bytes. If a client stops
+/// reading, this limits how much it can withhold from other consumers, apart from the messages that
+/// were already sent to it.
 const BUFFER_BYTES: u64 = 256 << 10;
 
-/// The number of messages that a receiver may hold even if its token's share is used up. It keeps
-/// a token's stalled clients from stopping its healthy ones.
+/// The number of messages that a receiver may hold even if its token has used up its memory budget.
+/// Without this minimum, stalled clients could block healthy clients that use the same token.
 const GUARANTEED_MESSAGES: u64 = 64;
 
-/// How long a receiver gets no second suspect after a message that was lost once, in milliseconds.
-/// The time doubles with each further loss. Without a limit, a message that a client holds on
-/// purpose, such as a Celery countdown, would block its queue for hours.
+/// How long a receiver that holds a suspect message is given no other suspect message, in
+/// milliseconds. A message is suspect if its last consumer lost the connection while holding it.
+///
+/// The time doubles with each further connection loss. It must be limited, because a client may
+/// hold a message on purpose, as for a Celery countdown, which would otherwise block the queue for
+/// hours.
 const ISOLATION: Millis = 1_000;
 
 /// The maximum number of times that [`ISOLATION`] doubles.
@@ -63,13 +67,14 @@ struct State {
     shared_prefetch: u32,
     /// The number of messages that count against `shared_prefetch`.
     unacked: u32,
-    /// Whether a consumer was passed over because of a limit of the whole receiver. If so, all of
-    /// the receiver's queues must be served again when that limit eases.
+    /// Whether one of the receiver's consumers was skipped because of a limit that all of them
+    /// share. If so, dispatch must run again on all of the receiver's queues when there is room.
     was_passed_over: bool,
     /// The number of held messages that were lost with an earlier connection.
     suspects: u32,
     isolated_until: Timestamp,
-    /// The number of settlements that the client must wait for before its next get.
+    /// The number of settlements (such as acknowledgements) in progress that must complete before
+    /// the client's next get.
     settling: u32,
     /// The number of settlements that are being retried after a temporary refusal.
     stalled: u32,
@@ -144,8 +149,9 @@ impl Mailbox {
         room
     }
 
-    /// Calls `take` and adds its message to the mailbox, provided that the consumer has room.
-    /// Returns whether it had. The caller must wake the waker that is added to `to_wake`.
+    /// Assigns a message to a consumer if the consumer has room, by calling `take` and adding the
+    /// result to the mailbox. Returns whether the consumer had room. The caller must wake the waker
+    /// that is added to `to_wake`.
     pub(super) fn assign(
         &self,
         (to, offer, now): (&Consumer, Offer, Timestamp),

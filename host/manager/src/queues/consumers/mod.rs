@@ -43,8 +43,8 @@ pub(crate) struct ConsumerTable {
     /// The id under which all consumers hold their messages in the store. They share it because a
     /// unit of work has one owner, and a transaction may acknowledge messages of several queues.
     owner: OnceLock<OwnerId>,
-    /// The first sequence number of this run of the store. An older message may have been delivered
-    /// by an earlier run.
+    /// The first message sequence number that was assigned since the store was opened. A message
+    /// with a lower number may have been delivered before the restart.
     first_sequence: AtomicU64,
     last_id: AtomicU64,
     last_mailbox: AtomicU64,
@@ -66,8 +66,8 @@ impl ConsumerTable {
             .store(first_sequence.0, Ordering::SeqCst);
     }
 
-    /// Returns a new id. Ids follow the clock, so that the id of a consumer from before a restart
-    /// or failover does not name another one.
+    /// Returns a new consumer id. Ids are derived from the clock, so that an id from before a
+    /// restart or failover is not reused for a different consumer.
     pub(crate) fn next_id(&self, now: Timestamp) -> ConsumerId {
         self.last_id.fetch_max(now.0, Ordering::Relaxed);
         ConsumerId(self.last_id.fetch_add(1, Ordering::Relaxed) + 1)

@@ -10,8 +10,9 @@ use oncue_core::message::Sequence;
 /// The maximum number of messages that are remembered individually for one queue.
 const MAX_REMEMBERED: u64 = 200_000;
 
-/// The number of entries that are tolerated beyond twice the queue's depth. An entry outlives its
-/// message if the message expires, is purged or goes to a handler.
+/// How many entries the redelivery table may have in excess of twice the queue's depth. The table
+/// accumulates stale entries, because an entry is not removed if its message expires, is purged or
+/// goes to a handler.
 const SLACK: u64 = 1_024;
 
 /// What has happened to a message at earlier consumers.
@@ -37,7 +38,8 @@ impl Redeliveries {
         }
     }
 
-    /// Returns a message's past, or `None` if it has certainly never been delivered.
+    /// Returns a message's delivery history, or `None` if the message has certainly never been
+    /// delivered.
     pub(super) fn of(&self, message: Sequence) -> Option<Past> {
         let known = self.known.get(&message).copied();
         known.or_else(|| (message < self.unknown_below).then(Past::default))

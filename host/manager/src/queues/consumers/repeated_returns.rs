@@ -11,10 +11,12 @@ use parking_lot::Mutex;
 /// The number of returns of one message that raises the alarm.
 const RETURNS: u32 = 25;
 
-/// How long the alarm stays raised after the last such return, in milliseconds.
+/// How long the alarm stays raised after consumers last returned a message that has reached
+/// [`RETURNS`] returns, in milliseconds.
 const ALARM_TIME: Millis = 300_000;
 
-/// The message, its number of returns and the time of the last return, for each queue.
+/// Tracks the messages that consumers keep returning to their queue. Each queue's entry holds the
+/// id of one such message, how often it was returned, and the time of the last return.
 #[derive(Default)]
 pub(crate) struct RepeatedReturns(Mutex<BTreeMap<QueueName, (MessageId, u32, Timestamp)>>);
 

@@ -29,10 +29,12 @@ use crate::queues::consumer_trace::ConsumerStep;
 use crate::queues::declared::Reservations;
 use crate::queues::{ManagerState, Phase, Settler};
 
-/// A unit of work is closed once it has this many settlements and dead letters.
+/// No more settlements are added to a unit of work once it contains this many settlements and dead
+/// letters in total.
 const UNIT_MESSAGES: usize = 10_000;
 
-/// A unit of work is closed once the bodies of its dead letters total this many bytes.
+/// No more settlements are added to a unit of work once the bodies of its dead letters total this
+/// many bytes.
 const UNIT_BYTES: u64 = 16 << 20;
 
 /// How long a queue delivers nothing after a settlement was refused, in milliseconds.
@@ -58,9 +60,12 @@ pub(crate) struct Settlement {
     has_puts: bool,
     /// Whether the current unit of work is a retry.
     is_stalled: bool,
-    /// Whether the client waits for these verdicts, so that it can be told of a stall.
+    /// Whether the client is waiting for this settlement to complete. Only a waiting client can be
+    /// notified that the settlement has stalled.
     is_awaited: bool,
-    /// A queue that still has one of the messages, after an unfinished deletion took it back.
+    /// Set if the client acknowledges or rejects a message that it no longer holds, because an
+    /// unfinished attempt to delete the queue took the message back. The value is that queue, which
+    /// still has the message.
     evicted_from: Option<QueueName>,
     began: u64,
 }
@@ -194,8 +199,9 @@ impl Settlement {
         }));
     }
 
-    /// Returns whether the current unit of work must be built and submitted again. If so, it first
-    /// waits. `refusal` is the code of the unit's error, if it has one.
+    /// Decides whether to retry the current unit of work. If so, waits for a short time and returns
+    /// true, and the caller must build and submit the unit again. `refusal` is the error code if
+    /// the unit failed.
     pub(crate) async fn prepare_retry(&mut self, refusal: Option<Code>, publishes: bool) -> bool {
         let has_puts = publishes || self.has_puts;
         let pause = match refusal {
@@ -225,7 +231,8 @@ impl Settlement {
         true
     }
 
-    /// Returns whether a shutdown, a close, a deletion or a move is waiting for these messages.
+    /// Returns whether to stop retrying the settlement. That is the case if the host is shutting
+    /// down, the receiver is closed, or the queue of one of the messages is being deleted or moved.
     fn must_give_up(&self) -> bool {
         let is_wanted = |held: &Held| {
             held.subscribers.queue.is_deleting() || self.shared.check_no_move(held.queue()).is_err()
@@ -398,7 +405,8 @@ impl Settlement {
     }
 }
 
-/// The queues on which consumers have gained room or messages have come back.
+/// The queues that need a new dispatch, because their consumers have gained room or messages were
+/// returned to them.
 #[derive(Default)]
 struct Touched(Vec<Arc<Subscribers>>);
 

@@ -87,9 +87,11 @@ pub(super) struct State {
     /// The number of evictions.
     epoch: u64,
     pub(super) redeliveries: Redeliveries,
-    /// The size of the largest message of the last take, from which the next take is sized.
+    /// The size of the largest message in the last batch taken from the store. It is used to decide
+    /// how many messages to take next.
     pub(super) message_size: u64,
-    /// Whether the next message was lost with a connection, and no consumer could take it.
+    /// Whether the queue's next message is suspected of crashing consumers (see
+    /// [`Held::is_suspect`]) and no consumer could accept it.
     pub(super) is_suspect_next: bool,
     pub(super) has_dispatcher: bool,
     /// The time before which nothing is assigned, because the store has refused a settlement or
@@ -109,7 +111,8 @@ impl State {
         self.all.is_empty()
     }
 
-    /// Returns the description of the next message, with which consumers are asked for room.
+    /// Returns an [`Offer`] that describes the queue's next message. It is used to check whether a
+    /// consumer has room for that message.
     pub(super) fn offer(&self, now: Timestamp) -> Offer {
         Offer {
             size: self.message_size,
@@ -139,7 +142,9 @@ impl State {
         }
     }
 
-    /// Passes a message on to its settlement. Returns false if an eviction has taken it back.
+    /// Records that a client no longer holds a message, because the message is about to be settled.
+    /// Returns false if the queue had already taken the message back from the client in an
+    /// eviction.
     pub(super) fn end_hold(&mut self, held: &Held) -> bool {
         let is_current = held.epoch == self.epoch;
         if is_current && let Some(size) = self.held.remove(&held.id.sequence) {
@@ -219,7 +224,9 @@ impl Subscribers {
         (is_paused && !canary("pause-misses-consumers")) || !self.queue.attributes.load().get
     }
 
-    /// Checks that the queue exists and that its messages are here to stay.
+    /// Checks that consumers may receive messages from the queue. The queue must exist and be
+    /// stored on this manager, and it must not be in a move, in a deletion or on hold after a
+    /// restore.
     pub(super) fn check_present(&self, shared: &ManagerState) -> Result<(), ApiError> {
         let queue = &self.queue;
         if queue.is_gone() || queue.is_deleting() {

@@ -23,8 +23,9 @@ pub(crate) enum Verdict {
     Reject,
     /// The client returned the message, or closed without settling it.
     Return,
-    /// The client disappeared. `is_charged` says that this was its only message that had been lost
-    /// before.
+    /// The client's connection was lost. `is_charged` is true if the loss counts as a failed
+    /// attempt for this message. That is the case if the client held exactly one message that was
+    /// also involved in an earlier connection loss, and this is that message.
     Lost {
         is_charged: bool,
     },
@@ -50,7 +51,7 @@ impl Verdict {
         matches!(self, Self::Ack | Self::Reject)
     }
 
-    /// Returns what to remember about a message that goes back to its queue.
+    /// Returns the updated delivery history of a message that this verdict returns to its queue.
     pub(super) fn past(self, held: &Held) -> Option<Past> {
         let before = held.past.unwrap_or_default();
         let returns = before.returns.saturating_add(1);
@@ -77,7 +78,8 @@ impl Held {
         self.history.queue == *self.queue()
     }
 
-    /// Returns whether a time to live, in milliseconds, is the queue's and not the message's own.
+    /// Returns whether a message's time to live, in milliseconds, comes from the queue's settings
+    /// rather than from the message itself.
     pub(crate) fn is_queue_lifetime(&self, lifetime: u64) -> bool {
         let queue = &self.subscribers.queue;
         // A delay extends `x-message-ttl`.

@@ -20,7 +20,8 @@ use serde::{Deserialize, Serialize};
 use crate::contract::database::InboxKey;
 use crate::queues::ManagerState;
 
-/// The namespace and key under which the secret is stored. No plugin can have this name.
+/// The state namespace that stores the secret from which inbox rows' encryption keys are derived.
+/// No plugin can have this name.
 const SECRET_NAMESPACE: &str = "oncue/inbox";
 const SECRET_KEY: &str = "secret";
 
@@ -39,7 +40,8 @@ pub(crate) struct Effects {
     pub(crate) puts: Vec<StoredPut>,
 }
 
-/// A put as it is stored in an inbox row. Its queue may no longer refuse it for lack of room.
+/// A handler's put as it is stored in an inbox row. It carries no depth limit, because a full queue
+/// is not allowed to refuse the put once the row is committed.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct StoredPut {

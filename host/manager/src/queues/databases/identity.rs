@@ -30,23 +30,27 @@ fn record_name(database: &DatabaseName, origin: u32) -> String {
     format!("table/{database}/{origin:08x}")
 }
 
-/// A task's finding that restored messages have met an inbox table that may lack their rows.
+/// Records that a queue's messages from before a restore or repair cannot be handled safely. The
+/// database's inbox table may lack the rows that show which of them were already committed.
 #[derive(Clone)]
 pub(crate) struct Mismatch {
     pub(crate) database: DatabaseName,
-    /// The database's definition at the time. Any change to it ends the finding.
+    /// The database's definition when the mismatch was detected. The mismatch is discarded if the
+    /// definition changes.
     attributes: Option<Arc<DatabaseAttributes>>,
     pub(crate) why: String,
 }
 
-/// The store's origin, and the queues that are held because their inbox table has changed.
+/// The cached id of this store, and the queues that are on hold because the database's inbox table
+/// may not match their restored messages.
 #[derive(Default)]
 pub(crate) struct InboxIdentities {
     origin: OnceLock<u32>,
     mismatches: Mutex<BTreeMap<QueueName, Mismatch>>,
 }
 
-/// Returns the origin of this store's ids. Messages from before a restore or a repair have another.
+/// Returns this store's id, which is the `origin` part of every message id that it assigns.
+/// Messages from before a restore or a repair have a different origin.
 pub(crate) fn own_origin(shared: &ManagerState) -> u32 {
     let origin = &shared.databases.identities.origin;
     *origin.get_or_init(|| shared.store.next_id().origin)
@@ -74,7 +78,8 @@ fn retention_name(shared: &ManagerState, database: &DatabaseName) -> String {
 }
 
 /// Returns the shortest `inbox-retention` that a database has had in this store, including the
-/// current one. If the record cannot be read, no row is taken to be retained.
+/// `current` value. Returns 0 if the stored value cannot be read, so that callers assume that any
+/// inbox row may have been pruned.
 fn shortest_retention(shared: &ManagerState, database: &DatabaseName, current: Millis) -> Millis {
     let key = retention_name(shared, database);
     match shared.store.state(NAMESPACE, &key) {
@@ -87,8 +92,9 @@ fn shortest_retention(shared: &ManagerState, database: &DatabaseName, current: M
     }
 }
 
-/// Returns the write that remembers a database's retention, if a command raises it to `next` or
-/// deletes the database (`None`).
+/// Returns the write that saves the shortest `inbox-retention` that a database has had so far. The
+/// write is needed only if a command raises the retention to `next` or deletes the database (`next`
+/// is `None`).
 pub(crate) fn record_retention(
     shared: &ManagerState,
     database: &DatabaseName,
@@ -105,9 +111,12 @@ pub(crate) fn record_retention(
     })
 }
 
-/// Returns why the messages `keys` must not be handled with the inbox table `inbox`, or `None` if
-/// they may be. The scheduler then holds their queue. `completed` lists the keys whose rows are
-/// complete.
+/// Checks whether messages from before a restore or repair can be handled without the risk of a
+/// second database commit. Returns `None` if they can. Otherwise returns the error text, and the
+/// scheduler puts their queue on hold.
+///
+/// `keys` identifies the messages and `inbox` the inbox table in use. `completed` lists the keys
+/// whose inbox rows are complete.
 pub(crate) fn refusal(
     shared: &ManagerState,
     database: &DatabaseName,
@@ -182,7 +191,8 @@ fn check_restored(
     Some(why)
 }
 
-/// Returns the findings whose database still has the same definition, and forgets the others.
+/// Returns the current [`Mismatch`] of each affected queue. First discards every mismatch whose
+/// database definition has changed since it was detected.
 pub(crate) fn mismatches(shared: &ManagerState) -> BTreeMap<QueueName, Mismatch> {
     let mut mismatches = shared.databases.identities.mismatches.lock();
     mismatches.retain(|_, it| shared.database_definitions.get(&it.database) == it.attributes);

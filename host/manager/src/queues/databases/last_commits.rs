@@ -18,8 +18,9 @@ use crate::queues::event::Event;
 /// The key-value namespace of the records. No plugin can have this name.
 const NAMESPACE: &str = "oncue/commits";
 
-/// The number of records per database. A single record would not do, because concurrent tasks may
-/// commit in the database and in the store in different orders.
+/// The number of recent commits that the store remembers for each database. Remembering only the
+/// last commit would not be enough, because concurrent tasks may commit in one order in the
+/// database and in another order in the store.
 const SLOTS: u64 = 256;
 
 fn record_name(database: &DatabaseName, slot: u64) -> String {
@@ -50,8 +51,9 @@ pub(crate) fn record_plain(shared: &ManagerState, database: &DatabaseName) -> Op
     })
 }
 
-/// Passes a database's recorded commits to its pool, and has them checked without waiting for a
-/// task.
+/// Loads a database's recent commits from the store and passes them to the connection pool. The
+/// scheduler is then asked to check that the database has not lost them, without waiting for a task
+/// to use the database.
 pub(crate) fn restore(shared: &ManagerState, pools: &dyn Databases, database: &DatabaseName) {
     pools.expect_commits(database, read(shared, database));
     match shared.store.state(NAMESPACE, &plain_record_name(database)) {
@@ -92,8 +94,8 @@ fn read(shared: &ManagerState, database: &DatabaseName) -> Vec<PastCommit> {
     commits.collect()
 }
 
-/// Notifies the connection pools of a commit that was in doubt, because they have not seen it
-/// succeed.
+/// Notifies the connection pools that a transaction whose outcome was unknown did commit. The pools
+/// never saw that commit succeed, so they would not otherwise check that the database keeps it.
 pub(crate) fn notify_pools(shared: &ManagerState, intent: &Intent) {
     if let Some(pools) = &shared.databases.pools {
         let commit = past_commit(intent.clone(), shared.now());

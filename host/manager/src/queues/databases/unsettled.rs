@@ -15,7 +15,8 @@ use crate::queues::ManagerState;
 /// The key-value namespace of the records. No plugin can have this name.
 const NAMESPACE: &str = "oncue/unsettled";
 
-/// Returns the write which records that a message of the queue becomes an `in-doubt` dead letter.
+/// Returns the write which records that one of the queue's messages is becoming an `in-doubt` dead
+/// letter. It stores the next sequence number, which [`may_include`] compares with message ids.
 pub(crate) fn mark(shared: &ManagerState, queue: &QueueName) -> StateWrite {
     let end = shared.store.next_id().sequence;
     StateWrite {
@@ -25,7 +26,8 @@ pub(crate) fn mark(shared: &ManagerState, queue: &QueueName) -> StateWrite {
     }
 }
 
-/// Returns whether a message was put before the queue's last `in-doubt` dead letter was made.
+/// Returns whether a message may once have been an `in-doubt` dead letter. That is assumed for
+/// every message that was put before the queue's most recent `in-doubt` dead letter was created.
 pub(crate) fn may_include(
     shared: &ManagerState,
     queue: &QueueName,

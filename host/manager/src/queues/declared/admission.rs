@@ -17,18 +17,20 @@ use crate::contract::amqp::own_expiry;
 use crate::contract::error::ApiError;
 use crate::queues::{ManagerState, QueueState};
 
-/// The longest time to live that asks for delivery at once or not at all, in milliseconds.
+/// A time to live of at most this many milliseconds means that the message is to be delivered
+/// immediately or not at all.
 const IMMEDIATE_TTL: Millis = 10;
 
-/// The time to live that such a message gets instead if a consumer is waiting for it. The message
-/// would otherwise expire while it is being written.
+/// The time to live that replaces one of at most [`IMMEDIATE_TTL`] if a consumer is waiting for the
+/// message. The message would otherwise expire while it is being written.
 const DELIVERY_TTL: Millis = 250;
 
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
 
-/// The header that marks a dead letter whose priority comes from a handler or an HTTP client. Such
-/// a priority is already on the store's scale.
+/// The name of a header that marks a dead letter whose priority was set by a handler or an HTTP
+/// client. Such a priority already uses the store's range, so it must not be converted like an AMQP
+/// priority.
 pub(super) const PRIORITY_SCALE: &str = "oncue-priority-scale";
 
 /// Whether a queue takes its copy of a published message.
@@ -38,15 +40,17 @@ pub(crate) enum Admission {
     Accept,
     /// Leave the put out, because the queue is being deleted.
     Missing,
-    /// Leave the put out, because the private queues of the queue's token are full.
+    /// Skip the put, because this is a private queue and its token has reached the size limit for
+    /// all of its private queues together.
     OverShare,
-    /// Leave the put out and tell the publisher, because the queue is at its length limit. Commit
-    /// these dead letters in its place.
+    /// Skip the put and notify the publisher, because the queue is at its length limit. The given
+    /// dead letters must be committed instead of the put.
     Reject(Vec<Put>),
 }
 
 impl ManagerState {
-    /// Applies the queue's declaration, if it has one, to its copy of a published message.
+    /// Decides whether a queue accepts its copy of a published message, and applies the rules that
+    /// the queue was declared with. A queue that no client declared is not checked here.
     #[inline]
     pub(crate) fn admit(
         &self,
@@ -60,7 +64,8 @@ impl ManagerState {
         }
     }
 
-    /// Works like [`Self::admit`]. `hops` is the number of full queues that the message has passed.
+    /// Works like [`Self::admit`] for a declared queue. `hops` is the number of full queues that
+    /// have already rejected and dead-lettered the message.
     pub(super) fn admit_to(
         &self,
         (queue, declared): (&QueueState, &DeclaredQueue),
@@ -192,8 +197,11 @@ impl ManagerState {
         Ok(())
     }
 
-    /// Returns whether a put for which the queue has no room may be a retry, which must get its
-    /// original result. If so, `max_depth = 0` lets it match its key but never create a message.
+    /// Returns whether a put to a full queue may be a retry of an earlier put with the same
+    /// idempotency key. A retry must get the original result instead of being rejected.
+    ///
+    /// In that case, sets `max_depth` to 0, so that the store can match the key but never creates a
+    /// new message.
     #[cold]
     fn pass_as_repeat(&self, queue: &QueueState, declared: &DeclaredQueue, put: &mut Put) -> bool {
         let Some(key) = put.key.as_ref().map(|it| it.key.as_str()) else {
@@ -268,7 +276,8 @@ impl ManagerState {
     }
 }
 
-/// Records a message's `lifetime` for [`ManagerState::inherited_expiry`], unless it is the queue's
+/// Saves a message's own time to live, `lifetime`, in a property, from which
+/// [`ManagerState::inherited_expiry`] reads it later. Does nothing if `lifetime` is the queue's
 /// default or the message has an AMQP `expiration`.
 #[cold]
 fn record_own_expiry(queue: &QueueState, lifetime: Millis, delay: Millis, header: &mut Header) {
@@ -290,8 +299,9 @@ fn recorded_own_expiry(header: &Header) -> Option<Millis> {
     lifetime.parse::<Millis>().ok().filter(|_| is_own)
 }
 
-/// Prepares a header for a consumer, which must see only the message's own expiry. A client that
-/// publishes its delivery again would otherwise pass the queue's limit on to the copy.
+/// Removes the queue's time to live from a header that is about to be delivered to a consumer,
+/// leaving only the message's own expiry. Otherwise, a client that republishes the message would
+/// copy the queue's time to live to the new message.
 #[inline]
 pub(crate) fn show_own_expiry(header: &mut Header, is_queue_lifetime: impl FnOnce(Millis) -> bool) {
     if let Some(expires) = header.expires

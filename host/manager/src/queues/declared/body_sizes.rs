@@ -19,7 +19,8 @@ use parking_lot::RwLock;
 use super::length::Limit;
 use crate::queues::QueueState;
 
-/// A store that shows the sizes of arriving bodies to the limits of their queues.
+/// A store wrapper that reports the body size of each arriving message to the length limit of its
+/// queue.
 pub(crate) struct BodySizes {
     store: Arc<dyn Store>,
     limits: RwLock<BTreeMap<QueueName, Arc<Limit>>>,
@@ -36,7 +37,8 @@ impl BodySizes {
         })
     }
 
-    /// Starts to report sizes to a queue's limit, if it drops messages by their size.
+    /// Starts reporting body sizes to a queue's length limit. Does nothing unless the queue has a
+    /// limit in bytes and drops messages to stay within it.
     pub(crate) fn watch(&self, queue: &QueueState) {
         if let Some(declared) = &queue.declared
             && let Some(limit) = &declared.limit

@@ -14,10 +14,12 @@ use crate::queues::route::Route;
 /// The most branches into which repeated dead-lettering may split one message.
 const MAX_BRANCHES: usize = 100;
 
-/// Precedes the number of branches in a dead letter's `put-by`, which no client can set.
+/// The marker that precedes the branch count in a dead letter's `put-by` field (see
+/// [`branches_of`]). The count is kept in that field because no client can set it.
 const BRANCHES: &str = " branches=";
 
-/// Returns the number of branches into which a message has split since a consumer last rejected it.
+/// Returns a message's branch count, which measures how much repeated dead-lettering has multiplied
+/// the message. The count restarts at 1 when a consumer rejects the message.
 pub(super) fn branches_of(header: &Header, reason: DeathReason) -> usize {
     let by = header.put_by.as_deref();
     let by = by.filter(|_| reason != DeathReason::Rejected);
@@ -26,8 +28,12 @@ pub(super) fn branches_of(header: &Header, reason: DeathReason) -> usize {
 }
 
 impl ManagerState {
-    /// Records in `letter` how far its message has split. If that is too far, removes the queues
-    /// that could pass it on again and returns false. The first split is always allowed.
+    /// Limits how much repeated dead-lettering can multiply a message. The branch count `before` is
+    /// multiplied by the number of `queues` that have their own dead-letter exchange, and the
+    /// result is recorded in `letter`.
+    ///
+    /// If the result exceeds the limit, removes those queues from `queues` and returns false. A
+    /// message's first split into several branches is always allowed.
     pub(super) fn limit_branches(
         &self,
         before: usize,

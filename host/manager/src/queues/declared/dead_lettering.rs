@@ -27,11 +27,12 @@ use crate::queues::{ManagerState, QueueState};
 /// that field, so it proves that the `x-death` header is genuine.
 const PUT_BY_QUEUE: &str = "queue/";
 
-/// The maximum number of full queues that pass one message on with `reject-publish-dlx`. Each may
-/// multiply the work for a single publish.
+/// The maximum length of a chain of full queues that each reject and dead-letter the same message
+/// under `reject-publish-dlx`. Each queue in the chain may multiply the work for a single publish.
 const MAX_HOPS: u8 = 3;
 
-/// The least that a passed-on copy counts for, so that the limit in bytes also bounds their number.
+/// The minimum size that is counted against the fan-out limit for each dead letter that a full
+/// queue forwards. With this minimum, the limit in bytes also bounds the number of dead letters.
 const MIN_COPY_BYTES: u64 = MAX_FAN_OUT_BYTES / MAX_FAN_OUT as u64;
 
 type Source<'a> = (&'a QueueState, &'a DeclaredQueue);
@@ -86,7 +87,8 @@ impl ManagerState {
         Ok(())
     }
 
-    /// Counts a message that leaves a queue, and returns a put for each queue that takes it.
+    /// Dead-letters a message that is discarded from a declared queue. Counts the discard, and
+    /// returns a put for each queue that accepts the dead letter.
     pub(super) fn dead_letters_of(
         &self,
         source: Source<'_>,
@@ -145,9 +147,11 @@ impl ManagerState {
         puts
     }
 
-    /// Returns the header of a message's dead letters and the queues that they go to, or `None` if
-    /// there is no dead-letter exchange. Sets `has_cycle` if it leaves out another queue that the
-    /// message has already passed.
+    /// Routes a discarded message through its queue's dead-letter exchange. Returns the dead
+    /// letter's header and the destination queues, or `None` if there is no dead-letter exchange.
+    ///
+    /// A destination is skipped if the message would cycle back to it. This sets `has_cycle`,
+    /// unless that destination is the discarding queue itself.
     fn route_dead_letter(
         &self,
         (queue, declared): Source<'_>,
@@ -269,8 +273,9 @@ impl ManagerState {
     }
 }
 
-/// The headers by which a dead letter is routed. Dead-lettering copies a message's text properties
-/// to string headers, but the property `5` must still match a binding's number 5.
+/// A dead letter's headers, as they are matched against bindings. Dead-lettering copies a message's
+/// text properties to string headers. This wrapper ensures that a property with the text `5` still
+/// matches a binding on the number 5.
 struct LetterHeaders<'a>(&'a Header);
 
 impl Headers for LetterHeaders<'_> {

@@ -22,8 +22,9 @@ use super::tally::Tally;
 use super::{CLAIM_STEP, Discard};
 use crate::queues::{ManagerState, QueueState};
 
-/// How long a queue may stay beyond its limit because consumers have credit, in milliseconds. After
-/// that, the consumers are evidently not taking the messages.
+/// How long a queue may exceed its length limit while its consumers have room for the extra
+/// messages, in milliseconds. After this time, the consumers are assumed not to be taking the
+/// messages.
 const DELIVERY_GRACE: Millis = 250;
 
 /// The maximum number of redriven messages that one queue remembers.
@@ -35,11 +36,13 @@ const MAX_MEASURED: usize = 256;
 /// The state of one queue's length limit.
 #[derive(Debug)]
 pub(super) struct Limit {
-    /// The store locks this when it reports a change, so its holder must not call the store or the
-    /// queue's consumers.
+    /// The counters that track the queue's length. The store takes this lock when it reports a
+    /// change, so do not call the store or the queue's consumers while holding it.
     gauge: Mutex<Gauge>,
-    /// Held while messages are dropped, so that two threads do not both drop the same excess. It
-    /// contains the messages that were redriven to the queue, whose loss raises an alarm.
+    /// The messages that were redriven to the queue. Dropping one of them raises an alarm.
+    ///
+    /// This lock is also held while messages are dropped, so that two threads do not both drop
+    /// messages for the same excess.
     dropping: Mutex<BTreeSet<Sequence>>,
 }
 
@@ -52,7 +55,8 @@ struct Gauge {
     /// The size of the largest body that has arrived since the gauge was created. It is kept only
     /// for `drop-head` queues, by [`super::BodySizes`].
     largest: u64,
-    /// An upper bound for the total size of the older bodies, whose individual sizes are unknown.
+    /// An upper bound for the total size of the bodies that were already on the queue when the
+    /// gauge was created. Their individual sizes are unknown.
     recovered: u64,
     /// The total size of all reservations so far. It wraps around.
     admitted: u64,
@@ -60,7 +64,8 @@ struct Gauge {
     settled: u64,
     /// The idempotency keys that have a reservation. No key has more than one.
     keys: BTreeSet<String>,
-    /// The admitted messages whose publishers do not have the result of the commit yet.
+    /// The number and size of the messages that were admitted, but whose publishers are still
+    /// waiting for the result of the commit.
     reserved: Length,
     /// The part of `reserved` that the store has already counted.
     arrived: Length,
@@ -134,7 +139,9 @@ impl Gauge {
         fits_alone && arguments.excess(expected.with(size), credit) == 0
     }
 
-    /// Returns the total size of the reservations that are no longer on their way to the store.
+    /// Returns the total bytes of all reservations so far, excluding those whose messages are still
+    /// on their way to the store. The value wraps around, so only the difference between two
+    /// readings is meaningful.
     fn landed(&self) -> u64 {
         (self.admitted).wrapping_sub(self.reserved.bytes - self.arrived.bytes)
     }
@@ -211,11 +218,13 @@ impl Limit {
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
     places: Vec<(Arc<Limit>, u64, Option<String>)>,
-    /// The bytes that full queues have passed on as dead letters of the current message.
+    /// The total size of the dead letters that full queues have created from the current message by
+    /// rejecting it. It is checked against the fan-out limit.
     pub(super) passed_on: u64,
     /// The number of dead letters that the unit of work has for each queue.
     pub(super) letters: BTreeMap<QueueName, u64>,
-    /// A queue that cannot take the current message's dead letter until its move has finished.
+    /// A destination of the current message's dead letter that is moving to another manager. The
+    /// queue cannot accept the dead letter until the move has finished.
     pub(super) switching: Option<QueueName>,
     /// The counts that wait for [`ManagerState::count_committed`].
     pub(super) tallies: Vec<Tally>,
@@ -224,7 +233,8 @@ pub(crate) struct Reservations {
 }
 
 impl Reservations {
-    /// Starts a new budget for the dead letters that full queues pass on.
+    /// Resets [`Self::passed_on`] before the next message, because the fan-out limit on dead
+    /// letters applies to each message separately.
     #[inline]
     pub(crate) fn begin_message(&mut self) {
         self.passed_on = 0;
@@ -279,7 +289,9 @@ impl ManagerState {
         Some(sizes.fold(Length::default(), Length::with))
     }
 
-    /// Returns the locked gauge if a message of `size` bytes fits behind `pending`.
+    /// Checks whether a message of `size` bytes fits within the queue's length limit, and if so
+    /// returns the locked gauge. `pending` is the length of the caller's earlier messages that have
+    /// no reservation.
     fn find_room<'a>(
         &self,
         queue: &QueueState,
@@ -343,7 +355,9 @@ impl ManagerState {
         true
     }
 
-    /// Returns whether a message of `size` bytes fits behind `pending`, without reserving room.
+    /// Returns whether a message of `size` bytes fits within the queue's length limit, without
+    /// reserving room. `pending` is the length of the caller's earlier messages that have no
+    /// reservation.
     pub(super) fn would_fit(
         &self,
         queue: &QueueState,
@@ -372,8 +386,10 @@ impl ManagerState {
         Some(self.measure(queue, ready).unwrap_or(ready))
     }
 
-    /// Returns a length that a queue's ready messages have at least. `unacked` is ignored if
-    /// [`Gauge::settled`] has changed since it was counted, because it is then outdated.
+    /// Returns a lower bound for the length of a queue's ready messages.
+    ///
+    /// `settled` is the value that [`Gauge::settled`] had when the `unacked` messages were counted.
+    /// If it has changed since, `unacked` is outdated and is ignored.
     fn certain_length(
         &self,
         queue: &QueueState,

@@ -13,7 +13,8 @@ pub(crate) use crate::contract::declared::Loss;
 /// How long the alarm stays raised after the last loss, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
 
-/// The maximum number of queues that have the alarm at once. Further losses are only counted.
+/// The maximum number of queues that can have an alarm about dropped messages at the same time.
+/// Messages that further queues drop are only counted.
 const MAX_QUEUES: usize = 1_000;
 
 impl Loss {

@@ -49,15 +49,16 @@ use crate::contract::declared::{Connection, Discarded};
 use crate::contract::error::ApiError;
 use crate::contract::status::DeclarationView;
 
-/// The longest time to live for which the scheduler must be woken, in milliseconds. It finds a
-/// later expiry in time, because it never sleeps for more than a second.
+/// A message whose time to live is at most this many milliseconds must wake the scheduler. A longer
+/// time to live needs no wake-up, because the scheduler never sleeps for more than a second.
 const SHORT_TTL: Millis = 1_100;
 
-/// The number of claimed messages that may wait to be discarded before no more are claimed.
+/// The maximum number of messages that have been claimed in the store and are waiting to be
+/// discarded. At this limit, no more messages are claimed for discarding.
 const MAX_BACKLOG: usize = 4_096;
 
-/// The same limit for claiming expired messages. It is lower, so that a flood of them leaves room
-/// to enforce length limits.
+/// The limit that applies instead of [`MAX_BACKLOG`] when expired messages are claimed. It is
+/// lower, so that a flood of expired messages leaves room in the backlog to enforce length limits.
 const MAX_EXPIRY_BACKLOG: usize = 1_024;
 
 /// [`MAX_BACKLOG`] in bytes.
@@ -81,13 +82,18 @@ pub(crate) struct DeclaredQueue {
     /// Whether the queue's creation is durable.
     pub(crate) is_created: AtomicBool,
     pub(crate) is_deleting: AtomicBool,
-    /// Why the queue deletes itself, if a loss of messages must be logged.
+    /// The reason why the queue is being deleted automatically. It is set only if the loss of the
+    /// queue's remaining messages must be logged.
     pub(crate) deletion_cause: OnceLock<&'static str>,
-    /// The only messages that a deletion with `if-empty` may remove, in ascending order. They are
-    /// those that consumers held when the queue was found empty. The list is empty if a repair
-    /// may have left the queue with an outdated declaration.
+    /// If set, the only messages that the queue's deletion may discard, in ascending order. Any
+    /// other message becomes a dead letter.
+    ///
+    /// For a deletion with `if-empty`, these are the messages that consumers held when the queue
+    /// was found empty. The list is empty if a store repair may have left the queue with an
+    /// outdated declaration.
     pub(crate) deletable: OnceLock<Vec<Sequence>>,
-    /// Whether a repair may have revived the declaration of an earlier queue of the same name.
+    /// Whether this declaration may belong to an earlier, deleted queue of the same name. A store
+    /// repair can bring such a declaration back.
     pub(crate) may_be_outdated: bool,
     /// When a client last used the queue, for `x-expires`.
     last_used: AtomicU64,
@@ -170,8 +176,8 @@ impl QueueState {
         self.declared.as_ref().map(|it| &it.declaration)
     }
 
-    /// Limits a stored priority to the queue's `x-max-priority`, so that no put overtakes the most
-    /// urgent publish.
+    /// Caps a message's stored priority at the queue's `x-max-priority`, so that a direct put
+    /// cannot overtake an AMQP publish of the highest priority.
     #[inline]
     pub(crate) fn capped_priority(&self, priority: u8) -> u8 {
         match self.declaration().and_then(|it| it.arguments.max_priority) {
@@ -180,8 +186,9 @@ impl QueueState {
         }
     }
 
-    /// Renews the queue's `x-expires` if it has a process or its gets are disabled. Call this also
-    /// before the attributes change, so that clients have the whole period to come back.
+    /// Restarts the queue's `x-expires` timer if the queue has a process or its gets are disabled,
+    /// because such a queue must not expire as unused. Also call this before the attributes change,
+    /// so that clients then have the whole period to resume using the queue.
     pub(crate) fn renew_if_kept(&self, now: Timestamp) {
         let attributes = self.attributes.load();
         if let Some(declared) = &self.declared
@@ -239,13 +246,15 @@ pub(crate) struct DeclaredQueues {
     backlog: Mutex<Backlog>,
     /// Whether `backlog` may have entries, so that the scheduler need not lock it in each turn.
     pub(crate) has_backlog: AtomicBool,
-    /// Whether dead letters are written to disk even if they are not persistent. This is set while
-    /// memory is full, because a copy could otherwise never replace its original.
+    /// Whether non-persistent dead letters are written to disk as well. This is set while memory is
+    /// full. A dead letter is a copy of the original message, so without the disk there would never
+    /// be room to create it and remove the original.
     pub(crate) spills: AtomicBool,
     /// Whether `x-expires` no longer applies, because a shutdown was requested.
     pub(crate) is_expiry_suspended: AtomicBool,
-    /// Whether a repair has left a queue without a definition. The repair may have lost a queue's
-    /// deletion, so any stored definition may belong to an earlier queue of the same name.
+    /// Whether any stored queue definition may belong to an earlier queue of the same name. This is
+    /// set if a store repair has left some queue without a definition, because the repair may then
+    /// also have lost a queue's deletion.
     pub(crate) may_be_outdated: AtomicBool,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
@@ -280,7 +289,8 @@ impl DeclaredQueues {
         next
     }
 
-    /// Returns whether no more messages may be claimed for discarding for this reason.
+    /// Returns whether the backlog of messages that wait to be discarded is full, so that no more
+    /// may be claimed. The limit depends on `reason`, and is lower for expired messages.
     pub(crate) fn is_backlog_full(&self, reason: DeathReason) -> bool {
         if !self.has_backlog.load(Ordering::SeqCst) {
             return false;
@@ -293,7 +303,8 @@ impl DeclaredQueues {
         backlog.discards.len() >= max || backlog.bytes >= max_bytes
     }
 
-    /// Counts a message that left `queue`, either as a dead letter or for good.
+    /// Counts a message that was discarded from `queue`. It counts as dead-lettered if `is_routed`
+    /// is true, and as dropped otherwise.
     pub(crate) fn count(&self, queue: &DeclaredQueue, reason: DeathReason, is_routed: bool) {
         let (own, all) = match is_routed {
             true => (&queue.discards.dead_lettered, &self.dead_lettered),
@@ -348,9 +359,12 @@ impl ManagerState {
         }
     }
 
-    /// Begins to delete a queue that is no longer used. If it has messages, `cause` is logged,
-    /// except for the kinds of queue that RPC clients abandon routinely. A queue whose declaration
-    /// may be outdated is kept.
+    /// Begins to delete a queue that is no longer used, unless its declaration may be outdated
+    /// after a store repair.
+    ///
+    /// If the queue still has messages, their loss is logged with `cause`. Nothing is logged for an
+    /// exclusive queue or a non-durable, server-named queue, because RPC clients abandon those
+    /// routinely.
     pub(crate) fn delete_unused(&self, queue: &Arc<QueueState>, cause: &'static str) {
         let Some(declared) = queue.declared.as_ref().filter(|it| !it.may_be_outdated) else {
             return;
@@ -364,7 +378,9 @@ impl ManagerState {
         self.begin_deletion(queue, None);
     }
 
-    /// Takes over a message that has expired on a declared queue, and returns any other message.
+    /// Handles the expiry of a message on a declared queue, by adding the message to the backlog of
+    /// discards and returning `None`. In any other case, including the expiry of a dead letter,
+    /// returns `due` for the caller to handle.
     pub(crate) fn unless_declared_expiry(&self, owner: OwnerId, due: Due) -> Option<Due> {
         // A failed message that an operator's backout queue keeps is not for the client to delete.
         if due.what != DueWhat::Expiry || due.message.dead_letter.is_some() {

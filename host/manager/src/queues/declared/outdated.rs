@@ -16,8 +16,9 @@ use super::{DeclaredQueue, Reservations};
 use crate::queues::ManagerState;
 
 impl DeclaredQueue {
-    /// Marks the declaration as possibly outdated. A length limit that drops messages is lifted.
-    /// A limit that rejects stays, because the publisher is notified.
+    /// Marks the declaration as possibly outdated after a store repair. If the queue's length limit
+    /// drops messages, the limit is removed. A limit that rejects publishes stays in effect,
+    /// because the publisher is notified of a rejection.
     pub(crate) fn mark_outdated(&mut self) {
         self.may_be_outdated = true;
         if !self.declaration.arguments.rejects_publishes() {
@@ -40,7 +41,8 @@ impl ManagerState {
         record
     }
 
-    /// Returns the put to the manager's dead-letter queue that replaces a discarded message.
+    /// Returns a put that saves a discarded message on the manager's dead-letter queue. It is used
+    /// if the queue's declaration may be outdated, so that the message is not lost.
     #[cold]
     pub(super) fn keep_discarded(
         &self,
@@ -67,8 +69,9 @@ impl ManagerState {
         }
     }
 
-    /// Returns the move that keeps an expired message of a defined queue, if the queue's
-    /// `default-expiry` may be outdated.
+    /// Returns a disposition that moves an expired message to the dead-letter queue instead of
+    /// deleting it. This applies only if the queue has a `default-expiry` and a store repair may
+    /// have left the queue with an outdated definition.
     pub(crate) fn keep_if_expiry_outdated(
         &self,
         queue: &QueueName,

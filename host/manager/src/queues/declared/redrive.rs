@@ -12,8 +12,9 @@ use crate::contract::error::ApiError;
 use crate::queues::databases::identity::own_origin;
 use crate::queues::{ManagerState, QueueState};
 
-/// Tracks the room that one redrive has left on `drop-head` queues. A redriven message is older
-/// than the waiting ones, so a full queue would discard it at once.
+/// Tracks how much room remains on `drop-head` queues during one redrive. Such a queue drops its
+/// oldest messages when it is full. A redriven message is older than the waiting messages, so a
+/// full queue would drop it immediately.
 #[derive(Default)]
 pub(crate) struct RedriveRoom {
     /// The length of each queue, including the messages that were admitted so far.
@@ -21,8 +22,8 @@ pub(crate) struct RedriveRoom {
 }
 
 impl RedriveRoom {
-    /// Returns whether a message may be moved to `queue`. A refused message still counts, so that
-    /// no later message overtakes it.
+    /// Returns whether `queue` has room for a redriven message. A refused message is still added to
+    /// the tracked length, so that later messages are refused too and cannot overtake it.
     pub(crate) fn admit(
         &mut self,
         shared: &ManagerState,
@@ -62,13 +63,18 @@ fn watch_for_drop(queue: &QueueState, header: &Header) {
 }
 
 impl ManagerState {
-    /// Returns whether a dead letter may be redriven to `queue` only if it is selected by its id.
-    /// That is so if it needs a new id, under which a database could commit it a second time.
+    /// Returns whether the operator must select a dead letter by its id in order to redrive it to
+    /// `queue`.
+    ///
+    /// This is required if the redrive would give a new id to a message from before a restore. A
+    /// database detects duplicates by message id, so it could commit the message a second time.
     pub(crate) fn needs_confirmed_redrive(&self, queue: &QueueState, message: &Message) -> bool {
         would_be_stranded(queue, message) && self.is_guarded_by_id(message)
     }
 
-    /// Returns whether a message is from before a restore that some database has not accepted.
+    /// Returns whether a message must keep its id to be protected from a second database commit.
+    /// That is the case if the message is from before a restore, and some database's
+    /// `accept-restore` has not been set for that restore.
     fn is_guarded_by_id(&self, message: &Message) -> bool {
         let databases = self.database_definitions.all();
         if databases.is_empty() {
@@ -80,9 +86,12 @@ impl ManagerState {
             && databases.iter().any(|(_, it)| it.accept_restore != store)
     }
 
-    /// Returns a put that replaces a redriven dead letter, if the message needs the priority scale
-    /// of `queue` or a retry queue's time to live. A move can change neither the priority nor the
-    /// expiry. The caller must have checked [`Self::needs_confirmed_redrive`].
+    /// Returns a put that replaces a redriven dead letter with a new message, or `None` if the dead
+    /// letter can simply be moved to `queue`.
+    ///
+    /// A move can change neither the priority nor the expiry. A replacement is therefore needed to
+    /// convert the priority to the queue's range, or to apply a retry queue's time to live. The
+    /// caller must have checked [`Self::needs_confirmed_redrive`].
     ///
     /// # Errors
     /// The body cannot be read.
@@ -121,7 +130,7 @@ fn is_retry_queue(queue: &QueueState) -> bool {
     })
 }
 
-/// Returns whether a dead letter was diverted on the way to its queue.
+/// Returns whether a message became a dead letter before it ever reached its destination queue.
 fn never_arrived(record: &DeadLetter) -> bool {
     use DeadLetterReason::{InDoubt, Undeliverable};
     record.task.is_none() && matches!(record.reason, Undeliverable | InDoubt)
@@ -139,8 +148,9 @@ fn would_be_stranded(queue: &QueueState, message: &Message) -> bool {
     lacks_ttl && !needs_own_id && is_retry_queue(queue) && queue.attributes.load().process.is_none()
 }
 
-/// Returns a message's AMQP priority on the scale of `queue`, or its stored priority if either has
-/// none.
+/// Returns the priority that a message should have on `queue`. If the message has an AMQP priority
+/// and the queue has an `x-max-priority`, the AMQP priority is converted to the queue's range.
+/// Otherwise the stored priority is used, capped at any maximum that the queue has.
 fn scaled_priority(queue: &QueueState, header: &Header) -> u8 {
     let published = (header.amqp.as_ref()).and_then(|it| Some((it, it.properties().priority?)));
     match (queue.declaration(), published) {

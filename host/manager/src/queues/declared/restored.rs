@@ -11,11 +11,12 @@ use crate::queues::ManagerState;
 use crate::queues::route::Route;
 
 impl ManagerState {
-    /// Turns `put`, which replaces the message `original`, into an `in-doubt` dead letter if a
-    /// database could commit the message twice. Returns whether it did.
+    /// Turns `put` into an `in-doubt` dead letter if a database could commit its message twice, and
+    /// returns whether it did. The risk arises if `put` gives a new id to a message from before a
+    /// restore or repair. `original` is the message's old id.
     ///
-    /// Only the scheduler knows the grants of processes, so every destination that has a process or
-    /// a dead-letter exchange counts as a way to a database.
+    /// Only the scheduler knows which processes may use a database. This function therefore assumes
+    /// that any destination with a process or a dead-letter exchange can lead to a database.
     pub(super) fn divert_restored(&self, original: MessageId, to: &Route, put: &mut Put) -> bool {
         let origin = put.header.id.origin;
         if original.origin == origin {

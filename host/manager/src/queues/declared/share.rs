@@ -53,8 +53,8 @@ pub(crate) struct Account {
 struct Contents {
     depth: i64,
     bodies: i64,
-    /// The largest properties since the queue was last empty. The store reports only the size of
-    /// bodies, so every message is charged this much.
+    /// The largest size of any message's properties since the queue was last empty, in bytes. The
+    /// store reports only body sizes, so every message is assumed to have properties of this size.
     properties: i64,
     charged: i64,
 }
@@ -77,7 +77,8 @@ impl Account {
         self.used.load(Ordering::Relaxed) >= SHARE_BYTES
     }
 
-    /// Returns whether the share has room for another message, and if so notes its properties.
+    /// Returns whether the token's private queues have room for another message. If so, records the
+    /// size of the message's properties.
     pub(super) fn admit(&self, header: &Header) -> bool {
         if self.is_full() {
             return false;

@@ -14,10 +14,12 @@ use super::losses::Loss;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES, Routed, SubscriberCheck};
 use crate::queues::ManagerState;
 
-/// One subscriber's private queues may use one part in this many of the fan-out limits.
+/// The fan-out limits are divided by this number to get the share that one subscriber's private
+/// queues may use.
 const FAN_OUT_PARTS: u64 = 4;
 
-/// The service's check of a token's rights. Without it, every binding may apply back pressure.
+/// The callback, supplied by the service, that checks whether a token is only a subscriber of an
+/// exchange. If it is not set, every bound queue may apply back pressure to publishers.
 #[derive(Default)]
 pub(crate) struct SubscriberRights(pub(crate) OnceLock<SubscriberCheck>);
 
@@ -28,8 +30,12 @@ impl fmt::Debug for SubscriberRights {
 }
 
 impl ManagerState {
-    /// Removes a queue that has used up its share of the store from the messages that it may not
-    /// delay, and notes each such copy as dropped. Returns whether it removed any.
+    /// Drops the copies of `messages` that are destined for `queue`, a declared queue that has used
+    /// up its share of the store. Returns whether any copy was dropped.
+    ///
+    /// A copy is dropped only if mere subscribers bound the queue to the message's exchange,
+    /// because a subscriber must not hold up publishers. Each dropped copy is recorded in its
+    /// message's `dropped` list.
     #[cold]
     pub(crate) fn drop_subscribed_copies<'a>(
         &self,
@@ -82,8 +88,9 @@ impl ManagerState {
         true
     }
 
-    /// Returns whether all bindings that can take a message from `exchange` to `queue` were added
-    /// by tokens that may not apply back pressure to `exchange`.
+    /// Returns whether only subscribers have bound `queue` to `exchange`, directly or through other
+    /// exchanges. A subscriber is a token that may neither publish to `exchange` nor define it, so
+    /// its queue must not apply back pressure to publishers.
     fn is_only_subscribed(&self, queue: &QueueName, exchange: &ExchangeName) -> bool {
         let Some(is_subscriber) = self.declared.subscriber_rights.0.get() else {
             return false;

@@ -11,13 +11,15 @@ use super::Reservations;
 use super::losses::Loss;
 use crate::queues::ManagerState;
 
-/// The number of waiting counts at which a unit of work is closed. One message can cause thousands.
+/// The number of deferred counter updates (tallies) at which a unit of work accepts no further
+/// message. A single message can cause thousands of them.
 const MAX_TALLIES: usize = 4_096;
 
 /// A change to the counters or to the alarm `messages-dropped`.
 #[derive(Debug)]
 pub(super) enum Tally {
-    /// A message left a queue, either as a dead letter or for good.
+    /// A message was discarded from a queue. It was dead-lettered if `is_routed` is true, and
+    /// dropped otherwise.
     Discard {
         queue: QueueName,
         reason: DeathReason,
@@ -50,12 +52,14 @@ impl Reservations {
         !self.tallies.is_empty()
     }
 
-    /// Returns whether so many counts wait that the unit of work must take no further message.
+    /// Returns whether the unit of work has so many deferred counter updates that it must accept no
+    /// further message.
     pub(crate) fn is_full(&self) -> bool {
         self.tallies.len() >= MAX_TALLIES
     }
 
-    /// Takes over the waiting counts of `other`, but not the room that it has reserved.
+    /// Moves the deferred counter updates from `other` to `self`. The queue space that `other` has
+    /// reserved stays with `other`.
     pub(crate) fn take_counts_of(&mut self, other: &mut Self) {
         self.tallies.append(&mut other.tallies);
     }

@@ -10,8 +10,8 @@ use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 
 impl ManagerState {
-    /// Returns a put to the manager's dead-letter queue in place of one to `queue`, which failed
-    /// with `error`. Returns `None` if that queue does not exist.
+    /// Returns a put to the manager's dead-letter queue, to replace a put to `queue` that failed
+    /// with `error`. Returns `None` if `queue` does not exist.
     #[cold]
     pub(super) fn undeliverable(
         &self,

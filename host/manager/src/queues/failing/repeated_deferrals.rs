@@ -13,14 +13,15 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
-/// A message is overdue once it has been deferred for this many times the requested delay.
+/// A repeatedly deferred message counts as overdue only after the time since its first deferral
+/// reaches this multiple of the delay that the handler now requests.
 const DELAYS: u64 = 10;
 
-/// How long an overdue message must keep being deferred before the alarm is raised. A handler that
-/// ends one long delay with a few short ones then raises no alarm.
+/// How long an overdue message must keep being deferred before the alarm is raised. This avoids an
+/// alarm for a handler that defers a message once for a long time and then a few times briefly.
 const GRACE: Millis = 30_000;
 
-/// How long the alarm stays raised after the last overdue message is due again.
+/// How long the alarm stays raised after the latest deferral of an overdue message has ended.
 const ALARM_TIME: Millis = 300_000;
 
 #[derive(Clone, Copy, Debug)]
