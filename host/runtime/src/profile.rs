@@ -18,15 +18,20 @@ use crate::pool::BACKTRACE_FRAMES;
 /// The number of samples after which the distance between samples doubles.
 const SAMPLES_PER_STRIDE: u64 = 8_192;
 
-/// The fuel after which a guest must update the store's fuel counter. Compiled code keeps the
-/// counter in a register, so a loop without calls would otherwise appear to use no fuel. The value
-/// cannot grow during a call, because the register would overwrite the change.
+/// How much fuel a profiled guest may consume before it must update the wasmtime store's fuel
+/// counter. Compiled code keeps the counter in a register, so a loop without calls would otherwise
+/// appear to use no fuel.
+///
+/// The interval cannot be raised during a call, because the guest would overwrite the change with
+/// the value in its register.
 const FUEL_UPDATE_INTERVAL: u64 = 1_000;
 
-/// The interval of the work that an unprofiled guest does at each epoch tick.
+/// How often a profiled guest reports its memory use and yields. An unprofiled guest does this at
+/// each epoch tick, but the profiler replaces the epoch callback and must keep time itself.
 const TICK: Duration = Duration::from_millis(1);
 
-/// The number of callbacks between two readings of the clock, unless a sample is taken.
+/// The number of epoch callbacks after which the profiler reads the clock to check whether [`TICK`]
+/// has passed. It also reads the clock after each sample.
 const CALLBACKS_PER_CLOCK_READ: u32 = 64;
 
 /// The fuel attributed to one function.
@@ -47,8 +52,9 @@ pub struct FunctionFuel {
 pub struct Profile {
     /// The fuel that the profile covers. It omits the last instructions of each call.
     pub fuel: u64,
-    /// The fuel consumed in stacks that reached [`Profile::MAX_FRAMES`]. It may be missing from the
-    /// totals of the outermost functions.
+    /// The fuel consumed while the call stack was at least [`Profile::MAX_FRAMES`] deep. Such a
+    /// stack is sampled without its outermost frames, so the totals of those functions may lack
+    /// this fuel.
     pub truncated_fuel: u64,
     /// The number of stacks that were captured.
     pub samples: u64,
@@ -133,7 +139,8 @@ struct Sample {
 }
 
 impl Samples {
-    /// Counts a sample, and registers the functions that appear for the first time.
+    /// Creates a profiling sample from `backtrace` and counts it. Functions that have not appeared
+    /// in an earlier sample are added to the function list.
     fn begin(&mut self, backtrace: &WasmBacktrace) -> Sample {
         let stride = 1 << (self.count / SAMPLES_PER_STRIDE).min(32);
         self.count += 1;
@@ -231,7 +238,8 @@ impl Sampler {
         Ok(UpdateDeadline::Yield(0))
     }
 
-    /// Accounts for the fuel since the previous point, and returns whether a sample is due.
+    /// Records the fuel that the guest consumed since the previous epoch callback, given the fuel
+    /// that is `left` now. Returns whether a stack sample should be taken at this callback.
     fn advance(&mut self, left: u64) -> bool {
         // The counter rises when the fuel is reset for the next message.
         let before = self.fuel_left.replace(left);

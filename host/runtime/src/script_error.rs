@@ -10,7 +10,8 @@ const STACK: &str = ", stack: Some(\"";
 /// The start of the first line of a Rust panic.
 const PANIC: &str = "thread '";
 
-/// The maximum number of lines from the start of the panic to the exception's message.
+/// The maximum number of lines from the start of a Rust panic message to the JavaScript exception
+/// that it reports. A panic that starts further back is treated as unrelated.
 const HEADER_LINES: usize = 3;
 
 /// The start of the line that follows a Rust panic message.
@@ -22,8 +23,8 @@ pub(crate) struct ScriptError {
     pub(crate) message: String,
     /// The stack with the innermost call first, each as `at name (file:line)`.
     pub(crate) frames: Vec<String>,
-    /// The byte range of the panic message, in which the QuickJS binding printed the exception,
-    /// within the text that was searched.
+    /// The position of the QuickJS binding's panic message in the searched text, as a byte range.
+    /// The binding reports a JavaScript exception by panicking.
     pub(crate) span: Range<usize>,
 }
 

@@ -46,7 +46,9 @@ pub struct Secrets {
 pub struct HostFiles {
     /// Each file, with the name of the setting that refers to it.
     pub named: Vec<(&'static str, PathBuf)>,
-    /// The setting `handler-client-certs`. The file is read for each check, because it can change.
+    /// The file named by the setting `handler-client-certs`, which lists client certificates and
+    /// their key files. It is read again whenever a secret might be one of those keys, because the
+    /// list can change.
     pub client_certs: Option<PathBuf>,
 }
 
@@ -213,7 +215,8 @@ fn usable(name: &str, mut value: String) -> Result<String, SecretError> {
 pub(crate) struct TaskSecrets {
     /// Pairs of name and value, sorted by descending value length.
     values: Vec<(String, String)>,
-    /// Pairs of a name and a text to redact, sorted by descending text length.
+    /// The texts to redact, longest first, each preceded by the name of its secret. A secret's
+    /// JSON-escaped form is included as well as its plain value.
     hidden: Vec<(String, String)>,
 }
 

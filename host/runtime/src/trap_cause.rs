@@ -56,8 +56,8 @@ fn is_own(file: &str) -> bool {
 /// Extracts a Python exception from standard error. The exception is the first unindented line
 /// after the last traceback.
 ///
-/// A fatal exception is followed by exactly one panic message from the interpreter. If there are
-/// more, the traceback belongs to an earlier message and is ignored.
+/// After a fatal exception, the interpreter prints exactly one panic message. If more than one
+/// follows the traceback, the traceback came from an earlier handler call and is ignored.
 fn python(text: &str) -> Option<Cause> {
     let (_, traceback) = text.rsplit_once(TRACEBACK)?;
     if traceback.matches(PANIC).count() > 1 {

@@ -57,7 +57,8 @@ pub(super) fn read(
     routing
 }
 
-/// Reads an exchange. The plugin that defines it may always subscribe to it.
+/// Parses an exchange definition from a manifest. The plugin that defines the exchange is always
+/// included in the exchange's allowed subscribers.
 fn exchange(
     name: &str,
     raw: &Raw,

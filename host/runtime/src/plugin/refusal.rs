@@ -80,7 +80,8 @@ impl Refusal {
         self.prefixed(&format!("\"{file}\" "))
     }
 
-    /// Appends `suffix` to the last message, which then no longer ends with a code.
+    /// Appends `suffix` to the last error message. That message is then no longer considered to end
+    /// with an error code, so [`Self::or_code`] would append one.
     pub(crate) fn suffixed(mut self, suffix: &str) -> Self {
         if let Some(last) = self.faults.last_mut() {
             last.push_str(suffix);

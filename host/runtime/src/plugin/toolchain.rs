@@ -11,8 +11,8 @@ use crate::style::unawaited::{INIT_EXPORT, WARNING_END};
 /// The name of the module that componentize-py adds to the interpreter.
 const PYTHON_MARKER: &[u8] = b"componentize_py_runtime";
 
-/// The name of the Python library version for which the host's detection of unawaited coroutines is
-/// tested.
+/// The name of the library that identifies the supported Python version in a component. The host's
+/// detection of unawaited coroutines is tested with this version.
 const KNOWN_PYTHON: &[u8] = b"libpython3.14";
 
 /// Returns a warning if the host cannot protect the component from known defects of its toolchain.
@@ -21,8 +21,9 @@ pub(super) fn unguarded(component: &[u8], interfaces: &Interfaces) -> Option<Str
     repair::unguarded(component).or_else(|| unguarded_python(component, interfaces))
 }
 
-/// Returns a warning if a Python component lacks anything that [`crate::style::unawaited`] relies
-/// on.
+/// Returns a warning if the host cannot detect unawaited coroutines in a Python component. The
+/// detection in [`crate::style::unawaited`] needs a known componentize-py runtime and a standard
+/// error stream.
 fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String> {
     if !contains(component, PYTHON_MARKER) {
         return None;

@@ -18,7 +18,8 @@ pub type Hint = Arc<dyn Fn() + Send + Sync>;
 pub(crate) struct Watch {
     directory: PathBuf,
     hint: Hint,
-    /// The watcher and the identity of its directory, which reveals if the directory is replaced.
+    /// The file watcher, and the identity of the directory that it watches. The identity is used to
+    /// detect that the directory has been replaced.
     watcher: Option<(RecommendedWatcher, Identity)>,
     /// Whether the last attempt to watch failed. Only changes of this state are logged.
     failing: bool,

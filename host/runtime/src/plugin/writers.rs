@@ -43,7 +43,8 @@ const LOCAL_FILE_SYSTEMS: [u32; 7] = [
 /// The state of one file according to its inotify events.
 #[derive(Clone, Copy, Default)]
 struct Usage {
-    /// The number of open descriptors. Events do not say whether a file was opened for writing.
+    /// The number of open file descriptors for the file. Readers are counted too, because inotify
+    /// events do not say whether a file was opened for writing.
     opens: u32,
     is_written: bool,
 }

@@ -24,7 +24,8 @@ pub(crate) mod quickjs;
 /// their output changes.
 pub(crate) const VERSION: u32 = 3;
 
-/// The maximum depth of nested components that is searched. Composition creates a few levels.
+/// The maximum nesting depth to which components are searched for toolchain defects. Composing
+/// components normally creates only a few levels.
 const MAX_DEPTH: usize = 32;
 
 /// Returns the component with known toolchain defects corrected. This is idempotent, and malformed

@@ -20,8 +20,9 @@ pub(super) fn queue_name(text: &str) -> Result<QueueName, PortError> {
     QueueName::new(text).map_err(unknown)
 }
 
-/// Puts a message as part of the unit of work. A put to the current message's `reply-to` queue gets
-/// the reply's correlation id, unless the guest has set one.
+/// Puts a message as part of the unit of work. A put to the current message's `reply-to` queue is
+/// treated as a reply. Its correlation id is derived from the current message, unless the guest has
+/// set one.
 pub(super) async fn put(guest: &mut Guest, mut request: PutRequest) -> wasmtime::Result<Sent> {
     if let Some(message) = &guest.in_flight {
         let header = &message.message.header;

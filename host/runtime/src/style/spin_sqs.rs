@@ -25,8 +25,8 @@ use crate::interfaces::types::MAX_REASON;
 use crate::sink::cut;
 
 const HANDLE: &str = "handle-queue-message";
-/// The attributes that only the host sets. A property with such a name is left out, because the
-/// guest would take the sender's value for the host's.
+/// The names of the SQS attributes that only the host sets. A message property with one of these
+/// names is not passed to the guest, because a sender could otherwise forge the attribute.
 const READ_ONLY: [&str; 4] = [
     "oncue-put-by",
     "oncue-queue",

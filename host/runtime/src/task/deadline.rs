@@ -18,8 +18,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::worker::meter::Meter;
 
-/// The time at which a guest is terminated. The future that enforces the deadline shares it with
-/// the guest, because getting a new message can extend it.
+/// The time at which a guest is terminated. It is shared between the future that enforces it and
+/// the guest's host functions, which can extend it when the guest gets a new message.
 #[derive(Debug)]
 pub(crate) struct Deadline {
     task: Instant,

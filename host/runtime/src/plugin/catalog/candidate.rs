@@ -156,8 +156,11 @@ impl Candidate {
         })
     }
 
-    /// Works like [`Self::with_version`], for the current version of a rollout. If only the new
-    /// version's embedded manifest sets a share, its `rollout.*` attributes apply.
+    /// Returns the plugin's desired state during a rollout, in which the old `version` keeps
+    /// running. As in [`Self::with_version`], the old version's embedded manifest is used.
+    ///
+    /// If that manifest does not enable rollouts (`rollout.share` is 0) but the new version's
+    /// manifest does, the `rollout.*` attributes are taken from the new manifest.
     pub(crate) fn during_rollout(
         &self,
         plugin: &PluginName,

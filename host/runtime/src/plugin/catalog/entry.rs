@@ -66,8 +66,8 @@ pub(super) struct RefusedUpdate {
 pub(super) struct PendingRollback {
     pub(super) id: RollbackId,
     pub(super) component: Digest,
-    /// The record of any earlier rollback or rollout that kept an older version running. That
-    /// record is restored if the rollback fails.
+    /// The rollback or rollout that was in effect before this rollback was requested, if any. It is
+    /// restored if this rollback fails.
     pub(super) before: Option<Pin>,
 }
 
@@ -321,7 +321,8 @@ impl PluginEntry {
     }
 
     /// Records that this plugin version has been queued for loading and smoke-testing. Returns
-    /// `false` if it was already queued, as happens if the file is also an archived version.
+    /// `false` if it was already queued. A version can be requested twice if it is both in the
+    /// plugins directory and in the archive of old versions.
     pub(super) fn ask(&mut self, key: &Key) -> bool {
         let before = match self.checks.get(key) {
             Some(VersionCheck::Asked { .. }) => return false,

@@ -13,8 +13,12 @@ use super::candidate::{Candidate, attributes};
 use super::entry::{PluginEntry, VersionCheck};
 
 impl PluginEntry {
-    /// Returns an error message if running `wanted` in `style` would discard the output that a
-    /// removed manifest sent to a queue.
+    /// Returns an error message if the plugin's manifest has disappeared, and the plugin's output
+    /// would be discarded as a result.
+    ///
+    /// Command and HTTP handlers rely on the manifest's `output` attribute to name their output
+    /// queue. The error is returned if the previous version had an output queue and the new desired
+    /// state, `wanted`, has none.
     pub(super) fn lost_output(
         &self,
         plugin: &PluginName,
@@ -49,8 +53,10 @@ impl PluginEntry {
         Some(Refusal::new(Code::PluginRefused, text))
     }
 
-    /// Applies [`Self::lost_output`] to the version in the plugins directory, ignoring any rollback
-    /// or rollout. Returns `None` until that version has passed its check.
+    /// Checks whether the version in the plugins directory would discard its output because its
+    /// manifest has disappeared (see [`Self::lost_output`]). That version is checked even if a
+    /// rollback or rollout keeps an older one running. Returns `None` until it has been loaded and
+    /// smoke-tested.
     pub(super) fn lost_output_of_file(&self, plugin: &PluginName) -> Option<Refusal> {
         let VersionCheck::Passed(passed) = self.checks.get(&self.file_key()?)? else {
             return None;

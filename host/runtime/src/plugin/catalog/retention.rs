@@ -27,9 +27,12 @@ impl Catalog {
         actions
     }
 
-    /// Records the removal of the plugins that were uninstalled from a shared store while no owner
-    /// saw it. `with_removals` names the plugins of which the store lists a removed file. Call this
-    /// after [`Self::decide`], which takes the histories of the plugins that still have files.
+    /// Marks plugins as removed if they were uninstalled from a shared store while no host that
+    /// owned the store was watching. `with_removals` names the plugins that have a file which the
+    /// store lists as removed.
+    ///
+    /// Call this after [`Self::decide`]. Before that, the unclaimed version histories that this
+    /// method examines still include plugins that have files.
     pub(crate) fn mark_uninstalled(&mut self, with_removals: &BTreeSet<String>) -> Vec<Action> {
         let mut actions = Vec::new();
         for (plugin, record) in &mut self.records {

@@ -159,9 +159,11 @@ impl PluginEntry {
         actions
     }
 
-    /// Ends a rollback or rollout, and records the version that it kept running as the newest in
-    /// the plugin's history. The versions that were newer are marked as rolled back, because they
-    /// now come after it and would otherwise count as older versions.
+    /// Ends a rollback or rollout. The old version that it kept running moves to the front of the
+    /// plugin's history, which is ordered newest first.
+    ///
+    /// The versions that it overtakes are marked as rolled back. Without the mark, their new
+    /// position would make them look like older versions.
     fn unpin(&mut self) {
         let Some(pin) = self.record.pin.take() else {
             return;

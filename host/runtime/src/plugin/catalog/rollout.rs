@@ -142,7 +142,8 @@ impl Catalog {
         }
     }
 
-    /// Returns the digest of the version that was published as ready, or an error if there is none.
+    /// Returns the digest of the plugin's active version after a rollout has ended. Fails if the
+    /// last status sent to the manager does not show the plugin as ready.
     pub(crate) fn ready(&self, plugin: &PluginName) -> Result<Digest, (Code, Refusal)> {
         let published = self
             .entries
@@ -241,8 +242,9 @@ impl PluginEntry {
         Some(Action::Remember(plugin.clone(), self.record.clone()))
     }
 
-    /// Returns a warning if `update` gives all messages to a new version although a rollout is
-    /// configured, because no current version exists. Call this before the update is recorded.
+    /// Returns a warning if `update` skips a configured rollout and gives all messages to the new
+    /// version at once. This happens if the plugin has no previous version to share the messages
+    /// with. Call this before the update is recorded.
     pub(super) fn skipped_rollout(&self, update: &Update) -> Option<Action> {
         let ServingState::Ready(version) = &update.state else {
             return None;

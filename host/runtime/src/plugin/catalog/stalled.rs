@@ -7,8 +7,8 @@ use super::super::archive::Record;
 use super::{Candidate, Catalog, Component, PluginEntry};
 
 impl Catalog {
-    /// Records that `file` has been partly written for a long time. If a plugin has been waiting
-    /// for this file since the host started, the plugin runs its last archived version instead.
+    /// Records that `file` has remained incomplete for a long time. A plugin that has been waiting
+    /// for this file since the host started stops waiting, and runs its newest archived version.
     pub(crate) fn stalled(&mut self, file: &str) {
         let unread = self
             .entries

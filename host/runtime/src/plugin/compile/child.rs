@@ -92,11 +92,12 @@ pub(super) fn confine(memory: u64, seconds: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the kernel send `SIGXCPU` after `seconds` of CPU time. CPU time is used because it does
-/// not depend on the machine's load.
+/// Makes the kernel send `SIGXCPU` once this process has used `seconds` of CPU time and has also
+/// run for `seconds` of wall-clock time. CPU time is used because it does not depend on the
+/// machine's load.
 ///
-/// The kernel adds up the time of all threads. The limit is therefore set only after `seconds` of
-/// wall-clock time, so that the compiler can use every core until then.
+/// The kernel adds up the CPU time of all threads, so a compiler that uses every core would reach
+/// the limit early. The limit is therefore installed only after the wall-clock time has passed.
 fn limit_processor_time(seconds: u64) -> io::Result<()> {
     let limit = Rlimit {
         current: Some(seconds),

@@ -37,8 +37,9 @@ pub trait FileStore: Send {
     /// refer to it and it was not uploaded recently.
     fn prune(&mut self) -> io::Result<()>;
 
-    /// Reports the end of a synchronisation round. `version` identifies the shared files, and
-    /// `is_complete` is false if some local files could not be compared with them.
+    /// Records that this host has finished synchronising its plugin files with the database.
+    /// `version` identifies the set of shared files that it synchronised with. `is_complete` is
+    /// false if some local files could not be compared with their shared copies.
     fn synchronized(&mut self, version: &str, is_complete: bool) -> io::Result<()>;
 
     /// Publishes this host's synchronisation problem to the other hosts. `None` clears it.

@@ -24,8 +24,9 @@ pub(super) struct Local {
     /// The files that cannot be read or shared, with the reasons.
     pub(super) faults: BTreeMap<String, String>,
     pub(super) is_writable: bool,
-    /// For each file that was present at start-up or has been rewritten since, which of the two
-    /// happened. An entry is removed once the file has been compared with its copy in the database.
+    /// How this host discovered the current state of each local file: the file was present at
+    /// start-up, or it was rewritten later. An entry is removed once the file has been compared
+    /// with its copy in the database.
     pub(super) found: BTreeMap<String, Found>,
     /// The state of each file when it was last read.
     stamps: BTreeMap<String, FileStamp>,

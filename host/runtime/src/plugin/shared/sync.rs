@@ -35,10 +35,12 @@ pub(super) struct Synchronizer {
     revision: String,
     /// The latest revision of the shared file list for which this host has downloaded the files.
     fetched: Option<String>,
-    /// A digest of the shared files in that revision. Unlike the revision, it does not change with
-    /// the owner or the version archive.
+    /// A digest of the shared plugin files as of revision `fetched`. The revision also changes when
+    /// the store gets a new owner or the archive of old plugin versions changes, but this digest
+    /// does not.
     version: Digest,
-    /// The result of the last comparison of each file. A default value records a removal.
+    /// The digests of each file's local and shared copies when they were last compared, by file
+    /// name. An entry with neither digest means that the file was removed.
     seen: BTreeMap<String, Seen>,
     /// The sequence number of this host's current period as the store's owner, or `None` if it is
     /// not the owner. When the number changes, the local archive of plugin versions is reloaded
@@ -193,8 +195,9 @@ impl Synchronizer {
         self.store.synchronized(self.version.as_str(), is_complete)
     }
 
-    /// Returns whether all shared files were compared with this host's. An unreadable file of a
-    /// plugin that was never shared does not make the host outdated.
+    /// Returns whether every shared plugin file could be compared with this host's local copy. An
+    /// unreadable local file is ignored if its plugin was never shared, because it does not mean
+    /// that this host is out of date.
     fn is_complete(&self) -> bool {
         let held = self.local.held();
         let is_held =
@@ -255,9 +258,13 @@ impl Synchronizer {
         known.chain(here).filter(is_free).cloned().collect()
     }
 
-    /// Returns the files that the store does not list, and for which this host was using a shared
-    /// version or a removal in place of its own file. This happens after a restore if the plugins
-    /// directory is read-only. A plugin whose local files have changed since is left out.
+    /// Returns the files whose shared state overrode this host's local copy, but which the store no
+    /// longer lists.
+    ///
+    /// If the plugins directory is read-only, a shared update or removal cannot be written to it,
+    /// so the host uses the shared state in place of its local file. Restoring the store from a
+    /// backup can then drop that file from the list. A plugin is left out if any of its local files
+    /// has changed since the last comparison.
     fn overridden(&self) -> BTreeMap<String, Seen> {
         let stem = |name: &str| plugin_file(name).map(|(stem, _)| stem.to_owned());
         let is_unchanged = |name: &String| {

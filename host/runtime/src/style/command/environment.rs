@@ -53,8 +53,9 @@ fn mapped(name: &str) -> impl Iterator<Item = char> {
     })
 }
 
-/// Returns whether a sender's property would set the variable of a property that only the host may
-/// set, as `amqp_user_id` would for `amqp-user-id`.
+/// Returns whether the message property `name` maps to the same environment variable as a trusted
+/// property that only the host may set. For example, a sender could use `amqp_user_id` to
+/// impersonate `amqp-user-id`.
 fn is_look_alike(name: &str) -> bool {
     let mut trusted = [USER_ID, EXCHANGE, ROUTING_KEY].into_iter();
     trusted.any(|trusted| name != trusted && mapped(name).eq(mapped(trusted)))

@@ -247,8 +247,9 @@ impl AsyncWrite for Capture {
     }
 }
 
-/// Returns the log line that precedes output that was not put to `queue`. The name is written as
-/// `queue "NAME"`, so that it can be hidden from readers who may not see that queue.
+/// Returns the heading under which a program's standard output is logged if it was not put to
+/// `queue`. The queue's name must keep the form `queue "NAME"`, so that it can be redacted for
+/// readers who may not see that queue.
 fn heading(queue: &QueueName, size: usize) -> String {
     format!("[standard output, {size} bytes, was not put to queue \"{queue}\"; it ends with:]")
 }

@@ -19,8 +19,8 @@ use crate::interfaces::Guest;
 pub(super) struct Message {
     /// The original message, or `None` if the guest created this one.
     received: Option<Arc<Delivered>>,
-    /// The content type that the guest set. It overrides that of the received message, and the next
-    /// two fields do the same for their values.
+    /// The content type that the guest set, which overrides that of the received message. `data`
+    /// and `metadata` override the received body and metadata in the same way.
     content_type: Option<String>,
     data: Option<Vec<u8>>,
     metadata: Option<Metadata>,

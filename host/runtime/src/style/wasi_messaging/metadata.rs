@@ -87,8 +87,9 @@ pub(super) fn of(delivered: &Delivered) -> Metadata {
     joined(&properties, ours)
 }
 
-/// Returns the properties followed by the fields. A property that has the name of a read-only field
-/// is left out, because the guest would take the sender's value for the host's.
+/// Builds the metadata that the guest sees: the message's properties, followed by its header
+/// fields. A property that is named like a read-only field is left out, because a sender could
+/// otherwise forge that field.
 fn joined(
     properties: &[(String, String)],
     fields: impl Iterator<Item = (String, String)>,
