@@ -163,9 +163,11 @@ impl Endpoints {
         Some(*endpoint)
     }
 
-    /// Returns the endpoint for an API path that was requested without its `/v1` prefix. No route
-    /// serves such a path. The lookup lets a caller with the operation's right get a 404 instead of
-    /// a 403.
+    /// Returns the endpoint for an API path that was requested without its `/v1` prefix.
+    ///
+    /// No route serves such a path, but permissions are checked before routing. Identifying the
+    /// operation means that a caller who is allowed to perform it gets a 404 instead of a
+    /// misleading 403.
     fn without_prefix(&self, method: &Method, path: &str) -> Option<Endpoint> {
         let found = self.declared(method, &["/v1", path].concat())?;
         Some(Endpoint {

@@ -136,8 +136,8 @@ pub(super) fn of_queues(
     Ok(())
 }
 
-/// Writes each exchange's figures. Names are encoded like those of queues, because the encoder does
-/// not escape labels.
+/// Writes the metrics of each exchange. Exchange names are encoded in the same way as queue names,
+/// because the metrics encoder does not escape label values.
 pub(super) fn of_exchanges(page: &mut MetricsPage<'_>, exchanges: &[ExchangeView]) -> fmt::Result {
     let names = Vec::from_iter(exchanges.iter().map(|it| encode(it.name.as_str())));
     let each = |value: fn(&ExchangeView) -> u64| {

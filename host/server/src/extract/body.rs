@@ -38,7 +38,8 @@ pub(crate) struct BodyRead(pub(crate) Arc<AtomicBool>);
 #[derive(Debug)]
 pub struct Payload {
     pub bytes: Bytes,
-    /// Whether the server had to wait for the body, so that the token may since have been revoked.
+    /// Whether the server had to wait for the body to arrive. If so, the caller's credentials must
+    /// be checked again, because they may have been revoked during the wait.
     pub(crate) was_delayed: bool,
     share: Share,
 }
@@ -67,8 +68,8 @@ fn check_transfer_encoding(headers: &HeaderMap) -> Result<(), Problem> {
 
 /// Rejects an HTTP/1.0 request without `content-length`, whose body would be read as empty.
 ///
-/// Only routes whose body is a message use this check, because nginx forwards any POST without a
-/// body in this form.
+/// Only routes whose body is a message use this check. Other routes must accept such requests,
+/// because nginx forwards a POST that has no body as HTTP/1.0 without `content-length`.
 #[inline]
 pub(crate) fn require_length(parts: &Parts) -> Result<(), Problem> {
     if parts.version != Version::HTTP_10 || parts.headers.contains_key(header::CONTENT_LENGTH) {

@@ -17,9 +17,11 @@ use crate::options::ServerOptions;
 /// The minimum rate at which a large batch must arrive, in bytes per second.
 const MIN_PACE: u64 = 256 << 10;
 
-/// The memory pool for message batches from other queue managers that exceed `body-limit`. It is
-/// separate from the pool for puts. The sender has already accepted these messages and cannot drop
-/// them, so rejecting such a batch would block its channel permanently.
+/// The memory pool for large message batches, those above `body-limit`, that other queue managers
+/// send over a channel. It is separate from the pool for puts.
+///
+/// Such a batch must be accepted despite the limit. The sending manager has already accepted its
+/// messages and cannot drop them, so a rejection would block the channel permanently.
 pub(crate) struct LargeBatches(Arc<Pool>);
 
 impl LargeBatches {

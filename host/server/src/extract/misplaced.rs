@@ -23,8 +23,9 @@ use crate::wire::fields::Faults;
 use crate::wire::header::{PREFIX, PROPERTIES, PROPERTY_PREFIX, REQUEST_ID};
 use crate::wire::{lease, put};
 
-/// The parameters with which routes select messages. Some are also fields of a message, so they are
-/// refused as headers only where they would select.
+/// The names of the parameters that select which messages a request acts on. Some of them, such as
+/// `correlation-id`, are also message fields that a client may send as headers. They are therefore
+/// rejected as headers only on routes that select messages.
 const SELECTORS: [&str; 8] = [
     "max",
     "id",
@@ -36,7 +37,8 @@ const SELECTORS: [&str; 8] = [
     "detail",
 ];
 
-/// The other parameters of routes that change something. No route reads them from a header.
+/// The names of the parameters of state-changing routes, apart from [`SELECTORS`]. No route reads
+/// these parameters from a header.
 const OPTIONS: [&str; 14] = [
     "to",
     "force",
@@ -157,7 +159,9 @@ fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.split('&').filter_map(|pair| pair.split_once('='))
 }
 
-/// Returns whether a misplaced parameter only repeats the query string or the default of `force`.
+/// Returns whether a parameter that was sent in a header or body can be ignored without changing
+/// the request's meaning. This is the case if the query string has the same value, or if the
+/// parameter is `force=false` (the default) and the query string does not set `force`.
 fn is_redundant(query: &str, name: &str, value: &str) -> bool {
     match pairs(query).find(|(given, _)| *given == name) {
         Some((_, given)) => given == value,

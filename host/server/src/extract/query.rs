@@ -98,7 +98,8 @@ impl Query {
             .map_err(|faults| Problem::with_faults(Code::InvalidParameter, faults))
     }
 
-    /// Rejects the fields of a message, for routes that read them from headers.
+    /// Rejects query parameters that are named like message fields. It is used by routes that
+    /// expect those fields in headers.
     ///
     /// # Errors
     /// Returns `invalid-parameter` with the name of the header to use for each field.

@@ -126,8 +126,9 @@ impl Front {
         }
     }
 
-    /// Makes one delivery attempt. Also returns whether an idempotency key or lease token makes a
-    /// retry safe.
+    /// Makes one attempt to deliver a request to the store's owner. Returns the outcome, and
+    /// whether the request can safely be retried because an idempotency key or lease token protects
+    /// it.
     async fn try_once(
         self: &Arc<Self>,
         request: &Buffered,
@@ -204,9 +205,9 @@ fn leaves_doubt(response: &Response, attempts: &Attempts) -> bool {
     }
 }
 
-/// Returns whether a put was rejected before its idempotency key was checked. An earlier attempt
-/// may still have succeeded, because the token, the queue or the owner's `body-limit` may have
-/// changed since.
+/// Returns whether a put was rejected before its idempotency key was checked. Such a rejection does
+/// not prove that an earlier attempt failed too. The caller's token, the queue or the owner's
+/// `body-limit` may have changed between the attempts.
 fn is_rejected_before_key_check(response: &Response) -> bool {
     [
         StatusCode::UNAUTHORIZED,

@@ -208,9 +208,11 @@ impl Front {
         }
     }
 
-    /// Delays the exit of a host that has released the store, so that no request is lost. It waits
-    /// until a new owner can take this host's pending requests. It also waits until other hosts
-    /// would no longer reuse a connection to this host without checking it first.
+    /// Delays the exit of a host that has released the store, so that no request is lost.
+    ///
+    /// First waits until a new owner can take this host's pending requests. Then waits for the rest
+    /// of the period in which other hosts may reuse an open connection to this host without a
+    /// handshake (see [`FRESH`]).
     pub async fn await_successor(&self) {
         let quiet = Instant::now() + FRESH * 2;
         let track = async {

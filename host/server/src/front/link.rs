@@ -90,8 +90,9 @@ impl Links {
         describe_failure(to, tokio::time::timeout(GREETING_TIME, opened).await)
     }
 
-    /// Performs a handshake on a new connection, because a pooled connection would hide an expired
-    /// certificate.
+    /// Checks that another host is reachable, and returns the status that it reports. A new
+    /// connection is always opened, because a pooled connection would keep working after a
+    /// certificate has expired.
     pub(super) async fn probe(&self, to: &Process) -> Result<Greeting, String> {
         let opened = tokio::time::timeout(GREETING_TIME, self.connect(to)).await;
         describe_failure(to, opened).map(|link| link.state.greeting)

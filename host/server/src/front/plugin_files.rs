@@ -35,8 +35,11 @@ impl Front {
             .get_or_init(|| Arc::new(PluginFiles { wait, threads }));
     }
 
-    /// Waits until this host's plugin files are uploaded to the database. Returns an error if the
-    /// request would otherwise act on a plugin's previous version instead of the new one.
+    /// Waits until this host's plugin files are uploaded to the database, if the request depends on
+    /// them. Otherwise the request could act on a plugin's previous version instead of the new one.
+    ///
+    /// Returns an error if the upload is incomplete and the request must not proceed without it. A
+    /// rollback or promotion always proceeds after the wait.
     pub(super) async fn await_files(&self, endpoint: Endpoint, request: &Parts) -> Option<Problem> {
         let operation = endpoint.operation;
         let is_change = matches!(

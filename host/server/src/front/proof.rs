@@ -20,7 +20,8 @@ pub(super) const HELLO: &str = "oncue-hello";
 /// The header that marks a forwarded request and names its original client.
 pub(super) const FORWARDED: &str = "oncue-forwarded";
 
-/// The header that asks for a tunnel and names the client whose connection it will carry.
+/// The header with which a host asks the store's owner for a tunnel to relay an AMQP connection.
+/// Its value identifies the AMQP client.
 pub(super) const TUNNEL: &str = "oncue-tunnel";
 
 #[derive(Clone)]

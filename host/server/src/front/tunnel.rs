@@ -41,8 +41,8 @@ pub enum Owner {
     Elsewhere(Tunnel),
 }
 
-/// Why a connection cannot be relayed. The messages name no host, because unauthenticated clients
-/// see them.
+/// The reason why a client's AMQP connection cannot be relayed to the store's owner. The error
+/// messages contain no host names, because unauthenticated clients see them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoOwner {
     #[error("this host cannot reach an owner of the store; try again, and see \"oncue hosts\"")]
@@ -55,13 +55,15 @@ pub enum NoOwner {
 }
 
 impl Front {
-    /// Sets the function that serves relayed connections while this host owns the store.
+    /// Sets the function that serves the AMQP connections that other hosts relay to this host while
+    /// it owns the store.
     pub fn accept_tunnels(&self, handler: TunnelHandler) {
         self.tunnels.get_or_init(|| handler);
     }
 
-    /// Returns the way to the store's owner for a client's connection. Waits while there is no
-    /// owner, as a request does.
+    /// Connects an AMQP client to the store's owner. Returns the local service if this host is the
+    /// owner, or else a tunnel to the owner. If there is no owner, waits for one as long as an HTTP
+    /// request would.
     ///
     /// # Errors
     /// Fails if no owner accepts the connection in time.
@@ -127,8 +129,8 @@ impl Front {
         })
     }
 
-    /// Accepts a follower's request for a tunnel. Returns `None` for any other request, including
-    /// one with an invalid MAC.
+    /// Accepts another host's request to open a tunnel that relays an AMQP connection. Returns
+    /// `None` for any other request, and for a tunnel request with an invalid MAC.
     pub(super) fn accept_tunnel(
         self: &Arc<Self>,
         parts: &mut Parts,

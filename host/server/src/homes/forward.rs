@@ -72,7 +72,8 @@ const MAX_HOPS: usize = 8;
 
 const MAX_PROBLEM_BYTES: usize = 256 << 10;
 
-/// Limits the log lines about failures whose cause the caller may not read.
+/// The rate limit for logging why a forwarded request failed. The cause is logged if the caller
+/// lacks the right to see it in the response.
 static HIDDEN_CAUSES: LazyLock<Throttle> = LazyLock::new(Throttle::default);
 
 /// The request headers that are forwarded in addition to the message's fields. A client's token and
