@@ -103,7 +103,7 @@ impl Connection {
     /// that the host receives the server's warning if the commit was not replicated. `configured`
     /// is the server's current value of `synchronous_commit`.
     pub(crate) fn require_durability(&mut self, configured: Option<&str>) -> Result<(), Fault> {
-        let durability = configured.filter(|it| *it != "off").unwrap_or("on");
+        let durability = durable_level(configured);
         self.command(&format!("SET LOCAL synchronous_commit = '{durability}'"))?;
         self.command("SET LOCAL client_min_messages = warning")
     }
@@ -159,8 +159,7 @@ impl Connection {
     /// replicated.
     pub(crate) async fn send(&mut self, reply: &mut Reply, limit: Duration) -> Result<(), Fault> {
         self.end_group();
-        self.timer.as_mut().reset(Instant::now() + limit);
-        let is_complete = self.read(reply).await?;
+        let is_complete = self.read_within(reply, limit).await?;
         is_complete.then_some(()).ok_or(Fault::Timeout(limit))
     }
 
@@ -176,23 +175,30 @@ impl Connection {
             Err(Fault::Timeout(_)) => {}
             done => return done,
         }
+        let is_complete = self.cancel().await? && self.read_within(reply, CANCEL_GRACE).await?;
+        is_complete.then_some(()).ok_or(Fault::Timeout(limit))
+    }
+
+    /// Asks the server to cancel the running statement, and returns whether it confirmed the
+    /// request. If not, the connection must be given up, because the request might still arrive
+    /// and cancel a later statement.
+    pub(crate) async fn cancel(&mut self) -> Result<bool, Fault> {
         let canceller = self.canceller.clone();
         let cancelled = crate::reactor::run(async move {
             let sent = tokio::time::timeout(CANCEL_GRACE, canceller.cancel()).await;
             Ok(matches!(sent, Ok(Ok(()))))
         });
-        // An unconfirmed request might still arrive, and would then cancel a later statement.
-        if !cancelled.await? {
-            return Err(Fault::Timeout(limit));
-        }
-        self.timer.as_mut().reset(Instant::now() + CANCEL_GRACE);
-        let is_complete = self.read(reply).await?;
-        is_complete.then_some(()).ok_or(Fault::Timeout(limit))
+        cancelled.await
     }
 
     /// Reads until the server has responded to all statements that were sent. Returns `false` if
-    /// the timeout expires first.
-    async fn read(&mut self, reply: &mut Reply) -> Result<bool, Fault> {
+    /// `limit` expires first.
+    pub(crate) async fn read_within(
+        &mut self,
+        reply: &mut Reply,
+        limit: Duration,
+    ) -> Result<bool, Fault> {
+        self.timer.as_mut().reset(Instant::now() + limit);
         tokio::select! {
             biased;
             flushed = self.wire.flush() => flushed?,
@@ -243,6 +249,11 @@ impl Drop for Connection {
             self.wire.terminate();
         }
     }
+}
+
+/// Returns the value of `synchronous_commit` to commit with, given the server's current value.
+pub(crate) fn durable_level(configured: Option<&str>) -> &str {
+    configured.filter(|it| *it != "off").unwrap_or("on")
 }
 
 /// Returns a field of the first row of one of the host's own results.
