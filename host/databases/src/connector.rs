@@ -27,6 +27,10 @@ const TERMINATE: &str = "SELECT state = 'active' AND wait_event_type IS DISTINCT
     WHERE pid = $1 AND xact_start = $2
     AND wait_event IS DISTINCT FROM 'SyncRep'";
 
+/// The query that returns whether a transaction's commit is waiting for a synchronous standby.
+const WAITS_FOR_STANDBY: &str = "SELECT EXISTS (SELECT FROM pg_stat_activity
+    WHERE pid = $1 AND xact_start = $2 AND wait_event = 'SyncRep')";
+
 /// Identifies the PostgreSQL server session that runs one transaction, even behind a connection
 /// pooler.
 #[derive(Clone, Debug)]
@@ -107,9 +111,20 @@ impl Connector {
     /// otherwise keep its locks until the server notices the disconnect. Returns whether a
     /// statement was still running.
     pub(crate) async fn terminate(self, backend: Backend) -> Result<bool, Fault> {
+        self.ask_about(backend, TERMINATE).await
+    }
+
+    /// Returns whether the commit of a server session is waiting for a synchronous standby.
+    pub(crate) async fn waits_for_standby(self, backend: Backend) -> Result<bool, Fault> {
+        self.ask_about(backend, WAITS_FOR_STANDBY).await
+    }
+
+    /// Runs a query about a server session on a new connection, and returns whether its first
+    /// field is true.
+    async fn ask_about(self, backend: Backend, query: &'static str) -> Result<bool, Fault> {
         let (mut connection, _) = self.open(backend.server).await?;
         let parameters = [parameter(backend.process), parameter(&backend.started)];
-        connection.query(TERMINATE, &parameters, 0)?;
+        connection.query(query, &parameters, 0)?;
         let results = connection.run(HOST_TIMEOUT).await?;
         Ok(matches!(
             field(results.first(), 0),

@@ -153,6 +153,12 @@ impl Pool {
         None
     }
 
+    /// Returns whether the commit of `backend` is known to be waiting for a synchronous standby.
+    pub(crate) async fn waits_for_standby(&self, backend: Backend) -> bool {
+        let waits = reactor::run(self.connector.clone().waits_for_standby(backend));
+        waits.await.unwrap_or(false)
+    }
+
     /// Closes the idle connections, because they probably share the problem of one that failed.
     pub(crate) fn close_idle(&self) {
         self.idle.lock().clear();

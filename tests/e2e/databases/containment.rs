@@ -159,7 +159,7 @@ fn it_commits_as_durably_as_the_server_now_requires(scene: &Scene) {
          CREATE CONSTRAINT TRIGGER noting AFTER INSERT ON steps INITIALLY DEFERRED
              FOR EACH ROW EXECUTE FUNCTION note_level()",
     );
-    // A trigger that defers itself again runs during the commit, and so sees the commit's settings.
+    // A deferred trigger runs during the commit, and so sees the commit's settings.
     let observe = "INSERT INTO steps VALUES (1)";
     for (configured, used) in [
         ("remote_apply", "remote_apply"),

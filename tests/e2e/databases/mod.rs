@@ -1,6 +1,7 @@
 //! Tests of handlers that use a real PostgreSQL database.
 
 mod containment;
+mod deferred;
 mod failures;
 mod ledger;
 mod losses;

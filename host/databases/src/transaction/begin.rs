@@ -172,7 +172,6 @@ impl OpenTransaction {
             started: started.clone(),
         });
         self.is_read_only = session.is_read_only;
-        self.is_serializable = session.isolation.as_deref() == Some("serializable");
         self.synchronous_commit = text(row, 5)?;
         // A pooler keeps connections open through a failover, but only a new connection checks for
         // lost commits.

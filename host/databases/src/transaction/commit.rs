@@ -9,7 +9,8 @@ use oncue_core::sql::{Rows, SqlError};
 use oncue_manager::contract::database::Completion;
 
 use super::begin::queue_limit;
-use super::{Failure, OpenTransaction, host_timeout};
+use super::deferred::{self, INBOX_CHANGED};
+use super::{Failure, OpenTransaction};
 use crate::connection::{Connection, Facts, text};
 use crate::fault::{self, Fault};
 use crate::inbox;
@@ -17,15 +18,13 @@ use crate::plain_commits::{FLUSHED, is_unflushed};
 use crate::pool::Pool;
 use crate::replication::WRITE_WAL;
 
-const INBOX_CHANGED: &str = "the transaction was rolled back, because a message's row in \
-    oncue_inbox was changed; handlers must not write to that table";
-
 impl OpenTransaction {
     pub(super) async fn commit_with(&mut self, completion: Completion) -> Result<(), Failure> {
         self.refuse_if_aborted()?;
-        let timeout = host_timeout(&self.lease.pool.attributes);
         let pool = Arc::clone(&self.lease.pool);
+        let backend = self.lease.backend.clone();
         let connection = self.lease.connection()?;
+        let backend = backend.ok_or(Fault::Unexpected)?;
         end_handlers_work(connection, pool.attributes.statement_timeout)?;
         let inbox_step = connection.queued();
         if !completion.rows.is_empty() {
@@ -42,19 +41,15 @@ impl OpenTransaction {
             mark_step = pool.plain_commits.queue_mark(&pool.name, connection)?;
         }
         let plain_steps = attempt.as_ref().map(|_| inbox_step..connection.queued());
-        connection.require_durability(self.synchronous_commit.as_deref())?;
-        connection.command("COMMIT")?;
-        if self.is_serializable {
-            // The commit itself may fail, which must not skip the reset.
-            connection.end_group();
-        }
+        let synchronous_commit = self.synchronous_commit.as_deref();
+        deferred::queue_commit(connection, self.inbox.as_deref(), synchronous_commit)?;
         connection.command("DISCARD ALL")?;
         let checks_flush = mark_step.is_some() && !self.has_changed_rows;
         if checks_flush {
             connection.query(FLUSHED, &[], 0)?;
         }
         let mut reply = Connection::host_reply();
-        let sent = connection.send(&mut reply, timeout).await;
+        let sent = deferred::send_commit(&pool, backend, connection, &mut reply).await;
         if reply.has_committed {
             // An unreplicated commit leaves its messages in doubt, so losing it does no harm.
             if !reply.is_unreplicated {
@@ -75,7 +70,9 @@ impl OpenTransaction {
         }
         sent?;
         let error = reply.error.ok_or(Fault::Unexpected)?;
-        if reply.results.len() == inbox_step && error.sqlstate == inbox::ALREADY_COMPLETE {
+        let was_complete =
+            reply.results.len() == inbox_step && error.sqlstate == inbox::ALREADY_COMPLETE;
+        if was_complete || deferred::has_changed_inbox(&error) {
             return Err(SqlError::Other(INBOX_CHANGED.to_owned()).into());
         }
         if fault::hides_outcome(&error) {
@@ -92,16 +89,14 @@ impl OpenTransaction {
     }
 }
 
-/// Queues the statements after which no code of the handler runs.
+/// Queues the statements that undo the handler's changes to the time limit, cursors and role.
 fn end_handlers_work(connection: &mut Connection, statement_timeout: u64) -> Result<(), Fault> {
-    // The handler may have lifted the limit, and the host never cancels the statements of a commit.
+    // The handler may have lifted the limit.
     queue_limit(connection, "statement_timeout", statement_timeout)?;
-    // Deferred triggers run first, with the handler's settings, and so cannot undo the host's.
-    connection.command("SET CONSTRAINTS ALL IMMEDIATE")?;
-    // `COMMIT` would run the query of a `WITH HOLD` cursor, without a time limit and after the
-    // host's settings, so that query could turn `synchronous_commit` off.
+    // `COMMIT` would run the query of a `WITH HOLD` cursor, possibly after the host's last step, so
+    // that query could turn `synchronous_commit` off.
     connection.command("CLOSE ALL")?;
-    connection.command("RESET ROLE")
+    deferred::suspend_role(connection)
 }
 
 /// Remembers a commit by its inbox row or by its `mark`, so that its loss can be detected.

@@ -5,6 +5,7 @@
 
 mod begin;
 mod commit;
+mod deferred;
 mod statement;
 
 use std::time::Duration;
@@ -61,7 +62,6 @@ struct OpenTransaction {
     inbox: Option<String>,
     /// Whether the server made the transaction read-only, as a standby does.
     is_read_only: bool,
-    is_serializable: bool,
     /// Whether the server reported that one of the handler's statements changed rows. The
     /// transaction may have written data even if this is false, because writes inside an SQL
     /// function are not reported.
@@ -82,7 +82,6 @@ impl OpenTransaction {
             lease,
             inbox: None,
             is_read_only: false,
-            is_serializable: false,
             has_changed_rows: false,
             synchronous_commit: None,
             savepoints: Savepoints::default(),

@@ -25,7 +25,7 @@ const QUEUED_MAX: usize = 32;
 
 /// How long the host waits after a statement's time limit before it cancels the statement. The
 /// server normally ends the statement first, unless the handler has changed `statement_timeout`.
-const CANCEL_DELAY: Duration = Duration::from_millis(500);
+pub(super) const CANCEL_DELAY: Duration = Duration::from_millis(500);
 
 /// A statement that always fails.
 const ABORT: &str = "SELECT 'oncue refused the result of the previous statement'::integer";

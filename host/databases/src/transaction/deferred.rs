@@ -1,0 +1,108 @@
+//! Keeps control of a commit, during which PostgreSQL runs the handler's deferred triggers.
+//!
+//! The triggers must run in the `COMMIT` itself. After `SET CONSTRAINTS ALL IMMEDIATE`, the
+//! triggers that their statements queue would fire early, and would see half-finished work.
+//!
+//! The host's last step is therefore the query of a `WITH HOLD` cursor, which `COMMIT` runs after
+//! all deferred triggers. This does not stop a trigger that closes the host's cursor or declares
+//! such a cursor of its own.
+
+use std::time::Duration;
+
+use oncue_core::sql::ServerError;
+
+use super::statement::CANCEL_DELAY;
+use crate::connection::{Connection, HOST_TIMEOUT, durable_level};
+use crate::connector::Backend;
+use crate::fault::Fault;
+use crate::pool::Pool;
+use crate::reply::Reply;
+use crate::values::parameter;
+use crate::wire::Parameter;
+
+pub(super) const INBOX_CHANGED: &str = "the transaction was rolled back, because a message's row \
+    in oncue_inbox was changed; handlers must not write to that table";
+
+const QUERY_CANCELED: &str = "57014";
+
+const SAVE_ROLE: &str =
+    "SELECT pg_catalog.set_config('oncue.role', pg_catalog.current_setting('role'), true)";
+
+/// The query that returns to the role that [`SAVE_ROLE`] saved. It also saves the number of updates
+/// of the inbox table `$1` for [`LAST_STEP`].
+const BEFORE_TRIGGERS: &str = "SELECT pg_catalog.set_config('oncue.inbox_updates',
+        pg_catalog.pg_stat_get_xact_tuples_updated($1::pg_catalog.regclass)::pg_catalog.text, true),
+    pg_catalog.set_config('role', pg_catalog.current_setting('oncue.role'), true)";
+
+/// The cursor that repeats the settings of [`Connection::require_durability`]. It fails with the
+/// text `$3` in its error if a trigger has updated the inbox table `$1`. The table's own trigger
+/// refuses deletions. The saved number is empty if a trigger has run `RESET ALL`.
+const LAST_STEP: &str = "DECLARE oncue_commit NO SCROLL CURSOR WITH HOLD FOR SELECT
+    pg_catalog.set_config('synchronous_commit', $2, true),
+    pg_catalog.set_config('client_min_messages', 'warning', true),
+    (CASE WHEN pg_catalog.current_setting('oncue.inbox_updates') NOT IN ('',
+        pg_catalog.pg_stat_get_xact_tuples_updated($1::pg_catalog.regclass)::pg_catalog.text)
+    THEN $3 END)::integer";
+
+/// Queues the switch from the handler's role to the database user's, until [`queue_commit`].
+pub(super) fn suspend_role(connection: &mut Connection) -> Result<(), Fault> {
+    connection.query(SAVE_ROLE, &[], 0)?;
+    connection.command("RESET ROLE")
+}
+
+/// Queues a durable `COMMIT` whose deferred triggers run with the handler's role, and ends the
+/// group. `synchronous_commit` is the server's value of that setting.
+pub(super) fn queue_commit(
+    connection: &mut Connection,
+    inbox: Option<&str>,
+    synchronous_commit: Option<&str>,
+) -> Result<(), Fault> {
+    let table = || inbox.map_or(Parameter::Null, parameter);
+    let level = parameter(durable_level(synchronous_commit));
+    // These settings still apply if a trigger closes all cursors.
+    connection.require_durability(synchronous_commit)?;
+    connection.query(LAST_STEP, &[table(), level, parameter(INBOX_CHANGED)], 0)?;
+    connection.query(BEFORE_TRIGGERS, &[table()], 0)?;
+    connection.command("COMMIT")?;
+    // The commit itself may fail, which must not skip the reset that follows.
+    connection.end_group();
+    Ok(())
+}
+
+/// Returns whether a commit failed because a deferred trigger updated the inbox table.
+pub(super) fn has_changed_inbox(error: &ServerError) -> bool {
+    error.message.contains(INBOX_CHANGED)
+}
+
+/// Sends the queued commit of `backend` and reads the response. PostgreSQL does not apply
+/// `statement_timeout` to a `COMMIT`, so the host cancels one that exceeds the limit.
+pub(super) async fn send_commit(
+    pool: &Pool,
+    backend: Backend,
+    connection: &mut Connection,
+    reply: &mut Reply,
+) -> Result<(), Fault> {
+    let limit = Duration::from_millis(pool.attributes.statement_timeout) + CANCEL_DELAY;
+    match connection.send(reply, limit).await {
+        Err(Fault::Timeout(_)) => {}
+        done => return done,
+    }
+    // Cancelling the wait would make the commit visible before it is replicated. If the request
+    // hits the wait nevertheless, the server's warning puts the commit in doubt.
+    let cancels = !pool.waits_for_standby(backend).await;
+    if cancels && !connection.cancel().await? {
+        return Err(Fault::Timeout(limit));
+    }
+    if !connection.read_within(reply, HOST_TIMEOUT).await? {
+        return Err(Fault::Timeout(limit + HOST_TIMEOUT));
+    }
+    if let Some(error) = &mut reply.error
+        && cancels
+        && error.sqlstate == QUERY_CANCELED
+    {
+        error.message = "the commit and its deferred triggers exceeded the statement-timeout; \
+            make the triggers faster, or raise statement-timeout"
+            .to_owned();
+    }
+    Ok(())
+}
