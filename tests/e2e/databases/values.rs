@@ -15,6 +15,7 @@ fn values_and_errors_arrive_unchanged_whatever_the_users_settings() {
          CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN blob AS bytea;
          CREATE DOMAIN label AS text; CREATE DOMAIN document AS jsonb;
          CREATE DOMAIN report AS document; CREATE DOMAIN documents AS jsonb[];
+         CREATE DOMAIN tenant AS uuid; CREATE DOMAIN tenants AS uuid[];
          SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'",
     );
     for setting in ["extra_float_digits", "DateStyle", "IntervalStyle", "ALL"] {
@@ -96,6 +97,7 @@ fn other_types_arrive_as_text(scene: &Scene) {
 fn bytes_take_the_expected_type(scene: &Scene) {
     let bytes = |text: &str| json!(format!("bytes:{:?}", text.as_bytes()));
     let uuid = "uuid:30303030-3030-3030-3030-303030303030";
+    let sixteen = || bytes("0000000000000000");
     let cases = [
         ("text", bytes("é\\"), json!("text:é\\")),
         ("label", bytes("hi"), json!("text:hi")),
@@ -105,7 +107,11 @@ fn bytes_take_the_expected_type(scene: &Scene) {
         ("report", json!([]), json!("json:[]")),
         ("documents", json!([]), json!([])),
         ("integer", bytes("1234"), json!("integer:1234")),
-        ("uuid", bytes("0000000000000000"), json!(uuid)),
+        ("uuid", sixteen(), json!(uuid)),
+        ("uuid[]", json!([sixteen(), null]), json!([uuid, null])),
+        ("tenant", sixteen(), json!(uuid)),
+        ("tenants", json!([sixteen()]), json!([uuid])),
+        ("label", sixteen(), json!("text:0000000000000000")),
         ("blob", bytes("\\x41"), bytes("\\x41")),
         ("text[]", json!([bytes("hi")]), json!(["text:hi"])),
     ];

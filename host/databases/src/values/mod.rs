@@ -8,5 +8,5 @@ mod parameters;
 mod results;
 mod times;
 
-pub(crate) use self::parameters::{encode, encode_as_text, has_bytes, parameter};
+pub(crate) use self::parameters::{encode, encode_as_text, has_bytes, has_uuid_bytes, parameter};
 pub(crate) use self::results::{Decoder, Undecodable};

@@ -7,6 +7,8 @@ use oncue_core::sql::{Scalar, Value};
 
 use crate::wire::Parameter;
 
+const UUID_BYTES: usize = 16;
+
 /// Returns a parameter that owns its text.
 pub(crate) fn parameter(value: impl ToString) -> Parameter<'static> {
     Parameter::Text(value.to_string().into())
@@ -17,6 +19,15 @@ pub(crate) fn encode(value: &Value) -> Parameter<'_> {
         Value::Single(Scalar::Bytes(bytes)) => Parameter::Bytea(bytes),
         Value::Single(scalar) => text(scalar).map_or(Parameter::Null, Parameter::Text),
         Value::Array(items) => Parameter::Text(super::arrays::write(items.iter().map(text)).into()),
+    }
+}
+
+/// Returns whether a value is, or contains, as many bytes as a UUID has.
+pub(crate) fn has_uuid_bytes(value: &Value) -> bool {
+    let fits = |scalar: &Scalar| matches!(scalar, Scalar::Bytes(it) if it.len() == UUID_BYTES);
+    match value {
+        Value::Single(scalar) => fits(scalar),
+        Value::Array(items) => items.iter().any(fits),
     }
 }
 
@@ -34,16 +45,13 @@ pub(crate) fn has_bytes(value: &Value) -> bool {
 /// bytes is treated as a binary UUID instead.
 pub(crate) fn encode_as_text(value: &Value, is_uuid: bool) -> Option<Parameter<'_>> {
     Some(Parameter::Text(match value {
-        Value::Single(Scalar::Bytes(bytes)) if is_uuid && bytes.len() == 16 => {
-            hex("", bytes).into()
-        }
-        Value::Single(Scalar::Bytes(bytes)) => utf8(bytes)?,
+        Value::Single(Scalar::Bytes(bytes)) => bytes_as_text(bytes, is_uuid)?,
         Value::Single(_) => return Some(encode(value)),
         Value::Array(items) => {
             let mut texts = Vec::with_capacity(items.len());
             for item in items {
                 texts.push(match item {
-                    Scalar::Bytes(bytes) => Some(utf8(bytes)?),
+                    Scalar::Bytes(bytes) => Some(bytes_as_text(bytes, is_uuid)?),
                     other => text(other),
                 });
             }
@@ -53,7 +61,10 @@ pub(crate) fn encode_as_text(value: &Value, is_uuid: bool) -> Option<Parameter<'
 }
 
 /// Returns bytes as text, if PostgreSQL can hold them as text.
-fn utf8(bytes: &[u8]) -> Option<Cow<'_, str>> {
+fn bytes_as_text(bytes: &[u8], is_uuid: bool) -> Option<Cow<'_, str>> {
+    if is_uuid && bytes.len() == UUID_BYTES {
+        return Some(hex("", bytes).into());
+    }
     let text = str::from_utf8(bytes).ok()?;
     (!text.contains('\0')).then_some(Cow::Borrowed(text))
 }

@@ -13,11 +13,12 @@ use oncue_core::sql::{Scalar, SqlError, Value};
 
 use super::{Failure, OpenTransaction};
 use crate::connection::field;
-use crate::values::{encode, encode_as_text, has_bytes, parameter};
+use crate::values::{encode, encode_as_text, has_bytes, has_uuid_bytes, parameter};
 use crate::wire::{BYTEA, Parameter};
 
 const BYTEA_ARRAY: u32 = 1001;
-const UUID: u32 = 2950;
+/// The ids of `uuid` and `uuid[]` in `pg_type`.
+const UUID_TYPES: [u32; 2] = [2950, 2951];
 /// The ids of `json` and `jsonb` in `pg_type`.
 const JSON_TYPES: [u32; 2] = [114, 3802];
 
@@ -29,6 +30,12 @@ const IS_BINARY: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid
     SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END
     FROM pg_catalog.pg_type JOIN chain ON oid = id)
     SELECT EXISTS (SELECT FROM chain WHERE id = 17)";
+
+/// The query that returns whether a type is built from `uuid` through domains and arrays.
+const IS_UUID: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid UNION
+    SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END
+    FROM pg_catalog.pg_type JOIN chain ON oid = id)
+    SELECT EXISTS (SELECT FROM chain WHERE id = 2950)";
 
 /// The query that returns whether a type is built from `json` or `jsonb` through domains only.
 const IS_JSON: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid UNION
@@ -53,12 +60,15 @@ impl OpenTransaction {
         let types = self.exchange(earlier, 0).await?.parameter_types;
         let mut binary = BTreeMap::from([(BYTEA, true), (BYTEA_ARRAY, true)]);
         let mut json = BTreeMap::from(JSON_TYPES.map(|id| (id, true)));
+        let mut uuid = BTreeMap::from(UUID_TYPES.map(|id| (id, true)));
         for (at, &expected) in types.iter().enumerate().take(values.len()) {
             if is_empty_array(&values[at]) && self.test_type(IS_JSON, expected, &mut json).await? {
                 encoded[at] = parameter("[]");
             }
             if has_bytes(&values[at]) && !self.test_type(IS_BINARY, expected, &mut binary).await? {
-                let text = encode_as_text(&values[at], expected == UUID);
+                let is_uuid = has_uuid_bytes(&values[at])
+                    && self.test_type(IS_UUID, expected, &mut uuid).await?;
+                let text = encode_as_text(&values[at], is_uuid);
                 encoded[at] = text.ok_or_else(|| not_text(at + 1))?;
             }
         }
