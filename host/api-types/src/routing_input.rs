@@ -277,7 +277,11 @@ pub fn parse_binding(raw: &Raw) -> Parsed<Binding> {
             });
         }
         (None, _) => ("exchange", "is missing; name the exchange to bind to"),
-        (_, None) => ("queue", "is missing; give it or \"to-exchange\""),
+        (_, None) => (
+            "queue",
+            "is missing; name the binding's destination with either \"queue\" \
+            or \"to-exchange\"",
+        ),
         _ => (
             "queue",
             "is given together with \"to-exchange\"; remove one",

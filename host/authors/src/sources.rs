@@ -46,8 +46,8 @@ impl Project {
     pub(crate) fn warn_if_stale(&self, screen: &Screen) {
         if let (Some(build), Some(source)) = (&self.build, self.newer_source()) {
             screen.say(&format!(
-                "warning: \"{file}\" is newer than the component that is tested; in the project's \
-                 folder run: {build}",
+                "warning: \"{file}\" is newer than the component that is tested, so the component \
+                 may be out of date; in the project's folder run: {build}",
                 file = source.display()
             ));
         }

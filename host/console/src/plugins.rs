@@ -312,7 +312,10 @@ pub(super) async fn roll_back(
     let done = viewer.plugins().roll_back(&plugin, Some(&shown)).await;
     let done = done.map(|digest| {
         let digest = format::digest(&digest);
-        format!("Version {digest} of \"{plugin}\" is active until its file gets new content.")
+        format!(
+            "Version {digest} of \"{plugin}\" is active until its file gets new content in \
+            the plugins directory."
+        )
     });
     Ok(back(&viewer, &page_of(&plugin), done.map_err(Into::into)))
 }

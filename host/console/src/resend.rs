@@ -184,8 +184,9 @@ fn edited_body(form: &Form, original: &str) -> Result<Option<Bytes>, Problem> {
     let edited = typed.filter(|typed| typed.as_str() != original);
     match (&form.file, edited) {
         (Some(_), Some(edited)) if !edited.is_empty() => {
-            let detail = "the body is both edited and given as a file; empty the text to send the \
-                          file, or open the form again to send text";
+            let detail = "nothing was sent, because you both edited the body text and chose a \
+                          file to upload. To send the file, empty the text field. To send the \
+                          text, open the form again and choose no file";
             Err(Problem::new(Code::InvalidMessage, detail))
         }
         (Some(file), _) => Ok(Some(file.bytes.clone())),
@@ -195,8 +196,8 @@ fn edited_body(form: &Form, original: &str) -> Result<Option<Bytes>, Problem> {
 
 fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Problem> {
     if form.all("content-type").next() == Some("") && !content_type.is_empty() {
-        let detail = "the content type cannot be removed from a copy; enter one, such as \
-                      application/octet-stream";
+        let detail = "the content type cannot be removed from a copy; enter a content type, such \
+                      as application/octet-stream";
         return Err(Problem::new(Code::InvalidMessage, detail));
     }
     let mut edit = Edit {

@@ -244,8 +244,8 @@ pub fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
         let (directory, lines) = (directory.display(), page.damaged);
         tracing::warn!(
             lines,
-            "the audit log in \"{directory}\" has damaged lines, whose entries are missing from \
-             the result of a query"
+            "the audit log in \"{directory}\" has damaged lines, so their entries are missing \
+             from the results of audit queries"
         );
     }
     Ok(page)

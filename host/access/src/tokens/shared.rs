@@ -320,7 +320,8 @@ impl Local {
             tracing::warn!(
                 "token \"{name}\" in this host's tokens file is not in effect. The shared store \
                  either has a different token of that name or has reached its limit of tokens. \
-                 Create a token with another name, or revoke an unused token first",
+                 Create a token with another name, or, if the limit was reached, revoke an unused \
+                 token first",
                 name = token.name
             );
         }

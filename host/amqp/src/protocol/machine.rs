@@ -335,8 +335,9 @@ fn check_header(
     }
     if assembling >= max.saturating_mul(INTERLEAVED) {
         let detail = format!(
-            "this connection already has {assembling} bytes of partly sent messages on other \
-             channels; finish them before publishing another message"
+            "the publish is refused, because this connection already has {assembling} bytes of \
+             partly sent messages on other channels; finish sending those messages before \
+             publishing another message"
         );
         return Err(Exception::new(ReplyCode::ResourceError, detail));
     }

@@ -62,7 +62,10 @@ pub(super) fn search(context: &Context, args: &SearchArgs) -> Result<(), Failure
     let request = || Request::get(&["messages"]).query("search", Some(&args.text));
     let page = read(context, args.cursor.clone(), args.max, request)?;
     let which = searched(args.cursor.is_some(), false);
-    let none = format!("no {which} on a queue that you may browse contains that text");
+    let none = format!(
+        "no {which} contains that text; only the queues that you may browse were \
+        searched"
+    );
     show(context, &page, true, &none)
 }
 

@@ -17,8 +17,9 @@ use crate::client::{Request, decode};
 
 /// The steps that replace the messages which a restored receiver has lost.
 const AFTER_RESTORE: [&str; 2] = [
-    "if the receiver was restored: before the reset, run \"oncue channel list\" there and note the \
-     RECEIVED time; messages sent after that time are lost, and the next batch overwrites it",
+    "if the receiver was restored: before the reset, run \"oncue channel list\" there and note \
+     the RECEIVED time; messages sent after that time are lost, and the next batch overwrites the \
+     RECEIVED time",
     "after the reset, put any lost messages again with NEW idempotency keys; a put with an old \
      key can succeed without sending anything",
 ];
@@ -267,9 +268,9 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     let view = fetch(context, name)?;
     if view.state != "stopped" {
         let message = format!(
-            "{channel_status}; only a stopped channel can be reset. This channel needs no \
-             reset unless you want to remove an unconfirmed batch; in that case, run \
-             \"oncue channel stop\" first",
+            "{channel_status}; only a stopped channel can be reset, so nothing was done. This \
+             channel needs no reset unless you want to remove an unconfirmed batch; in that case, \
+             run \"oncue channel stop\" first",
             channel_status = headline(&view)
         );
         return Err(Failure::coded(Code::ChannelNotStopped, message));

@@ -70,7 +70,7 @@ pub(super) fn consumer(context: &Context, command: &ConsumerCommand) -> Result<(
                 if page.consumers.is_empty() {
                     dangling::warn_of_unknown_queue(context, queue.as_ref());
                 }
-                let none = "no consumer that you may see is subscribed";
+                let none = "no consumer was found (only consumers that you may see are listed)";
                 context.screen.table(&consumers(&page.consumers), none)
             })
         }
@@ -78,9 +78,10 @@ pub(super) fn consumer(context: &Context, command: &ConsumerCommand) -> Result<(
             Request::delete(&["consumers", &id.to_string()]),
             &format!(
                 "consumer {id} is cancelled; it keeps its unacknowledged messages until its \
-                 connection closes, which also deletes that connection's exclusive queues and can \
-                 delete the auto-delete queues of its other consumers; some clients subscribe \
-                 again at once, so check \"oncue consumer list\" before closing"
+                 connection closes. Closing the connection also deletes that connection's \
+                 exclusive queues and can delete the auto-delete queues of its other consumers. \
+                 Some clients subscribe again at once, so check \"oncue consumer list\" before \
+                 closing the connection"
             ),
         ),
     }

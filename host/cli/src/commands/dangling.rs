@@ -24,7 +24,8 @@ pub(super) fn warn_of_bindings(context: &Context, manager: &str) {
     let page = context.client.list("bindings", &[], None);
     let found = page.and_then(|page| Ok(exchanges_bound_to(decode(&page)?, manager)));
     let problem = format!("bindings of these exchanges still lead to \"{manager}\"");
-    let fix = "a publish that matches one fails until you unbind it or define the channel again";
+    let fix = "a publish that matches such a binding fails until you remove the binding or define \
+        the channel again";
     warn(context, found, &problem, fix);
 }
 
@@ -58,7 +59,7 @@ pub(super) fn warn_of_dead_letter_sources(
 ) {
     let page = context.client.list("queues", &[], None);
     let found = page.and_then(|page| Ok(dead_letter_sources(decode(&page)?, queue, exchanges)));
-    let problem = format!("these queues have a dead-letter exchange that led to \"{queue}\"");
+    let problem = format!("these queues have a dead-letter exchange that was bound to \"{queue}\"");
     let fix = "their dead letters may be dropped unless that exchange routes them to another queue";
     warn(context, found, &problem, fix);
 }

@@ -133,7 +133,7 @@ fn list_bindings(context: &Context, args: &BindingsArgs) -> Result<(), Failure> 
         }
         context.screen.table(
             &bindings(&page.bindings),
-            "no binding that you may see was found",
+            "no binding was found (only bindings that you may see are listed)",
         )
     })
 }
@@ -162,7 +162,7 @@ fn show(context: &Context, name: &ExchangeName) -> Result<(), Failure> {
             let page: BindingsPage = decode(&page)?;
             screen.table(
                 &bindings(&page.bindings),
-                "no binding that you may see was found",
+                "no binding was found (only bindings that you may see are listed)",
             )?;
             if page.next.is_some() {
                 let all = format_number(view.bindings);
@@ -197,8 +197,8 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
         && dangling::is_missing(context, &["exchanges", alternate])
     {
         context.screen.say(&format!(
-            "warning: alternate exchange \"{alternate}\" does not exist, so it keeps no unmatched \
-             messages until you define it"
+            "warning: alternate exchange \"{alternate}\" does not exist, so messages that match \
+             no binding are not kept until you define that exchange"
         ));
     }
     let what = match answer.status {

@@ -199,7 +199,8 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     }
     for it in plugins.iter().filter(|it| has_fact(it, PINNED)) {
         context.screen.say(&format!(
-            "warning: plugin \"{}\" is pinned by a rollback, so its file is not live",
+            "warning: plugin \"{}\" is pinned by a rollback, so its file is not live; the earlier \
+             version runs instead of the one in the plugins directory",
             it.name
         ));
     }

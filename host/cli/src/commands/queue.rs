@@ -50,7 +50,7 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
     let answer = context.client.list("queues", &query, most)?;
     context.present(&answer, |page: QueuesPage| {
         let none = match page.defined {
-            0 => "no queue that you may see is defined".to_owned(),
+            0 => "no queue was found (only queues that you may see are listed)".to_owned(),
             1 => "one queue is defined, and it does not match the filter".to_owned(),
             defined => format!(
                 "none of the {count} queues match the filter",
@@ -340,7 +340,10 @@ fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
     done(
         context,
         &answer,
-        &format!("queue \"{name}\": {count} removed; any that a task or consumer holds are kept"),
+        &format!(
+            "queue \"{name}\": {count} removed; messages that a task or consumer is \
+            processing are kept"
+        ),
     )
 }
 

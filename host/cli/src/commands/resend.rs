@@ -93,8 +93,8 @@ fn kept_original(context: &Context, args: &ResendArgs) -> &'static str {
     match original.map(|it| it.dead_letter.map(|record| record.resent)) {
         Some(Some(true)) => "stays on its queue and is marked as resent, so a redrive skips it",
         Some(Some(false)) => {
-            "stays on its queue and is not marked as resent (that needs the right operate), so a \
-             redrive delivers it again"
+            "stays on its queue and is not marked as resent (marking it needs the right \
+             \"operate\"), so a redrive delivers it again"
         }
         Some(None) => "stays on its queue and can still be handled",
         None => "was not removed, and could not be read to check whether it is marked as resent",

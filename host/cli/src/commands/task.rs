@@ -25,9 +25,9 @@ pub(super) fn list(context: &Context, args: &TasksArgs) -> Result<(), Failure> {
         .query("max", Some(args.max));
     let filtered = args.queue.is_some() || args.outcome.is_some() || args.before.is_some();
     let none = if filtered || args.failed {
-        "no matching task that you may see is recorded"
+        "no matching task was found (only tasks that you may see are listed)"
     } else {
-        "no task that you may see is recorded"
+        "no task was found (only tasks that you may see are listed)"
     };
     context.show(request, |tasks: Vec<TaskRecord>| {
         context.screen.table(&table(&tasks), none)?;
@@ -94,7 +94,10 @@ pub(super) fn run(context: &Context, command: &TaskCommand) -> Result<(), Failur
             screen.line("")?;
             screen.table(&messages(&task), "")?;
             if task.committed.saturating_add(task.failed) > task.messages.len() as u64 {
-                screen.say("only the task's first messages are listed");
+                screen.say(
+                    "only the task's first messages are listed; the task handled more \
+                    messages than these",
+                );
             }
         }
         let title = match task.cost.log_cut {

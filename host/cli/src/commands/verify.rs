@@ -26,8 +26,9 @@ const REPAIR: &str =
 /// The store cannot tell whether an AMQP client declared the queue. If an operator defines such a
 /// queue, the client's next declaration may fail, because a defined queue refuses most declaration
 /// arguments.
-const LOST_DECLARATION: &str = "do not define a queue that an AMQP client declares with arguments \
-    or auto-delete; resume, drain and delete it, so that the client can declare it again. Before \
+const LOST_DECLARATION: &str = "if an AMQP client declares a recovered queue with arguments or \
+    auto-delete, do not define that queue yourself, because the client's declaration could then \
+    fail. Instead, resume, drain and delete it, so that the client can declare it again. Before \
     you change a recovered-N queue, check the other queues for outdated definitions";
 
 const NEW_ID: &str = "a repair gives the store a new id, even if nothing was lost";

@@ -92,13 +92,15 @@ alarms! {
     /// An exchange or a binding that a plugin's manifest lists is not in effect.
     BindingMissing = "binding-missing",
         "if the binding was removed, restore it (oncue exchange bind) or remove it from the \
-         plugin's manifest; otherwise define the exchange as the manifest expects, and add plugin \
-         {name} to the exchange's subscribers attribute";
+         plugin's manifest. If the exchange is missing or does not accept the binding, define the \
+         exchange as the manifest expects, and add plugin {name} to the exchange's subscribers \
+         attribute";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
-        "free disk space or inodes (for a shared store, also on the database server); after a disk \
-         error, check the disk and restart the host; if the store is missing, try oncue backup \
-         before you stop the host, then put the store back or restore a backup";
+        "if the disk is full, free disk space or inodes (for a shared store, also on the database \
+         server). After a disk error, check the disk and restart the host. If the store is \
+         missing, try oncue backup before you stop the host, then put the store back or restore a \
+         backup";
     /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; then restore a backup, or keep the readable data by \
@@ -148,16 +150,17 @@ alarms! {
     /// Moving a queue to another queue manager has made no progress for a minute.
     MoveStalled = "move-stalled",
         "run oncue queue home {name} on the queue manager that the queue is moving from, then fix \
-         the reported cause or cancel the move; if that queue manager reports no move, end the \
-         move on this one by running oncue queue move {name} --force with --to naming the queue \
-         manager that should store the queue";
+         the reported cause or cancel the move. If that queue manager reports no move, end the \
+         move on this queue manager by running oncue queue move {name} --force with --to naming \
+         the queue manager that should store the queue";
     /// Two queue managers disagree about which of them stores a queue's messages. Either both claim
     /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
-        "choose which queue manager should store the queue, then run oncue queue move {name} \
-         --force with --to naming the chosen queue manager; run it there first, and then on every \
-         other queue manager. If an old home was restored from a backup after its move had \
-         finished, first remove its copies of the moved messages, or they are delivered twice";
+        "if the queue manager that previously stored the queue was restored from a backup after \
+         the move had finished, first remove its copies of the moved messages, or they are \
+         delivered twice. In every case, choose which queue manager should store the queue, then \
+         run oncue queue move {name} --force with --to naming the chosen queue manager; run it \
+         there first, and then on every other queue manager";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when the database \
@@ -182,8 +185,8 @@ alarms! {
         "restart one of the hosts with a different host-name";
     /// An unplanned failover happened within the last hour.
     UnplannedTakeover = "unplanned-takeover",
-        "find the cause in the logs of the database and of the host that owned the store before; \
-         this alarm clears after an hour";
+        "find the cause in the logs of the database and of the host that owned the store before \
+         the failover; this alarm clears after an hour";
     /// A host cannot exchange plugin files or tokens with the others.
     FilesUnshared = "files-unshared",
         "read that host's log to find the cause, then fix the file or the disk that the log names";
@@ -220,8 +223,9 @@ alarms! {
     ///   database records the messages already processed.
     MessagesInDoubt = "messages-in-doubt",
         "if the database has lost commits, reconcile its data with the messages that the host's \
-         log names; if restored messages are held, follow the alarm's description; otherwise fix \
-         the reported error, and the host completes or retries the messages automatically";
+         log names. If messages restored from a backup are held, follow the alarm's description. \
+         Otherwise fix the reported error, and the host completes or retries the messages \
+         automatically";
     /// A queue has refused a put within the last minute, because it has used up its share of the
     /// disk or of the memory for non-persistent messages.
     ShareFull = "share-full",
@@ -229,9 +233,9 @@ alarms! {
     /// Consumers keep returning the same message to its queue, and last did so within the past five
     /// minutes.
     RepeatedReturns = "repeated-returns",
-        "find out why consumers keep returning the message to the queue and fix them, or find the \
-         message (oncue browse {name}) and remove it; this alarm clears five minutes after the \
-         last return";
+        "find out why consumers keep returning the message to the queue and fix those consumers, \
+         or find the message (oncue browse {name}) and remove it; this alarm clears five minutes \
+         after the last return";
     /// A handler keeps deferring one message by short delays.
     RepeatedDeferrals = "repeated-deferrals",
         "find out what the handler is waiting for (oncue tasks --queue {name}), such as room on an \
@@ -239,10 +243,10 @@ alarms! {
     /// A queue declared by an AMQP client has lost a message within the last hour in a way that no
     /// client requested. For example, its dead-letter exchange could not route the message.
     MessagesDropped = "messages-dropped",
-        "if queue {name} is at its length limit or has used up its share of the store, drain it; \
-         if it is private (exclusive and server-named), drain or unbind its token's private \
-         queues; otherwise fix its dead-letter exchange and that exchange's bindings; this alarm \
-         clears an hour after the last dropped message";
+        "if queue {name} is at its length limit or has used up its share of the store, drain it. \
+         If the queue is private (exclusive and server-named), drain or unbind the private queues \
+         that were declared with the same token. Otherwise fix the queue's dead-letter exchange \
+         and that exchange's bindings. This alarm clears an hour after the last dropped message";
     /// A schedule puts no messages, because of a pause or because its queue was deleted while a
     /// manifest still declares it.
     ScheduleStopped = "schedule-stopped",

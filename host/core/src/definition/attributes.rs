@@ -113,7 +113,10 @@ fn quoting_hint(part: &str, owner: &str) -> String {
              process name that has a dot, as in {quoted})"
         )
     } else {
-        format!("a name with a dot needs quotes, as in {quoted}, where NAME is the first part")
+        format!(
+            "a name with a dot needs quotes, as in {quoted}, where NAME is the part before \
+            the dot"
+        )
     }
 }
 

@@ -178,8 +178,8 @@ impl QueueDefinition {
             || attributes.receives_alarms;
         if attributes.usage == Usage::Transmission && has_other_use {
             let message = "is \"transmission\", which is reserved for the queue that holds a \
-                channel's outgoing messages; such a queue cannot be a system queue, have a \
-                process or a schedule, or receive alarms, so set usage to \"normal\" or use \
+                channel's outgoing messages. A transmission queue cannot be a system queue, have \
+                a process or a schedule, or receive alarms; set usage to \"normal\" or use \
                 another queue";
             faults.push(Fault::new("usage", message));
         }

@@ -156,8 +156,8 @@ pub(super) fn hosts(text: &str, form: &str) -> Result<Hosts, String> {
         }
         if !domain.contains('.') {
             return Err(format!(
-                "which covers all of \"{domain}\"; put at least two labels after the *, as in \
-                 *.example.com"
+                "which covers all of \"{domain}\"; put at least two labels (parts of a domain \
+                 name) after the *, as in *.example.com"
             ));
         }
         return Ok(Hosts::Under(format!(".{domain}")));

@@ -257,8 +257,8 @@ impl ProcessAttributes {
         let mut warnings = Vec::new();
         if self.fuel < LOW_FUEL {
             let message = format!(
-                "is {}, and with less than {} a handler in an interpreted language may not \
-                 finish one message; raise the limit if tasks fail with out-of-fuel",
+                "is {}, which is low: with less than {}, a handler in an interpreted language may \
+                 not finish one message; raise the limit if tasks fail with out-of-fuel",
                 format_count(self.fuel),
                 format_count(LOW_FUEL)
             );
@@ -266,9 +266,9 @@ impl ProcessAttributes {
         }
         if self.memory < LOW_MEMORY {
             let message = format!(
-                "is {}, and with less than {} components with a large stack or a garbage \
-                 collector may not start; raise the limit if tasks fail with start-failed or \
-                 over-memory",
+                "is {}, which is low: with less than {}, components with a large stack or a \
+                 garbage collector may not start; raise the limit if tasks fail with start-failed \
+                 or over-memory",
                 format_bytes(self.memory),
                 format_bytes(LOW_MEMORY)
             );

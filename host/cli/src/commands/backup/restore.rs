@@ -94,8 +94,8 @@ pub(in crate::commands) fn run(
     if has_no_tokens {
         screen.warn_incomplete(
             "the host that was backed up required tokens, so the restore created an empty \
-             tokens.toml, with which a host rejects all requests; replace that file with the \
-             original, or run \"oncue token create\"",
+             tokens.toml. A host rejects all requests while that file is empty; replace that file \
+             with the original, or run \"oncue token create\"",
         );
     }
     super::tokens::warn_of_revocations(screen, reader.summary());

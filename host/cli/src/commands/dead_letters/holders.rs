@@ -41,8 +41,8 @@ pub(super) fn find(
             }
         }
         None => context.screen.warn_incomplete(
-            "backout queues are left out, because the host does not list them for this token; \
-             use a token with the right \"observe\", or name one with --queue",
+            "backout queues are left out, because the host does not list them for this token; use \
+             a token with the right \"observe\", or name a backout queue with --queue",
         ),
     }
     Ok(holders)

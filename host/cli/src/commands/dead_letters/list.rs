@@ -80,7 +80,8 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
 /// Listing the individual messages needs only the right `browse`.
 fn suggest_messages(mut failure: Failure) -> Failure {
     if failure.code == Some(Code::NotPermitted) {
-        let hint = "to list dead letters with only the right \"browse\", add --messages";
+        let hint = "if your token has only the right \"browse\", add --messages to list the dead \
+            letters individually";
         failure.faults.push(hint.to_owned());
     }
     failure

@@ -64,7 +64,7 @@ pub(super) fn settle_all(
         visited.map_err(|failure| after_progress(failure, settled(&total), count))?;
         if settled(&total) == before && !unfinished.is_empty() {
             let why = "an older dead letter of the same message group is on another queue; \
-                       redrive that one first, or omit --queue";
+                       redrive the older dead letter first, or omit --queue";
             stayed(context, count_of(&remainder, "held-back"), why);
             holders::add(&mut total, remainder);
             break;
@@ -189,7 +189,8 @@ pub(super) fn request_for(queue: &str, action: &str, filter: &FilterRequest) -> 
     }
     request.when_unknown(format!(
         "dead letters may already have been moved or removed, and repeating the command would \
-         take up to --max more; check \"oncue queue show {queue}\" first"
+         move or remove up to --max additional dead letters; check \"oncue queue show {queue}\" \
+         first"
     ))
 }
 

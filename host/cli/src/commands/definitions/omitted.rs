@@ -41,9 +41,9 @@ impl Omitted {
                 names.push(format!("and {} more", self.server_named.len() - NAMED));
             }
             context.screen.warn_incomplete(&format!(
-                "the export leaves out durable server-named queues and their bindings: {}; a file \
-                 cannot create such a queue, so have the client choose a name, or use \"oncue \
-                 backup\"",
+                "the export leaves out durable server-named queues and their bindings: {}; a \
+                 definitions file cannot create such a queue, so have the client choose a name, \
+                 or use \"oncue backup\"",
                 names.join(", ")
             ));
         }

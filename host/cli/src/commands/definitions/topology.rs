@@ -148,8 +148,9 @@ pub(super) fn warn_of_defined_queues(context: &Context, topology: &Topology) {
         if view["declaration"].is_null() && declared.contains(name) {
             context.screen.warn_incomplete(&format!(
                 "queue \"{name}\" was defined by an operator or a manifest, so it keeps oncue's \
-                 rules instead of RabbitMQ's; to replace it with the file's declaration, drain \
-                 and delete the queue, and apply the file again"
+                 rules instead of RabbitMQ's, and the file's declaration is not in effect; to \
+                 replace it with the file's declaration, drain and delete the queue, and apply \
+                 the file again"
             ));
         }
     }

@@ -60,8 +60,8 @@ impl Tally {
         }
         let Some(last) = self.lines.last() else {
             sentences.push(
-                "no local queue or process was refused; only unsupported object \
-                types were"
+                "no local queue or process was refused; only unsupported object types were \
+                refused"
                     .to_owned(),
             );
             return sentences;

@@ -41,7 +41,10 @@ impl Row<'_> {
     fn only_field(self) -> Result<Field, Error> {
         match <[Value; 1]>::try_from(self.values) {
             Ok([value]) => Ok(Field(value)),
-            Err(_) => Err(Error::custom("use a struct or a tuple for these columns")),
+            Err(_) => Err(Error::custom(
+                "the row does not have exactly one column, so it cannot \
+                be read as a single value; use a struct or a tuple for these columns",
+            )),
         }
     }
 }
@@ -70,7 +73,10 @@ impl<'de> Deserializer<'de> for Row<'_> {
         // A map would silently keep only one of two columns that have the same name.
         for (at, column) in self.columns.iter().enumerate() {
             if self.columns[..at].iter().any(|it| it.name == column.name) {
-                return Err(Error::custom("two columns have the same name; use AS"));
+                return Err(Error::custom(
+                    "two columns have the same name; use AS in the query to \
+                    rename one of them",
+                ));
             }
         }
         self.by_name(visitor)
