@@ -94,6 +94,7 @@ fn a_declared_queue_is_said_to_lack_a_consumer_rather_than_a_process() {
     let mut client = Client::connect(&address);
     client.declare("q", Kind::Durable).unwrap();
     client.put("q", "held");
+    client.flush();
     // The queue has no reason at the instant at which its trigger is evaluated again.
     for (command, wanted) in [
         (&["queue", "list"][..], "no-consumer"),
