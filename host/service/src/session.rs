@@ -235,9 +235,9 @@ impl Session {
             return Ok(());
         }
         let text = format!(
-            "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", whose \
-             dead letters it could read at this destination; ask an administrator to make this \
-             change, or for a token that has the right",
+            "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", and \
+             this change would let the token read the queue's dead letters; ask an administrator \
+             to make this change, or for a token that has the right",
             token = self.identity().name
         );
         Err(ApiError::new(Code::NotPermitted, text))

@@ -101,7 +101,7 @@ impl Notes {
         notes.extend(noticed.exit_status.map(|status| {
             match status {
             1 => "the last failed run exited with status 1; most toolchains report every failure \
-                  as 1, so write the real status to standard error"
+                  as 1, so to see the real status, make the handler write it to standard error"
                 .to_owned(),
             _ => format!("the last failed run exited with status {status}"),
         }
@@ -123,8 +123,8 @@ impl Notes {
         }
         if detail.is_some_and(misses_sockets) || (!log.is_empty() && misses_sockets(log)) {
             notes.push(
-                "the sandbox has no sockets for Go's net package, whether or not the server is \
-                 up; use HTTP to an origin in grants.http"
+                "the sandbox has no sockets for Go's net package, so connecting fails whether or \
+                 not the server is up; use HTTP to an origin in grants.http"
                     .to_owned(),
             );
         }

@@ -71,9 +71,9 @@ impl Task {
         };
         Err(PortError::Other(format!(
             "process \"{process}\" cannot use key-value state, because its messages are committed \
-             in a transaction of database \"{database}\", which cannot include that state; keep \
-             the data in the database, or grant the database in grants.databases-at-least-once \
-             instead",
+             in a transaction of database \"{database}\", and key-value state cannot be part of \
+             that transaction; keep the data in the database, or grant the database in \
+             grants.databases-at-least-once instead",
             process = self.spec.process
         )))
     }

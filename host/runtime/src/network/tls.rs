@@ -89,8 +89,8 @@ impl Loaded {
             if !previous.is_some_and(|it| it.problems.contains(problem)) {
                 tracing::warn!(
                     "a TLS file for handlers could not be reloaded; handlers keep using its \
-                     previous certificates, except those that are reported as no longer \
-                     presented: {problem}"
+                     previous certificates, unless a separate warning says that a client \
+                     certificate is no longer presented. The error was: {problem}"
                 );
             }
         }

@@ -295,8 +295,8 @@ fn check_queue(queue: &QueueName, patch: &QueuePatch, plugin: &PluginName) -> Ve
         && process.as_ref() != Some(&ProcessName::from(plugin))
     {
         let message = format!(
-            "binds the queue to another process; remove it, because a manifest's queues are always \
-             served by its own process, \"{plugin}\""
+            "binds the queue to another process; remove this attribute, because a manifest's \
+             queues are always served by its own process, \"{plugin}\""
         );
         faults.push(Fault::new("process", message));
     }

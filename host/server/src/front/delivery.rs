@@ -78,8 +78,8 @@ impl Front {
                 {
                     return Err(unknown(
                         "the response from the host that owns the store was lost, and the \
-                         message's lease has since ended, either through this request or by \
-                         expiring",
+                         message's lease has since ended, either because this request succeeded or \
+                         because the lease expired",
                     ));
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {
@@ -220,8 +220,8 @@ fn is_rejected_before_key_check(response: &Response) -> bool {
 
 pub(super) fn unknown(why: &str) -> Problem {
     let detail = format!(
-        "it is not known whether the request was carried out: {why}; check its result before \
-         you retry it, unless it has an idempotency key"
+        "it is not known whether the request was carried out: {why}; check its result before you \
+         retry it, unless it has an idempotency key, which makes a retry safe"
     );
     Problem::new(Code::CommitUnknown, detail)
 }

@@ -293,7 +293,7 @@ impl<'a> Forward<'a> {
                 format!(
                     "put is disabled for queue \"{queue}\", and its home queue manager \"{home}\" \
                      runs an older release that cannot check whether an earlier attempt of this \
-                     put succeeded; enable put, then retry"
+                     put succeeded, so the message may already be stored; enable put, then retry"
                 ),
             ),
             // Unchanged, these errors would seem to be about the client or this host.

@@ -417,8 +417,8 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
     }
     if unit.not_kept > 0 {
         notes.push(format!(
-            "the test case is incomplete: the failed task used {count} more messages, puts or \
-             state keys than the host kept, so the test may behave differently",
+            "the test case is incomplete: it lacks {count} of the messages, puts and state keys \
+             that the failed task used, so the test may behave differently",
             count = unit.not_kept
         ));
     }

@@ -145,9 +145,9 @@ impl Session {
     /// allowed to see the other objects involved.
     fn diversion_refusal(&self, right: &str) -> ApiError {
         let text = format!(
-            "token \"{token}\" lacks the right {right}, and this change could send its messages \
-             to an alternate exchange or the dead-letter queue, where the token may be able to \
-             read them; ask an administrator to make this change, or for a token that has the \
+            "token \"{token}\" lacks the right {right}, and this change could send messages from \
+             there to an alternate exchange or the dead-letter queue, where the token may be able \
+             to read them; ask an administrator to make this change, or for a token that has the \
              right",
             token = self.identity().name
         );

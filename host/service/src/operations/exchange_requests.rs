@@ -55,8 +55,9 @@ impl Exchanges<'_> {
             }
         })?;
         Some(format!(
-            "{end} is not durable, so the binding ends with it, at the latest at the next restart \
-             or failover; to keep the binding, make both of its ends durable"
+            "{end} is not durable, so the binding is deleted when that end is deleted, at the \
+             latest at the next restart or failover; to keep the binding, make both of its ends \
+             durable"
         ))
     }
 

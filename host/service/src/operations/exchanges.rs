@@ -338,8 +338,8 @@ impl Session {
         };
         let text = format!(
             "token \"{}\" lacks the right \"publish\" on {place}, which routes to exchange \
-             \"{source}\". The right is needed because this change could make publishes to the \
-             first exchange fail; ask an administrator for a token that has it",
+             \"{source}\". The right is needed because this change could make publishes to {place} \
+             fail; ask an administrator for a token that has it",
             identity.name
         );
         Err(ApiError::new(Code::NotPermitted, text))

@@ -26,7 +26,7 @@ const fn summary(code: Code) -> Option<&'static str> {
         Code::StoreCorrupt => "the store is damaged; report this to the host's operator",
         Code::CommitUnknown => {
             "it is unknown whether the request was carried out; check its result before you retry \
-             it, unless it has an idempotency key"
+             it, unless it has an idempotency key, which makes a retry safe"
         }
         Code::ChannelFailed => "the channel cannot be used",
         Code::DatabaseFailed => "the database cannot be used",

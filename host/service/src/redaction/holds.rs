@@ -111,7 +111,10 @@ fn summary(code: &str) -> String {
         "channel-stopped" => "the channel is stopped",
         "channel-retrying" => "the channel is retrying",
         "move-stalled" => "the move to another queue manager is stalled",
-        "home-disputed" => "the home of this queue, or of one that its handler uses, is in doubt",
+        "home-disputed" => {
+            "the home queue manager of this queue, or of a queue that its handler \
+             uses, is in doubt"
+        }
         _ if SHORTAGES.contains(&code) => "no machine has enough free resources for a task",
         _ => code,
     };

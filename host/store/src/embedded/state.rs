@@ -237,7 +237,7 @@ impl StoreState {
     fn stop_as_missing(&self) {
         self.failure.get_or_init(|| {
             let why = "the store's directory or its files were deleted, moved or replaced; try \
-                       oncue backup before you stop the host, then put them back or restore a \
+                       oncue backup before you stop the host, then put the files back or restore a \
                        backup, and restart the host";
             tracing::error!(store = %self.dir.path().display(), "the store has stopped writing: \
                 {why}");

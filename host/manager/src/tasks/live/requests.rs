@@ -235,8 +235,8 @@ impl LiveSession {
         // Replies stay in the unit until it ends, so they count against its limit.
         if unit.input_bytes >= self.byte_limit() {
             return Err(PortError::OutputLimit(format!(
-                "the unit of work holds {bytes} bytes of messages and replies; make fewer \
-                 requests per message [output-limit]",
+                "the unit of work holds {bytes} bytes of messages and replies and has reached its \
+                 size limit; make fewer requests per message [output-limit]",
                 bytes = unit.input_bytes
             )));
         }
@@ -327,8 +327,9 @@ impl LiveSession {
             Some(until) if now < until => Ok(None),
             Some(_) => Err(PortError::Cut(format!(
                 "the handler sent a request for message {input} more than seven days ago, so this \
-                 request could repeat it; check whether the first request took effect, then \
-                 discard the message, or resend it to send new requests [request-expired]"
+                 request is refused because it could be a duplicate; check whether the first \
+                 request took effect, then discard the message, or resend the message so that the \
+                 handler can send new requests [request-expired]"
             ))),
         }
     }

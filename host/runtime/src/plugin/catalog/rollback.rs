@@ -90,8 +90,9 @@ impl PluginEntry {
         if versions.any(|kept| kept.component == serving && kept.reinstated) {
             return Err(format!(
                 "plugin \"{plugin}\" has already returned to version {current}, because its \
-                 manifest named that component file again. A rollback could undo that by going to \
-                 version {other}; to run another version, name its file in the manifest",
+                 manifest named that component file again. The rollback is refused, because it \
+                 could undo that change by going to version {other}; to run another version, name \
+                 its file in the manifest",
                 current = serving.short(),
                 other = component.short()
             ));

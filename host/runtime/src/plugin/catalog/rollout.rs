@@ -97,8 +97,10 @@ impl Catalog {
         };
         if !key.component.as_str().starts_with(version) {
             let next = key.component.short();
-            let fact =
-                format!("is rolling out a different version, {next}; review that version first");
+            let fact = format!(
+                "is rolling out a different version, {next}; nothing was promoted, so \
+                 review that version first"
+            );
             return refuse(Code::NoRollout, &fact);
         }
         let unfit = || match entry.checks.get(&key) {

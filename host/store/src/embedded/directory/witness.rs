@@ -72,9 +72,10 @@ impl Witness {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "this symbolic link points to a file that belongs to the data directory \"{owner}\"; \
-             if \"{own}\" is a copy, such as one for a rehearsal, delete this link; if it replaces \
-             that directory for good, delete the link in that directory instead",
+            "this symbolic link points to a file that belongs to the data directory \"{owner}\", \
+             and two data directories cannot share the file. If \"{own}\" is a copy, such as one \
+             for a rehearsal, delete this link. If it permanently replaces that directory, delete \
+             the link in that directory instead",
             owner = owner.display(),
             own = own.display()
         )))

@@ -171,9 +171,9 @@ fn find_superseded(dir: &DataDir, engine: &Engine, options: &EmbeddedOptions) ->
     // A repair must be able to replace an unreadable row. Other callers fail when they read it.
     let format: FormatRow = stored(dir, engine.tables.as_ref(), FORMAT_KEY).ok()??;
     options.superseded.contains(&format.origin).then(|| {
-        "the store was given up with --accept-loss or replaced by a restore or a repair, and a \
-         host has run on the newer store since, so this store lacks that host's puts and removals \
-         (put the newer store back if you have it)"
+        "this store is outdated: the store was given up with --accept-loss or replaced by a \
+         restore or a repair, and a host has run on the newer store since, so this store lacks \
+         that host's puts and removals (put the newer store back if you have it)"
             .to_owned()
     })
 }
@@ -346,8 +346,9 @@ fn accept_loss(
     }
     if dir.archive.lines().is_empty() {
         tracing::warn!(
-            "this store has every message that its own records count, but a store that it replaces \
-             was not checked; omit --accept-loss at the next start"
+            "this store has every message that its own records count. If it replaces another \
+             store, messages that only the other store had are not detected as missing; omit \
+             --accept-loss at the next start"
         );
     }
     renew_origin(engine, origin).map_err(disk)?;

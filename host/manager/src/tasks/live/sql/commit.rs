@@ -159,8 +159,8 @@ impl LiveSession {
             if let Err(DatabaseError::Unavailable(why)) = &committed {
                 let queue = &self.spec.queue;
                 tracing::warn!(%database, %queue, error = %why, "an at-least-once transaction may \
-                    have committed without reaching a standby; later commits wait until the \
-                    standby has it, unless this host stops first");
+                    have committed without reaching a standby of the database; later commits wait \
+                    until the standby has that transaction, unless this host stops first");
             }
             committed.map_err(|why| self.commit_error(sql, &database, &why))?;
         }
