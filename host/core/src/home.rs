@@ -272,13 +272,15 @@ impl HomeChange<'_> {
                 .to_owned(),
             (None, Some(after)) if self.depth > 0 => format!(
                 "would leave {messages} behind on this queue manager, where no handler would \
-                 receive them; use \"oncue queue move {queue} --to {after}\"",
+                 receive them; to move the queue with its messages, use \"oncue queue move {queue} \
+                 --to {after}\"",
                 messages = number_of(self.depth, "message")
             ),
             (None, Some(after)) if self.could_move => format!(
-                "cannot change from \"{own}\" to \"{after}\", because \"{after}\" would forward \
-                 the queue's messages back here; leave it unchanged, or use \"oncue queue move \
-                 {queue} --to {after}\""
+                "cannot change from \"{own}\" to \"{after}\", because \"{after}\" may still \
+                 consider \"{own}\" the queue's home and would forward the queue's messages back \
+                 here; leave it unchanged, or use \"oncue queue move {queue} --to {after}\" to \
+                 change the home on both queue managers"
             ),
             (Some(before), None) if self.is_connected => format!(
                 "cannot change, because the messages stored on queue manager \"{before}\" would \

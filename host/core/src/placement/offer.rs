@@ -89,7 +89,9 @@ impl Offer {
             |text: &String| text.len() <= MAX_WORD && text.bytes().all(|it| it.is_ascii_graphic());
         let (labels, components) = (self.labels.len(), self.components.len());
         Some(if [HOST, WORKER].contains(&self.name.as_str()) {
-            "uses a built-in label (host or worker) as its name; choose another name".to_owned()
+            "uses a built-in label (host or worker) as its name, which is not allowed; choose \
+             another name"
+                .to_owned()
         } else if self.labels.contains(HOST) {
             format!("has the label \"{HOST}\", which only the host has; remove it")
         } else if labels > MAX_LABELS {

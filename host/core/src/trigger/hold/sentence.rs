@@ -63,8 +63,9 @@ impl HoldReason {
                 f,
                 "queue \"{queue}\" delivers no messages, because this store was restored and the \
                  queue may have moved since the backup; wait until the other queue managers \
-                 confirm its home, or remove any copies of moved messages and run \"oncue queue \
-                 move {queue} --to HOME --force\""
+                 confirm its home (the queue manager that stores it). If they cannot, first remove \
+                 any copies of moved messages and run \"oncue queue move {queue} --to HOME \
+                 --force\""
             ),
             Self::Moving => f.write_str("the queue is being moved to another queue manager"),
             _ => f.write_str(
@@ -194,8 +195,8 @@ impl HoldReason {
             ),
             Self::DatabaseBusy(name) => write!(
                 f,
-                "all connections of database \"{name}\" are in use, so its queues take turns; \
-                 raise its pool-size"
+                "all connections of database \"{name}\" are in use, so the queues that use it take \
+                 turns; raise its pool-size"
             ),
             Self::DatabaseUnavailable(text) => f.write_str(text),
             Self::StartFailed(why) => write!(f, "a task could not be started. Cause: {why}"),
@@ -256,8 +257,9 @@ impl fmt::Display for HoldReason {
                 f.write_str("an operator turned the trigger off; turn it on to start tasks")
             }
             Self::TriggerOffByDepth => f.write_str(
-                "the depth trigger fired and turned itself off; it turns on again when an \
-                 operator enables it or, if rearm is auto, when its task ends",
+                "the depth trigger fired and turned itself off; it turns on again when an operator \
+                 enables it. If the queue's rearm attribute is auto, it also turns on when its \
+                 task ends",
             ),
             Self::TriggerTypeNone => f.write_str(
                 "the trigger type is none, so messages wait for an application to get them",
