@@ -56,8 +56,9 @@ pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
             false => "",
         };
         let message = format!(
-            "a restore into \"{directory}\" has not finished; wait for it, run `oncue restore` \
-             again, or remove \"{partial}\"{next_step} to begin with empty queues",
+            "a restore into \"{directory}\" has not finished; wait for it if it is still running. \
+             Otherwise, run `oncue restore` again, or remove \"{partial}\"{next_step} to begin \
+             with empty queues",
             directory = data.display(),
             partial = restoring.display()
         );

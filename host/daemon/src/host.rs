@@ -46,8 +46,8 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
     if is_put_back {
         tracing::warn!(
             "the data directory was replaced by a copy of itself, so it is treated as a restored \
-             backup: if the original changed after the copy was made, those changes are lost; \
-             every channel waits for \"oncue channel reset\""
+             backup. If the original changed after the copy was made, those changes are lost; \
+             every channel waits until you run \"oncue channel reset\""
         );
     }
     if let Some(warning) = put_back::copy_elsewhere_warning(&home.data) {

@@ -150,7 +150,8 @@ fn warn_of_hidden_errors(config: &Config) {
     }
     let message = format!(
         "setting \"log\" is {written:?}, which has no default level, so even errors are hidden \
-         unless it names their module; begin it with error, warn, info, debug or trace"
+         unless the setting names the module that logs them; begin the setting with error, warn, \
+         info, debug or trace"
     );
     let line = if is_json(config) {
         json_line("WARN", &json!({ "message": message }))

@@ -162,8 +162,8 @@ pub(super) fn set_copy_aside(data: &Path) -> Result<(), Failure> {
         ))
     })?;
     tracing::warn!(
-        "the loss was accepted, and this host's copy of the store was moved aside; salvage its \
-         messages with: oncue backup rescue.backup --data-dir \"{previous}\""
+        "the loss was accepted (--accept-loss), and this host's copy of the store was moved aside; \
+         salvage its messages with: oncue backup rescue.backup --data-dir \"{previous}\""
     );
     Ok(())
 }
@@ -220,9 +220,9 @@ pub(super) async fn register(
         };
         if may_be_apart {
             return Err(invalid(format!(
-                "this host is at {own_url} and host \"{name}\" at {url}, but a loopback address is \
-                 reachable from one machine only; give each host a --listen or --advertise address \
-                 that all hosts can reach",
+                "this host is at {own_url} and host \"{name}\" is at {url}, but a loopback address \
+                 is reachable from one machine only; give each host a --listen or --advertise \
+                 address that all hosts can reach",
                 own_url = me.url
             )));
         }

@@ -79,7 +79,7 @@ pub(in crate::shared) async fn admit(
         Some(_) if accepts_stale_files => {
             tracing::warn!(
                 "the restored store takes this host's tokens and plugins without checking that \
-                 they are up to date, because of --accept-stale-files"
+                 they are up to date, because this host was started with --accept-stale-files"
             );
             true
         }
@@ -107,8 +107,8 @@ pub(in crate::shared) async fn admit(
     })
 }
 
-const CHOOSE: &str = "Start the host that was running most recently first, once with \
-    --accept-stale-files, and then start the other hosts";
+const CHOOSE: &str = "Start the host that was running most recently before any other, adding \
+    --accept-stale-files for that start only. Then start the other hosts";
 
 const REPLACE_TOKENS: &str = "Start another host first, put that file back, or create a token \
     with \"oncue token create\"";
@@ -142,11 +142,12 @@ fn is_up_to_date(
             (why, REPLACE_TOKENS)
         }
         _ if copy.or(saved_origin) == Some(origin) => return Ok(false),
-        (Some(wanted), Some(saved)) if saved.origin == wanted.origin => {
-            ("this host missed changes to them before the backup", WAIT)
-        }
+        (Some(wanted), Some(saved)) if saved.origin == wanted.origin => (
+            "this host missed changes to the tokens or plugins before the backup",
+            WAIT,
+        ),
         (Some(_), _) if copy.is_some() || was_shared(&Tokens::path(data)) => (
-            "this host has no record of having the backup's versions",
+            "this host has no record of having the backup's versions of the tokens and plugins",
             WAIT,
         ),
         // Without a copy, the host may have left a shared store for the local store in the backup.

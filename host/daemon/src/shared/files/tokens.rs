@@ -245,7 +245,8 @@ pub(super) fn edit(files: &mut Files, change: impl FnOnce(&mut TokenSet)) -> io:
         replaces: &revision,
         ..Document::default()
     })?;
-    let in_use = "a host is changing the tokens in the database; stop all hosts of that database";
+    let in_use = "a running host is changing the tokens in the database; stop all hosts of that \
+        database, then try again";
     written.map(drop).ok_or_else(|| io::Error::other(in_use))
 }
 
