@@ -58,13 +58,17 @@ pub(crate) enum Fault {
         transaction was starting, so the transaction was not started"
     )]
     InboxReplaced,
-    #[error("the connection now leads to another server, so the transaction was not started")]
+    #[error(
+        "the connection now leads to another server than the one that the host checked \
+        earlier, so the transaction was not started"
+    )]
     ServerReplaced,
     #[error(
-        "the session's {0} was changed by a pooler's connect_query, another of its clients or a \
-        login trigger, but the host resets the session after each transaction; use ALTER ROLE ... \
-        SET instead, and make the pooler reconnect (RECONNECT in PgBouncer, which otherwise also \
-        keeps setting a server's former TimeZone)"
+        "the session's {0} was changed by a pooler's connect_query, another client of the pooler \
+         or a login trigger. That change would not last, because the host resets the session after \
+         each transaction; use ALTER ROLE ... SET instead, and make the pooler reconnect \
+         (RECONNECT in PgBouncer; without it, PgBouncer also keeps setting a server's former \
+         TimeZone)"
     )]
     SessionSetting(String),
     #[error(

@@ -109,9 +109,10 @@ impl State {
     fn report_possible_loss(&mut self, database: &DatabaseName, time: &str, cause: &str) {
         let description = format!(
             "database \"{database}\" may have lost at-least-once transactions that it had \
-             committed up to {time}, and the host cannot check, because {cause}; their messages \
-             are not handled again, so check that the database has the last changes that handlers \
-             made by then, and reconcile it if not; this alarm clears by itself after an hour"
+             committed up to {time}, and the host cannot check, because {cause}. The messages of \
+             those transactions are not handled again, so check that the database has the last \
+             changes that handlers made before that time, and reconcile the data if any are \
+             missing; this alarm clears by itself after an hour"
         );
         tracing::error!(%database, "{description}");
         self.possible_loss = Some((description, Instant::now()));
