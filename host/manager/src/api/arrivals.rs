@@ -317,8 +317,9 @@ impl<'a> Arrivals<'a> {
         };
         let why = format!(
             "the token of \"{sender}\" may not name queue \"{address}\" as reply-to, because the \
-             token can look up reply addresses; give the token the transfer right on that queue, \
-             or use a token that cannot observe or browse",
+             token can look up reply addresses (by observing or browsing) and could use one to \
+             forge a reply; give the token the transfer right on that queue, or use a token that \
+             cannot observe or browse",
             sender = self.from
         );
         Err(ApiError::new(Code::NotPermitted, why))

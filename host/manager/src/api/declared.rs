@@ -147,7 +147,7 @@ impl Declared<'_> {
             ),
             None => (
                 declaration.check_provided_by(&queue.attributes.load()),
-                "use passive=true, as an operator or plugin defined it",
+                "use passive=true, because an operator or plugin defined the queue",
             ),
         };
         checked.map_err(|difference| {
@@ -310,8 +310,8 @@ impl Declared<'_> {
             return Ok(());
         }
         let text = format!(
-            "get is disabled for queue \"{name}\", so purging it needs the right operate; set the \
-             queue's attribute get=enabled, or use a token with that right"
+            "get is disabled for queue \"{name}\", so purging it needs the right \"operate\"; set \
+             the queue's attribute get=enabled, or use a token with that right"
         );
         Err(ApiError::new(Code::GetDisabled, text))
     }

@@ -64,9 +64,10 @@ impl Homes<'_> {
         };
         if channel.awaits_reset() {
             return Err(format!(
-                "no request is forwarded until channel \"{manager}\" is reset, because this \
-                 host's store was restored or repaired; unless this host is a test copy, \
-                 let the channel run until it stops, then run \"oncue channel reset {manager}\""
+                "no request is forwarded until channel \"{manager}\" is reset, because this host's \
+                 store was restored or repaired. If this host is a test copy, do not reset the \
+                 channel. Otherwise, let the channel run until it stops, then run \"oncue channel \
+                 reset {manager}\""
             ));
         }
         Ok(channel.attributes())

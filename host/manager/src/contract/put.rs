@@ -172,7 +172,8 @@ fn expires_before_due(options: &PutOptions, attributes: &QueueAttributes) -> Opt
             Some(_) => format!("its expiry removes the message {expiry} after the put"),
             // The value is left out, because a publisher may have no right to see the queue.
             None => "a put without an expiry gets the queue's default-expiry, which counts from \
-                     the put and is not longer than the delay"
+                the put and is not longer than the delay, so the message would expire before it is \
+                delivered"
                 .to_owned(),
         };
         let message = format!("is {delay}, but {cause}; give an expiry longer than the delay");

@@ -290,8 +290,9 @@ impl Channel {
         let own = &shared.name;
         let unused = (self.name.as_str() == own).then(|| {
             format!(
-                "the channel is not used, because its destination \"{own}\" is this queue \
-                 manager's own name; name a channel after the queue manager that it sends to"
+                "the channel is not used, because its name, and therefore its destination \
+                 \"{own}\", is this queue manager's own name; name a channel after the queue \
+                 manager that it sends to"
             )
         });
         let hold = facts.hold.map(|hold| hold.to_string());

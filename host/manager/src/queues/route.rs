@@ -238,6 +238,9 @@ pub(super) fn scoped_key(to: &QueueName, key: &str) -> String {
 
 #[cold]
 fn no_target(queue: &QueueName) -> Box<ApiError> {
-    let text = format!("queue \"{queue}\" is a transmission queue; put to QUEUE@MANAGER instead");
+    let text = format!(
+        "queue \"{queue}\" is a transmission queue, which accepts no direct puts; \
+        put to QUEUE@MANAGER instead"
+    );
     Box::new(ApiError::new(Code::PutDisabled, text))
 }

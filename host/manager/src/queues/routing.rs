@@ -203,7 +203,8 @@ fn check_accepts_publishes<'a>(
         None => Err(RoutingError::Unknown(name.clone()).into()),
         Some(exchange) if exchange.entry.definition.internal => {
             let text = format!(
-                "exchange \"{name}\" is internal; publish to an exchange that is bound to it"
+                "exchange \"{name}\" is internal, so clients cannot publish to it directly; \
+                 publish to an exchange that is bound to it"
             );
             Err(ApiError::new(Code::InternalExchange, text))
         }

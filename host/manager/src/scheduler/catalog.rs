@@ -223,7 +223,7 @@ pub(crate) fn find_cycle(
             // Only `first` is in this definition. The caller may not see the rest of the chain.
             let message = format!(
                 "leads back to \"{name}\" through \"{first}\", so a failing message would loop \
-                 forever; name another queue, or \"\""
+                 forever; name another queue, or \"\" for no backout queue"
             );
             return Some(Fault::new("backout-queue", message));
         }

@@ -226,8 +226,9 @@ impl ChannelTable {
             (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
                 format!(
                     "queue manager \"{peer}\" could not deliver messages from this queue manager \
-                     to their destination queues, and has made {dead_letters} in total, the latest \
-                     within the last hour; check the dead letters on \"{peer}\"",
+                     to their destination queues, and has made them dead letters: {dead_letters} \
+                     in total, the latest within the last hour; check the dead letters on \
+                     \"{peer}\"",
                     peer = channel.name,
                     dead_letters = number_of(status.progress.dead_letters, "dead letter")
                 )

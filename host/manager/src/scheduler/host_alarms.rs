@@ -117,7 +117,10 @@ fn listed(facts: impl Iterator<Item = String>) -> Option<String> {
 fn no_follower(view: &HostsView) -> Option<String> {
     let owner = &view.answered_by;
     (view.candidates() == 0).then(|| {
-        format!("no follower could take over if host \"{owner}\", which owns the store, failed")
+        format!(
+            "no follower could take over if host \"{owner}\" were to fail; that host owns the \
+            store"
+        )
     })
 }
 

@@ -273,8 +273,9 @@ fn claimed_queues(
         });
         if let Some(holder) = holder {
             let message = format!(
-                "queue \"{queue}\" is claimed by {owner} and by {file}; {owner} keeps the queue; \
-                 remove the queue from one of the manifests",
+                "queue \"{queue}\" is claimed by {owner} and by {file}; a queue can belong to only \
+                 one plugin, so {owner} keeps the queue; remove the queue from one of the \
+                 manifests",
                 owner = holder.file,
                 file = update.file
             );

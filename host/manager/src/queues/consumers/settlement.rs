@@ -264,7 +264,8 @@ impl Settlement {
         if let Some(queue) = &self.evicted_from {
             let text = format!(
                 "the transaction was rolled back, because an attempt to delete queue \"{queue}\" \
-                 took back a message that it settles; receive the message again"
+                 took back a message that the transaction acknowledges or rejects; receive the \
+                 message again"
             );
             return Err(ApiError::new(Code::QueueInUse, text));
         }

@@ -152,8 +152,9 @@ fn check_restored(
                 return None;
             }
             (
-                "may no longer have the inbox rows that record which of them were committed (the \
-                 messages are older than the database's current or earlier inbox-retention)",
+                "may no longer have the inbox rows that record which of those messages were \
+                 committed (the messages are older than the database's current or earlier \
+                 inbox-retention)",
                 "Remove the messages that were already handled, and run",
             )
         }
@@ -167,7 +168,7 @@ fn check_restored(
             "had not been used when the store was saved, and it is unknown whether its inbox \
              table has been replaced since then",
             "If oncue_inbox was dropped or truncated, or the URL was changed, remove the messages \
-             that were already handled. In any case, then run",
+             that were already handled. Then, whether or not you removed any, run",
         ),
         Err(error) => return Some(error.to_string()),
     };

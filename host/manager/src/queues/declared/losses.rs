@@ -25,7 +25,10 @@ impl Loss {
                  reached their combined size limit"
             }
             Self::StoreShare => "it has used up its share of the store",
-            Self::FanOut => "its token has bound too many private queues for the message's size",
+            Self::FanOut => {
+                "its token has bound too many private queues for each to get a copy of \
+                a message of that size"
+            }
             Self::NoExchange => "its dead-letter exchange does not exist",
             Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",
             Self::Cycle => {
@@ -34,12 +37,12 @@ impl Loss {
             }
             Self::TooManyCopies => "dead-lettering would have made too many copies",
             Self::Full => {
-                "a dead letter arrived while it was at its length limit; drain the queue, or \
-                 declare it with a higher limit"
+                "a dead letter arrived while the queue was at its length limit; drain the queue, \
+                 or declare it with a higher limit"
             }
             Self::Redriven => {
-                "newer messages pushed a redriven dead letter out at its length limit; stop the \
-                 publishers before a redrive"
+                "the queue was at its length limit, and newer messages pushed a redriven dead \
+                 letter out; stop the publishers before a redrive"
             }
         }
     }

@@ -31,8 +31,8 @@ impl ManagerState {
     fn outdated_record(&self, queue: &QueueName, reason: DeathReason) -> Box<DeadLetter> {
         let detail = format!(
             "queue \"{queue}\" would have dropped the message ({cause}), but a repair may have \
-             left the queue with an outdated definition; check the definition, then redrive or \
-             discard the message",
+             left the queue with an outdated definition, so the message was kept as a dead letter; \
+             check the definition, then redrive or discard the message",
             cause = reason.as_str()
         );
         let kind = DeadLetterReason::Undeliverable;

@@ -112,9 +112,9 @@ pub(super) fn reapplied(
     } else if !keeps_id && process.is_some_and(|it| inbox_users.direct.contains(it)) {
         Some(format!(
             "a restore replaced the message's original id {old} with a new id, so the next handler \
-             could commit it a second time. Look for that id in the table oncue_inbox of the next \
-             handler's database: discard this message if the row has a value, and otherwise \
-             redrive it by id"
+             could commit it a second time. Look for the original id in the table oncue_inbox of \
+             the next handler's database: discard this message if the row has a value, and \
+             otherwise redrive it by id"
         ))
     } else {
         None

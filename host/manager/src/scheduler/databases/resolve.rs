@@ -159,8 +159,8 @@ fn judge(
     if inbox != intent.inbox {
         return Err(
             "the database's inbox table is not the one that the handler used; change the \
-             database's url back, or delete its definition with --force to move the messages to \
-             the dead-letter queue"
+             database's url back, or delete the database's definition with --force to move the \
+             messages to the dead-letter queue"
                 .to_owned(),
         );
     }

@@ -228,9 +228,10 @@ impl Deletion {
         }
         let (queue, reason) = (self.queue.name.clone(), DeadLetterReason::Undeliverable);
         let detail = format!(
-            "the message arrived while queue \"{queue}\" was being deleted with if-empty, or the \
-             queue was deleted as non-durable after a repair; declare the queue again, and then \
-             redrive the message"
+            "the message was kept instead of being deleted with its queue, because either it \
+             arrived while queue \"{queue}\" was being deleted with if-empty, or the queue was \
+             deleted as non-durable after a repair; declare the queue again, and then redrive the \
+             message"
         );
         shared.metrics.dead_letters(reason, 1);
         Disposition::Move {

@@ -154,9 +154,10 @@ impl DeclaredTable {
                 .store(true, Ordering::Relaxed);
             tracing::error!(
                 "a repair may have left queues with outdated definitions, so x-expires, \
-                 auto-delete and length limits that drop messages are suspended, and other \
-                 dropped messages go to oncue.dead-letter; check the definitions with \"oncue \
-                 export\", then define or delete each recovered-N queue, and restart the host"
+                 auto-delete and length limits that drop messages are suspended, and other dropped \
+                 messages go to oncue.dead-letter. To return to normal operation, check the \
+                 definitions with \"oncue export\", then define or delete each recovered-N queue \
+                 that the repair created, and restart the host"
             );
         }
         Ok(())

@@ -22,14 +22,20 @@ pub(crate) fn declaration_warnings(entry: &QueueEntry, declaration: &Declaration
         && is_set("default-expiry")
         && attributes.default_expiry.is_none_or(|it| it > ttl.max(1))
     {
-        let problem = format!("with x-message-ttl={ttl}, which default-expiry does not raise");
+        let problem = format!(
+            "with x-message-ttl={ttl}, which default-expiry does not raise, so \
+            messages still expire after that many milliseconds"
+        );
         warn(problem, "with a higher x-message-ttl");
     }
     if let Some(length) = arguments.max_length
         && has_own_depth
         && attributes.max_depth > length
     {
-        let problem = format!("with x-max-length={length}, which max-depth does not raise");
+        let problem = format!(
+            "with x-max-length={length}, which max-depth does not raise, so the \
+            lower limit still applies"
+        );
         warn(problem, "with a higher x-max-length");
     }
     // The backout queue does receive the messages that a handler fails.

@@ -99,9 +99,10 @@ impl Manager {
             }
             Some(entry) if entry.counts.depth() > 0 => {
                 let text = format!(
-                    "channel \"{name}\" has messages on queue \"{queue}\"; wait until they are \
-                     sent. To delete it sooner, stop the channel, clear the queue, and reset the \
-                     channel so that unconfirmed messages become dead letters"
+                    "channel \"{name}\" has messages on queue \"{queue}\", so it cannot be \
+                     deleted; wait until they are sent. To delete the channel sooner, stop the \
+                     channel, clear the queue, and reset the channel so that unconfirmed messages \
+                     become dead letters"
                 );
                 return Err(ApiError::new(Code::QueueNotEmpty, text));
             }

@@ -153,7 +153,9 @@ fn problem(shared: &ManagerState, plugin: &PluginName, routing: &PluginRouting) 
     problems.truncate(MAX_LISTED);
     if total > MAX_LISTED {
         let more = total - MAX_LISTED;
-        problems.push(format!("lacks {more} more of its exchanges and bindings"));
+        problems.push(format!(
+            "lacks {more} more of the exchanges and bindings in its manifest"
+        ));
     }
     (total > 0).then(|| problems.join(". It also "))
 }

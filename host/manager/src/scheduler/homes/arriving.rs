@@ -23,9 +23,9 @@ use crate::scheduler::targets::Targets;
 fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     format!(
         "the queue is already stored at \"{home}\", which may have handled messages that \
-         \"{from}\" still has. To finish the move, run \"oncue queue move {queue} --to {home} \
-         --force\" at \"{from}\". That sends those messages again, so to avoid duplicates, first \
-         stop the channel and remove them"
+         \"{from}\" still has. To avoid duplicates, first stop the channel and remove those \
+         messages from \"{from}\", because finishing the move sends them again. To finish the \
+         move, run \"oncue queue move {queue} --to {home} --force\" at \"{from}\""
     )
 }
 
@@ -206,7 +206,7 @@ impl Manager {
             });
             let waits = HomeAnswer::Waits(
                 "the destination queue manager is waiting for the puts that its own clients and \
-                 handlers made to the queue to finish"
+                 handlers made to the queue, which have not finished yet"
                     .to_owned(),
             );
             let staged = self.stage_move(&queue, row, None, now);

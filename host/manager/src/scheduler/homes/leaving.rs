@@ -138,7 +138,7 @@ fn needs_of(
     {
         let why = format!(
             "plugin \"{plugin}\" has key-value state here that would not be moved to \
-             \"{destination}\"; confirm with --leave-state",
+             \"{destination}\"; confirm with --leave-state to move the queue without that state",
             destination = order.to
         );
         return Err(refused(queue, why));

@@ -164,8 +164,8 @@ pub(super) fn precautions_of(
     if let Some(id) = message_with_request(&catalog.shared, queue)? {
         let why = format!(
             "a handler has sent a request for message {id}, and a retry at the destination queue \
-             manager would send it again; wait until the message has been handled here, remove \
-             it, or resend it with --remove to allow a new request"
+             manager would send it again; wait until the message has been handled here. \
+             Alternatively, remove the message, or resend it with --remove to allow a new request"
         );
         return Err(refused(queue, why));
     }
@@ -299,7 +299,7 @@ pub(super) fn unmet_precautions(
     match plugin_with_state(catalog, entry) {
         Ok(Some(plugin)) if !wanted.reuses_state => unmet.push(format!(
             "plugin \"{plugin}\" already has state on the destination, which may be outdated; \
-             confirm with --reuse-state"
+             confirm with --reuse-state to use that state anyway"
         )),
         Ok(_) => {}
         Err(error) => unmet.push(error.to_string()),

@@ -92,8 +92,9 @@ fn with_upgrade_hint(error: LinkError, to: &ManagerName) -> RequestError {
             if code == Code::InvalidMessage.as_str() && released_text_means_no_amqp(&message) =>
         {
             let message = format!(
-                "a message was published to an exchange, and \"{to}\" runs a version of oncue \
-                 that would lose its routing key and AMQP properties; upgrade \"{to}\""
+                "a message cannot be sent, because it was published to an exchange, and \"{to}\" \
+                 runs a version of oncue that would lose the message's routing key and AMQP \
+                 properties; upgrade \"{to}\""
             );
             RequestError::local(LinkError::Refused { code, message })
         }
@@ -261,9 +262,9 @@ impl<'a> Sender<'a> {
             ),
             TransferAnswer::NameTaken => format!(
                 "queue manager \"{peer}\" refuses messages from \"{own}\", because a different \
-                 token already sends under that name, or the receiver has the same name; give \
-                 each queue manager its own name, or run \"oncue channel release {own}\" there, \
-                 then start the channel"
+                 token already sends under that name, or the receiver has the same name; give each \
+                 queue manager its own name. If only the token has changed, run \"oncue channel \
+                 release {own}\" on \"{peer}\" instead. Then start the channel"
             ),
         }
     }
