@@ -44,7 +44,12 @@ pub(super) fn passes_the_checks(scene: &Scene) {
         let check = json!({"name": name});
         scene.succeeds("check", &check, &check);
     }
-    for name in ["database.forgets_to_commit", "database.abandons_connection"] {
+    for name in [
+        "database.abandons_connection",
+        "database.abandons_raw_connection",
+        "database.abandons_raw_cursor",
+        "database.forgets_to_commit",
+    ] {
         let dead = scene.run("check", &json!({"name": name})).unwrap_err();
         assert!(dead.to_string().contains("not committed"), "{dead}");
     }

@@ -15,8 +15,10 @@ from ._values import checked_text, from_field, to_parameter
 Row = tuple[Any, ...]
 Description = tuple[str, int, None, None, None, None, None]
 
-# The connections that have an open transaction.
-_in_transaction: list["Connection"] = []
+# The connections that have an open transaction, each with its pool's proxy or None. The proxy must
+# stay alive, because its garbage collection would roll back a transaction that the handler forgot
+# to commit, and the message would then commit without the changes.
+_in_transaction: dict["Connection", object] = {}
 
 
 class Connection:
@@ -28,6 +30,8 @@ class Connection:
         self.closed = False
         self.parse_json: Callable[[str], Any] = json.loads
         self._has_only_read = True
+        # A weak reference to the proxy through which a pool has handed out this connection.
+        self._pool_proxy: Callable[[], object] = lambda: None
 
     @property
     def autocommit(self) -> bool:
@@ -57,13 +61,13 @@ class Connection:
         if self in _in_transaction:
             # After a failed statement this raises, and the transaction stays open for `rollback`.
             call(postgres.commit, self.database)
-            _in_transaction.remove(self)
+            del _in_transaction[self]
 
     def rollback(self) -> None:
         """Discards the changes since the last `commit`, and recovers from a failed statement."""
         if self in _in_transaction:
             call(postgres.rollback, self.database)
-            _in_transaction.remove(self)
+            del _in_transaction[self]
 
     def close(self) -> None:
         """Closes the connection, and discards changes that are not committed."""
@@ -104,7 +108,7 @@ class Connection:
             self._check_alone()
             if not self.autocommit:
                 call(postgres.begin, self.database)
-                _in_transaction.append(self)
+                _in_transaction[self] = self._pool_proxy()
                 self._has_only_read = True
         self._has_only_read &= text.lstrip()[:6].upper().startswith(("SELECT", "SHOW"))
         return call(postgres.query, self.database, text, converted)
@@ -176,7 +180,7 @@ class Cursor:
 def finish_transactions() -> None:
     """Ends the open transactions before the unit of work commits. Raises if one has changes,
     because it is unknown whether the handler meant to keep them."""
-    for connection in reversed(_in_transaction[:]):
+    for connection in reversed(list(_in_transaction)):
         if not connection._has_only_read:
             raise InterfaceError(
                 "a database transaction has changes that are not committed; "

@@ -2,13 +2,14 @@
 database other than the default."""
 
 import re
+import weakref
 from collections.abc import Mapping
 from datetime import datetime
 from decimal import Decimal
 from types import SimpleNamespace
 from typing import Any
 
-from sqlalchemy import exc, pool, types
+from sqlalchemy import event, exc, pool, types
 from sqlalchemy.dialects.postgresql import ARRAY, base, pg8000, pg_catalog, ranges
 
 from oncue import sql
@@ -47,18 +48,13 @@ def _would_change(value: object, cast: str) -> bool:
     return isinstance(value, float) and not value.is_integer()
 
 
+def _note_proxy(connection: Any, _record: object, proxy: object) -> None:
+    """Lets a connection keep its proxy alive during a transaction. The hook `do_begin` would miss
+    the statements of a raw cursor, which SQLAlchemy never sees."""
+    connection._pool_proxy = weakref.ref(proxy)
+
+
 class _Connection(sql.Connection):
-    proxy: object = None
-    """SQLAlchemy's proxy for this connection, while a transaction is open."""
-
-    def commit(self) -> None:
-        super().commit()
-        self.proxy = None
-
-    def rollback(self) -> None:
-        super().rollback()
-        self.proxy = None
-
     def _run(self, statement: str, parameters: Any) -> Any:
         """Removes each marked cast that would change its parameter. The compiler cannot decide
         this, because a compiled statement is cached and run with many values."""
@@ -128,6 +124,10 @@ class Dialect(base.PGDialect):
     def get_pool_class(cls, url: Any) -> type[pool.Pool]:
         return pool.NullPool
 
+    @classmethod
+    def engine_created(cls, engine: Any) -> None:
+        event.listen(engine, "checkout", _note_proxy)
+
     def create_connect_args(self, url: Any) -> tuple[list[Any], dict[str, Any]]:
         if url.host or url.port or url.username or url.password or url.query:
             raise exc.ArgumentError(
@@ -140,12 +140,6 @@ class Dialect(base.PGDialect):
         connection = _Connection(*arguments, **options)
         connection.parse_json = self._json_deserializer or connection.parse_json
         return connection
-
-    def do_begin(self, dbapi_connection: Any) -> None:
-        """Keeps the pool's proxy alive. Its garbage collection would roll back a transaction that
-        the handler forgot to commit, and the message would then commit without the changes."""
-        if not dbapi_connection.autocommit:
-            dbapi_connection.dbapi_connection.proxy = dbapi_connection
 
     def do_ping(self, dbapi_connection: Any) -> bool:
         """Sends nothing, because the host checks its own connections."""
