@@ -138,3 +138,5 @@ def install() -> None:
     module: Any = http.client
     module.HTTPConnection.connect = _connect
     module.HTTPSConnection.connect = _connect_with_tls
+    # If `makefile` raises, the finalizer of the half-built response still reads this attribute.
+    module.HTTPResponse.fp = None
