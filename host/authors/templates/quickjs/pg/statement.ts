@@ -1,9 +1,9 @@
 // Finds out what kind of command a statement is, because the host does not report the command tag.
 
-/** Matches a comment, a string, a quoted name, a word or any other single character. */
+/** Matches a line comment, the start of a block comment, a string, a name or another character. */
 const TOKEN = new RegExp(
   [
-    "--.*|/\\*[^]*?\\*/",
+    "--.*|/\\*",
     "e'(?:[^'\\\\]|\\\\[^]|'')*'|'[^']*'|\"[^\"]*\"|(\\$(?:[a-z_]\\w*)?\\$)[^]*?\\1",
     "[a-z_][\\w$]*|\\S",
   ].join("|"),
@@ -13,8 +13,22 @@ const TOKEN = new RegExp(
 const CONTROL = /^(ABORT|BEGIN|COMMIT|END|ROLLBACK|START)$/;
 const MAIN_VERB = /^(DELETE|INSERT|MERGE|SELECT|TABLE|UPDATE|VALUES)$/;
 
+/** Returns the position after the block comment whose text begins at `start`. Comments nest. */
+function endOfComment(text: string, start: number): number {
+  let depth = 1;
+  for (const { 0: mark, index } of text.slice(start).matchAll(/\/\*|\*\//g)) {
+    depth += mark === "/*" ? 1 : -1;
+    if (depth === 0) return start + index + 2;
+  }
+  return text.length;
+}
+
 function* tokens(text: string): Generator<string> {
-  for (const [token] of text.matchAll(TOKEN)) {
+  for (let at = 0; ; ) {
+    TOKEN.lastIndex = at;
+    const token = TOKEN.exec(text)?.[0];
+    if (token === undefined) return;
+    at = token === "/*" ? endOfComment(text, TOKEN.lastIndex) : TOKEN.lastIndex;
     if (!/^(--|\/\*|;)/.test(token)) yield token.toUpperCase();
   }
 }
