@@ -129,6 +129,7 @@ macro_rules! with_quickjs {
             text!("oncue/web/buffer.ts", "quickjs/web/buffer.ts"),
             text!("oncue/web/bytes.ts", "quickjs/web/bytes.ts"),
             text!("oncue/web/clone.ts", "quickjs/web/clone.ts"),
+            text!("oncue/web/compression.ts", "quickjs/web/compression.ts"),
             text!("oncue/web/crypto/algorithm.ts", "quickjs/web/crypto/algorithm.ts"),
             text!("oncue/web/crypto/curves.ts", "quickjs/web/crypto/curves.ts"),
             text!("oncue/web/crypto/der.ts", "quickjs/web/crypto/der.ts"),

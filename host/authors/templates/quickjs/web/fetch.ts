@@ -1,11 +1,11 @@
 // `fetch` as Node has it, with redirects and compressed responses. The host checks each request,
 // including the target of a redirect, against `http` under [process.grants].
 
-import { decompressSync, Gunzip } from "fflate";
 import { needInstance } from "../snapshot.js";
 import { URL } from "../url.js";
 import { Content, contentOfBody } from "./body.ts";
-import { type Bytes, concat } from "./bytes.ts";
+import { type Bytes, decode } from "./bytes.ts";
+import { gunzip, inflate } from "./compression.ts";
 import { Headers } from "./headers.ts";
 import { Request, type RequestInit } from "./request.ts";
 import { REDIRECTS, Response, WITHOUT_BODY, withFacts } from "./response.ts";
@@ -19,7 +19,8 @@ type Hop = Outgoing & { headers: Headers };
 
 /** Returns the request that a redirect asks for. */
 function redirected({ method, url, headers, body }: Hop, status: number, location: string): Hop {
-  const target = new URL(location, url);
+  // A header's value has one character for each byte, and browsers read this one as UTF-8.
+  const target = new URL(decode(Uint8Array.from(location, (it) => it.charCodeAt(0))), url);
   const next = { method, url: target.href, headers: new Headers(headers), body };
   if (target.origin !== new URL(url).origin) {
     for (const name of CREDENTIALS) next.headers.delete(name);
@@ -27,24 +28,6 @@ function redirected({ method, url, headers, body }: Hop, status: number, locatio
   if (status === 303 ? method === "HEAD" : status > 303 || method !== "POST") return next;
   for (const name of BODY_HEADERS) next.headers.delete(name);
   return { ...next, method: "GET", body: undefined };
-}
-
-/** Decompresses all members of a gzip file. `gunzipSync` returns at most the first one. */
-function gunzip(packed: Uint8Array): Uint8Array {
-  const parts: Uint8Array[] = [];
-  let [length, lastStart] = [0, 0];
-  const stream = new Gunzip((part) => {
-    parts.push(part);
-    length += part.length;
-  });
-  stream.onmember = () => {
-    lastStart = length;
-  };
-  stream.push(packed, true);
-  // The last four bytes are the length of the last member.
-  const size = packed.subarray(-4).reduceRight((sum, byte) => sum * 256 + byte, 0);
-  if (packed.length < 20 || size !== length - lastStart) throw new Error("it is incomplete");
-  return concat(parts);
 }
 
 function decompress(body: Bytes, encodings: string): Bytes {
@@ -56,8 +39,7 @@ function decompress(body: Bytes, encodings: string): Bytes {
     if (bytes.length === 0 || !/^((x-)?gzip|deflate|br|zstd|compress)$/.test(encoding)) continue;
     try {
       if (!/gzip|deflate/.test(encoding)) throw new Error("only gzip and deflate are supported");
-      // Servers send deflate both with and without its zlib header.
-      bytes = (encoding === "deflate" ? decompressSync : gunzip)(bytes) as Bytes;
+      bytes = (encoding === "deflate" ? inflate : gunzip)(bytes) as Bytes;
     } catch (cause) {
       throw new TypeError(`the body is packed (${encoding}) and cannot be unpacked`, { cause });
     }
