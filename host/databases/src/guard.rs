@@ -4,8 +4,10 @@
 //! rejects a text with several statements, and a procedure or `DO` block cannot commit inside a
 //! transaction block. This module does not check syntax or privileges.
 
+mod local_settings;
 mod tokens;
 
+pub(crate) use self::local_settings::makes_local_setting;
 use self::tokens::{Token, Tokens};
 
 /// The longest identifier that PostgreSQL does not truncate, in bytes.
@@ -46,6 +48,13 @@ pub(crate) enum Refusal {
          SAVEPOINT name"
     )]
     MalformedSavepoint,
+    #[error(
+        "the statement is refused, because an earlier nested transaction committed after SET LOCAL \
+         or set_config(..., true), and that setting would still apply; move the statement into \
+         that transaction, or use SET or set_config(..., false), which last until the unit of work \
+         ends"
+    )]
+    AfterLocalSetting,
 }
 
 /// Classifies a handler's statement, or refuses it.

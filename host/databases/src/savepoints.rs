@@ -21,34 +21,59 @@ pub(crate) enum Owner {
 /// The stack of savepoints in one transaction. Each method that changes the stack returns the SQL
 /// statement that makes the same change on the server.
 #[derive(Debug, Default)]
-pub(crate) struct Savepoints(Vec<Owner>);
+pub(crate) struct Savepoints {
+    owners: Vec<Owner>,
+    /// The number of open savepoints that precede the first local setting that a nested transaction
+    /// made, or `None` if no such setting is in effect.
+    local_setting: Option<usize>,
+}
 
 impl Savepoints {
     pub(crate) fn depth(&self) -> usize {
-        self.0.len()
+        self.owners.len()
     }
 
     /// Returns the position of the innermost savepoint of `owner`.
     pub(crate) fn find(&self, owner: &Owner) -> Option<usize> {
-        self.0.iter().rposition(|it| it == owner)
+        self.owners.iter().rposition(|it| it == owner)
     }
 
     pub(crate) fn set(&mut self, owner: Owner) -> String {
-        self.0.push(owner);
-        format!("SAVEPOINT oncue_{}", self.0.len() - 1)
+        self.owners.push(owner);
+        format!("SAVEPOINT oncue_{}", self.owners.len() - 1)
     }
 
     /// Removes the savepoint at `position` and all later ones, and returns the `RELEASE` statement
     /// to send.
     pub(crate) fn release(&mut self, position: usize) -> String {
-        self.0.truncate(position);
+        self.owners.truncate(position);
+        self.local_setting = self.local_setting.map(|depth| depth.min(position));
         format!("RELEASE oncue_{position}")
     }
 
     /// Removes all savepoints after the one at `position`, and returns the `ROLLBACK TO` statement
     /// to send.
     pub(crate) fn roll_back_to(&mut self, position: usize) -> String {
-        self.0.truncate(position + 1);
+        self.owners.truncate(position + 1);
+        self.local_setting = self.local_setting.filter(|depth| *depth <= position);
         format!("ROLLBACK TO oncue_{position}")
+    }
+
+    /// Records that the innermost savepoint, which is in a nested transaction, has a local setting.
+    pub(crate) fn note_local_setting(&mut self) {
+        self.local_setting = self.local_setting.or(Some(self.owners.len()));
+    }
+
+    pub(crate) fn forget_local_setting(&mut self) {
+        self.local_setting = None;
+    }
+
+    /// Returns whether a local setting has outlived its outermost nested transaction. A real
+    /// `COMMIT` would have ended the setting, but `RELEASE` does not.
+    pub(crate) fn has_stale_setting(&self) -> bool {
+        let Some(depth) = self.local_setting else {
+            return false;
+        };
+        !self.owners[..depth].contains(&Owner::Nested)
     }
 }

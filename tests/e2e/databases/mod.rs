@@ -4,6 +4,7 @@ mod containment;
 mod deferred;
 mod failures;
 mod ledger;
+mod local_settings;
 mod losses;
 mod operating;
 mod pooler;

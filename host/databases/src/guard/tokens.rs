@@ -7,6 +7,8 @@ pub(super) enum Token<'a> {
     /// The text between the quotes of a quoted identifier.
     Quoted(&'a str),
     Semicolon,
+    /// A parenthesis or a comma.
+    Delimiter(u8),
     /// A literal, an operator or other punctuation.
     Other,
 }
@@ -40,6 +42,7 @@ impl<'a> Iterator for Tokens<'a> {
                 [b'-', b'-', ..] => (text.find(['\n', '\r']), None),
                 [b'/', b'*', ..] => (comment_length(text.as_bytes()), None),
                 [b';', ..] => (Some(1), Some(Token::Semicolon)),
+                [byte @ (b'(' | b')' | b','), ..] => (Some(1), Some(Token::Delimiter(*byte))),
                 [b'\'', ..] => (quoted_length(text, 0, false), Some(Token::Other)),
                 [b'e' | b'E', b'\'', ..] => (quoted_length(text, 1, true), Some(Token::Other)),
                 [b'"', ..] => {

@@ -143,6 +143,8 @@ impl OpenTransaction {
 
     fn end_call(&mut self, has_succeeded: bool) -> Result<(), Fault> {
         self.owes_savepoint = false;
+        // The next call handles another message, which must not fail because of this one.
+        self.savepoints.forget_local_setting();
         if !has_succeeded {
             let Some(position) = self.savepoints.find(&Owner::Call) else {
                 return Ok(());

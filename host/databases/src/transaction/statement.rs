@@ -11,7 +11,7 @@ use super::{Failure, OpenTransaction, host_timeout, server_error};
 use crate::aborts::aborts_on_failure;
 use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
-use crate::guard::{self, Statement};
+use crate::guard::{self, Refusal, Statement};
 use crate::reply::{Reply, Violation};
 use crate::savepoints::{DEPTH_MAX, Owner};
 
@@ -80,7 +80,10 @@ impl OpenTransaction {
                 statement,
                 parameters,
             } => match guard::check(&statement) {
-                Ok(Statement::Plain) => return self.query(&statement, &parameters).await,
+                Ok(Statement::Plain) => {
+                    self.check_local_settings(&statement)?;
+                    return self.query(&statement, &parameters).await;
+                }
                 Ok(Statement::Savepoint(name)) => self.set_savepoint(Owner::Named(name))?,
                 Ok(Statement::Release(name)) => self.release(&Owner::Named(name))?,
                 Ok(Statement::RollbackTo(name)) => self.undo(&Owner::Named(name)).await?,
@@ -91,6 +94,20 @@ impl OpenTransaction {
             self.send_queued().await?;
         }
         Ok(Rows::default())
+    }
+
+    /// Refuses a statement that would run with the local setting of a committed nested transaction,
+    /// and notes whether the statement makes such a setting. The host does not restore the old
+    /// value, because that transaction's deferred triggers run later and may read the setting.
+    fn check_local_settings(&mut self, statement: &str) -> Result<(), SqlError> {
+        self.refuse_if_aborted()?;
+        if self.savepoints.has_stale_setting() {
+            return Err(SqlError::Refused(Refusal::AfterLocalSetting.to_string()));
+        }
+        if self.savepoints.find(&Owner::Nested).is_some() && guard::makes_local_setting(statement) {
+            self.savepoints.note_local_setting();
+        }
+        Ok(())
     }
 
     async fn send_queued(&mut self) -> Result<(), Fault> {

@@ -1,0 +1,77 @@
+//! Recognises the statements that change a setting until the end of the transaction.
+//!
+//! Only the statement's text is read, so a change inside a stored function goes unnoticed. Asking
+//! the server would not help, because PostgreSQL does not list custom settings.
+
+use super::tokens::{Token, Tokens};
+
+const SET_CONFIG: &str = "set_config";
+
+/// Returns whether a statement has `SET LOCAL`, or a call of `set_config` that may be local.
+pub(crate) fn makes_local_setting(text: &str) -> bool {
+    let mut tokens = Tokens::new(text).skip_while(|token| *token == Token::Semicolon);
+    match tokens.next() {
+        Some(first) if first.is("SET") => tokens.next().is_some_and(|it| it.is("LOCAL")),
+        Some(first) if first.is("DO") => {
+            // Without their quotes, the body and the statements that it executes are read as SQL.
+            let code = text.replace(['$', '\''], " ");
+            let mut pairs = Tokens::new(&code).zip(Tokens::new(&code).skip(1));
+            pairs.any(|(a, b)| a.is("SET") && b.is("LOCAL")) || calls_set_config(&code)
+        }
+        _ => calls_set_config(text),
+    }
+}
+
+/// Returns whether the text calls `set_config` with a last argument other than the literal `false`.
+fn calls_set_config(text: &str) -> bool {
+    let mut windows = text.as_bytes().windows(SET_CONFIG.len());
+    if !windows.any(|it| it.eq_ignore_ascii_case(SET_CONFIG.as_bytes())) {
+        return false;
+    }
+    // Each open parenthesis has an entry, which is `true` if it began the arguments of the call.
+    let mut open = Vec::new();
+    let (mut before_last, mut last) = (Token::Other, Token::Other);
+    for token in Tokens::new(text) {
+        if token == Token::Delimiter(b'(') {
+            open.push(last.is(SET_CONFIG) || last == Token::Quoted(SET_CONFIG));
+        } else if token == Token::Delimiter(b')')
+            && open.pop() == Some(true)
+            && !(before_last == Token::Delimiter(b',') && last.is("FALSE"))
+        {
+            return true;
+        }
+        (before_last, last) = (last, token);
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_settings_are_told_from_other_statements() {
+        for (text, is_local) in [
+            ("; /* a */ Set Local role guest", true),
+            ("select pg_catalog.SET_CONFIG('a.b', lower($1), true)", true),
+            ("select \"set_config\"($1, $2, $3)", true),
+            ("select set_config('a.b', '', not false)", true),
+            (
+                "select set_config($1, set_config($2, '', true), false)",
+                true,
+            ),
+            ("do $$begin execute 'set local role a'; end$$", true),
+            ("do $a$begin perform set_config(b, c, true); end$a$", true),
+            (
+                "do $$begin perform set_config('b', 'c', false); end$$",
+                false,
+            ),
+            ("set search_path = local", false),
+            ("select set_config('a.b', f(')', true), FALSE), (1)", false),
+            ("select 'set_config(a, b, true)', set_config", false),
+            ("update t set local = true", false),
+        ] {
+            assert_eq!(makes_local_setting(text), is_local, "{text}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! No statement runs with the local setting of a nested transaction that has committed.
+
+use serde_json::json;
+
+use super::scene::{QUEUE, REPORTS, Scene, errors};
+
+const LOCAL: &str = "SET LOCAL app.tenant = 'a'";
+const READ: &str = "SELECT current_setting('app.tenant', true)";
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_statement_after_a_committed_local_setting_is_refused() {
+    let scene = Scene::start("batch = 10", &[]);
+    let insert = "INSERT INTO notes VALUES (1)";
+    for set in [LOCAL, "SELECT set_config('app.tenant', 'a', true)"] {
+        let steps = json!(["@begin", set, "@commit", "@begin", insert, "@rollback"]);
+        let wanted = ["ok", "ok", "ok", "ok", "refused", "ok"];
+        assert_eq!(errors(&scene.run(steps)), wanted, "{set}");
+    }
+    // The message fails even if the handler ignores the refusal.
+    let steps = json!(["@begin", LOCAL, insert, "@commit", READ]);
+    scene.attempt(steps).unwrap_err();
+    assert_eq!(scene.notes(), "");
+
+    let lasting = "SELECT set_config('app.tenant', 'a', false)";
+    for steps in [
+        json!(["@begin", LOCAL, insert, "@commit"]),
+        json!([LOCAL, "@begin", READ, "@commit", READ]),
+        json!(["@begin", lasting, "@commit", READ]),
+        json!(["@begin", LOCAL, "@rollback", READ]),
+        json!(["@begin", "@begin", LOCAL, "@commit", READ, "@commit"]),
+        json!([
+            "SAVEPOINT a",
+            "@begin",
+            LOCAL,
+            "@commit",
+            "ROLLBACK TO a",
+            READ
+        ]),
+    ] {
+        let report = scene.run(steps.clone());
+        assert!(errors(&report).iter().all(|it| *it == "ok"), "{steps}");
+    }
+
+    // Each call of a batch may have one such transaction.
+    let bodies = [2, 3].map(|id| {
+        let insert = format!("INSERT INTO notes VALUES ({id})");
+        json!(["@begin", LOCAL, insert, "@commit"]).to_string()
+    });
+    scene
+        .host
+        .put_together(QUEUE, &bodies.each_ref().map(String::as_str));
+    scene.host.wait_for_depth(REPORTS, 2);
+    assert_eq!(scene.notes(), "1 2 3");
+}
