@@ -178,7 +178,8 @@ fn state_and_other_databases_are_refused() {
         database: Some("reports".to_owned()),
         action: SqlAction::Begin,
     }));
-    assert!(matches!(other, Ok(Err(SqlError::NotGranted(_)))));
+    let hint = "grants.databases-at-least-once";
+    assert!(matches!(other, Ok(Err(SqlError::NotGranted(text))) if text.contains(hint)));
 }
 
 #[test]
