@@ -434,7 +434,8 @@ fn is_error(reason: &HoldReason) -> bool {
     )
 }
 
-/// Returns whether messages are waiting for a task that cannot start until an operator acts.
+/// Returns whether messages are waiting with nothing to serve them, because the queue is stopped or
+/// an error prevents its task from starting.
 fn is_stuck(seen: &AlarmInput<'_>, now: Timestamp) -> bool {
     let facts = &seen.facts;
     let is_off = facts.control != Control::On && !facts.start_owed;

@@ -217,6 +217,7 @@ pub fn format_millis(millis: u64) -> String {
 }
 
 /// Formats a measured duration for reading, in its two largest units: `250ms`, `3s`, `15m 29s`.
+/// Milliseconds are omitted from a duration of one second or more.
 #[must_use]
 pub fn format_duration(millis: u64) -> String {
     let mut rest = millis;

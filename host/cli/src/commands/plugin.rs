@@ -86,6 +86,7 @@ fn table(mut page: PluginsPage) -> Table {
 
 /// Returns the text of a plugin's REASON column: its rollout status, or why it is not serving. If
 /// there are several errors, the text has only the first and a hint on how to see the rest.
+/// The text is empty while a new version is compiling.
 fn reason(plugin: &PluginView) -> String {
     let reason = plugin.reason.clone().unwrap_or_default();
     if has_fact(plugin, NEXT_VERSION) {

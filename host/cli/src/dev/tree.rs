@@ -46,7 +46,8 @@ impl Fingerprint {
 #[derive(Clone, Debug, Default)]
 pub(super) struct TreeSnapshot {
     files: BTreeMap<PathBuf, Fingerprint>,
-    /// The directories that contain watched files.
+    /// The directories to watch: each scanned directory, and the parent of each file that is
+    /// watched individually.
     pub(super) folders: Vec<PathBuf>,
 }
 

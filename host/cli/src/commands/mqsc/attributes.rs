@@ -262,7 +262,8 @@ fn component(text: &str) -> Translation {
 /// Checks that an MQ object name is also a valid oncue name.
 ///
 /// # Errors
-/// Returns a message that lists the invalid characters and the allowed ones.
+/// Returns a message that lists the invalid characters and the allowed ones, or that explains that
+/// `.` and `..` are not valid names.
 pub(super) fn name(text: &str) -> Result<(), String> {
     let bad: String = text
         .chars()
