@@ -196,8 +196,9 @@ fn edited_body(form: &Form, original: &str) -> Result<Option<Bytes>, Problem> {
 
 fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Problem> {
     if form.all("content-type").next() == Some("") && !content_type.is_empty() {
-        let detail = "the content type cannot be removed from a copy; enter a content type, such \
-                      as application/octet-stream";
+        let detail = "the content type field is empty, but the original message has a content \
+            type, which cannot be removed from a copy; enter a content type, such as \
+            application/octet-stream";
         return Err(Problem::new(Code::InvalidMessage, detail));
     }
     let mut edit = Edit {

@@ -22,8 +22,9 @@ async fn act(viewer: &Viewer, name: Named, action: CircuitAction) -> PageResult 
     let notice = done.map(|target| {
         if target.is_open() {
             format!(
-                "The next available message will be used to test whether target \
-                 \"{target}\" has recovered.",
+                "The next available message will be used to test whether target \"{target}\" has \
+                 recovered. Until a test succeeds, the target's circuit stays open and other \
+                 messages wait.",
                 target = target.name
             )
         } else {

@@ -270,7 +270,7 @@ impl Watch {
         };
         (age > limit).then(|| {
             format!(
-                "queue \"{queue}\": the oldest of {counted} waiting messages is {age} old, and \
+                "queue \"{queue}\": the oldest of its {counted} waiting messages is {age} old, and \
                  {cause}",
                 queue = seen.queue,
                 age = coarse(age)
@@ -385,8 +385,8 @@ fn depth_high(seen: &AlarmInput<'_>, was: bool) -> Option<String> {
     (above || stays).then(|| {
         let text = filled(seen);
         format!(
-            "queue \"{queue}\" has reached {high} % of its max-depth ({text}); the alarm clears at \
-             {low} %",
+            "queue \"{queue}\" has reached {high} % of its max-depth ({text}); the alarm clears \
+             when the depth falls to {low} %",
             queue = seen.queue
         )
     })
@@ -402,7 +402,7 @@ fn depth_low(seen: &AlarmInput<'_>) -> Option<String> {
     is_down_to(depth, low, attributes.max_depth).then(|| {
         let text = filled(seen);
         format!(
-            "queue \"{queue}\" is down to {low} % of its max-depth ({text})",
+            "queue \"{queue}\" has room again: it is down to {low} % of its max-depth ({text})",
             queue = seen.queue
         )
     })
@@ -450,8 +450,9 @@ fn parked(seen: &AlarmInput<'_>) -> Option<String> {
     let parked = unsigned(seen.facts.counts.parked);
     (parked > 0).then(|| {
         format!(
-            "queue \"{}\": {} parked (failed, and kept on the queue without being delivered), \
-             because neither a backout queue nor the dead-letter queue can take {}",
+            "queue \"{}\": {} parked, because neither a backout queue nor the dead-letter queue \
+             can take {}. A parked message has failed, and stays on its queue without being \
+             delivered",
             seen.queue,
             if parked == 1 {
                 "1 message is".to_owned()

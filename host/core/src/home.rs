@@ -271,26 +271,27 @@ impl HomeChange<'_> {
                 wait until the move has finished"
                 .to_owned(),
             (None, Some(after)) if self.depth > 0 => format!(
-                "would leave {messages} behind on this queue manager, where no handler would \
-                 receive them; to move the queue with its messages, use \"oncue queue move {queue} \
-                 --to {after}\"",
+                "cannot change, because the change would leave {messages} behind on this queue \
+                 manager, where no handler would receive them; to move the queue with its \
+                 messages, use \"oncue queue move {queue} --to {after}\"",
                 messages = number_of(self.depth, "message")
             ),
             (None, Some(after)) if self.could_move => format!(
-                "cannot change from \"{own}\" to \"{after}\", because \"{after}\" may still \
-                 consider \"{own}\" the queue's home and would forward the queue's messages back \
-                 here; leave it unchanged, or use \"oncue queue move {queue} --to {after}\" to \
-                 change the home on both queue managers"
+                "cannot change from \"{own}\" to \"{after}\", because queue manager \"{after}\" \
+                 may still consider \"{own}\" the queue's home and would forward the queue's \
+                 messages back here. Either leave the home attribute unchanged, or use \"oncue \
+                 queue move {queue} --to {after}\" to change the home on both queue managers"
             ),
             (Some(before), None) if self.is_connected => format!(
-                "cannot change, because the messages stored on queue manager \"{before}\" would \
-                 be left behind; to move them, run \"oncue queue move {queue} --to {own}\" on \
-                 \"{before}\""
+                "cannot change, because the messages stored on queue manager \"{before}\" would be \
+                 left behind; to move the queue with its messages, run \"oncue queue move {queue} \
+                 --to {own}\" on queue manager \"{before}\""
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
                 "cannot change yet, because new puts would overtake earlier messages that are \
-                 still on their way to queue manager \"{before}\"; wait until those messages are \
-                 delivered and no handler that can put to this queue is running, then try again"
+                 still on their way to queue manager \"{before}\". Wait until the earlier messages \
+                 are delivered, and until every handler that can put to this queue has finished. \
+                 Then try again"
             ),
             _ => return None,
         })

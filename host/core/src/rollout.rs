@@ -198,7 +198,10 @@ impl Tally {
     pub fn verdict(&self, policy: &Policy) -> Verdict {
         let regressions = || {
             let messages = number_of(self.regressions, "message");
-            format!("it failed on {messages} that the current version then handled successfully")
+            format!(
+                "the new version failed on {messages} that the current version then handled \
+                successfully"
+            )
         };
         if self.regressions >= u64::from(policy.failures) && self.is_clearly_worse() {
             return Verdict::TakeBack(format!("{} ({})", regressions(), self.evidence()));
@@ -240,7 +243,7 @@ impl Tally {
         });
         format!(
             "on the new version, {new_failures} calls failed{last_failure}; on the current \
-             version, {current_failures} failed",
+             version, {current_failures} calls failed",
             new_failures = failed(&self.next),
             last_failure = last.unwrap_or_default(),
             current_failures = failed(&self.current)

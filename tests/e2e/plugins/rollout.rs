@@ -108,7 +108,7 @@ fn a_bad_version_costs_no_message_and_stays_taken_back() {
     let ids = echoes(&host, &["x"; 20]);
     let reason = quarantined(&host, "p");
     assert!(
-        reason.contains("rolled back: it failed on 3 messages"),
+        reason.contains("rolled back: the new version failed on 3 messages"),
         "{reason}"
     );
     assert!(

@@ -79,8 +79,8 @@ alarms! {
          drain it, or raise its max-message-length";
     /// A scheduled put was refused.
     ScheduleRefused = "schedule-refused",
-        "enable puts on the queue, or drain it; the scheduled put is retried until the next \
-         scheduled time";
+        "enable puts on the queue, or drain the queue; the host retries the refused put until the \
+         schedule's next run is due";
     /// A plugin was refused and quarantined.
     Quarantined = "quarantined",
         "see oncue plugin show {name} for the reason, and deploy a corrected version";
@@ -91,16 +91,16 @@ alarms! {
          it";
     /// An exchange or a binding that a plugin's manifest lists is not in effect.
     BindingMissing = "binding-missing",
-        "if the binding was removed, restore it (oncue exchange bind) or remove it from the \
-         plugin's manifest. If the exchange is missing or does not accept the binding, define the \
-         exchange as the manifest expects, and add plugin {name} to the exchange's subscribers \
-         attribute";
+        "if the binding was removed, restore it (oncue exchange bind) or remove the binding from \
+         the plugin's manifest. If the exchange is missing or does not accept the binding, first \
+         define the exchange as the manifest expects. Then add plugin {name} to the exchange's \
+         subscribers attribute";
     /// The store has stopped accepting writes.
     StoreStopped = "store-stopped",
         "if the disk is full, free disk space or inodes (for a shared store, also on the database \
-         server). After a disk error, check the disk and restart the host. If the store is \
-         missing, try oncue backup before you stop the host, then put the store back or restore a \
-         backup";
+         server). If the disk reported an error, check the disk and restart the host. If the store \
+         is missing, first try oncue backup while the host is still running. Then stop the host, \
+         and put the store back or restore a backup";
     /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; then restore a backup, or keep the readable data by \
@@ -145,22 +145,23 @@ alarms! {
     /// The receiving end of a channel has dead-lettered messages within the last hour.
     ChannelDeadLetters = "channel-dead-letters",
         "at the receiving queue manager, inspect the dead letters (oncue dlq list), fix the cause \
-         and redrive them; until you do, later messages in the same message groups also become \
-         dead letters";
+         and redrive the dead letters. Until then, later messages in the same message groups also \
+         go to the dead-letter queue";
     /// Moving a queue to another queue manager has made no progress for a minute.
     MoveStalled = "move-stalled",
         "run oncue queue home {name} on the queue manager that the queue is moving from, then fix \
-         the reported cause or cancel the move. If that queue manager reports no move, end the \
-         move on this queue manager by running oncue queue move {name} --force with --to naming \
-         the queue manager that should store the queue";
+         the reported cause or cancel the move. If that command reports no move, choose which \
+         queue manager should store the queue. Then end the move by running oncue queue move \
+         {name} --force on this queue manager, with --to naming your choice";
     /// Two queue managers disagree about which of them stores a queue's messages. Either both claim
     /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
-        "if the queue manager that previously stored the queue was restored from a backup after \
-         the move had finished, first remove its copies of the moved messages, or they are \
-         delivered twice. In every case, choose which queue manager should store the queue, then \
-         run oncue queue move {name} --force with --to naming the chosen queue manager; run it \
-         there first, and then on every other queue manager";
+        "first check whether the queue's previous queue manager was restored from a backup after \
+         the queue had moved away. If so, remove the restored copies of the moved messages, or \
+         those messages are delivered twice. In every case, choose which queue manager should \
+         store the queue. Then run oncue queue move {name} --force with --to naming your choice. \
+         Run that command on the chosen queue manager first, and then on every other queue \
+         manager";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when the database \
@@ -193,9 +194,9 @@ alarms! {
     /// A host has a problem that would keep it from serving properly if it took over the shared
     /// store.
     HostUnfit = "host-unfit",
-        "fix the reported problem on the host that this alarm names. Until you do, that host takes \
-         over the shared store only as a last resort, and hands the store over as soon as another \
-         host is ready";
+        "fix the reported problem on the host that this alarm names. Until the problem is fixed, \
+         the affected host takes over the shared store only as a last resort. If the affected host \
+         owns the store, it hands the store over as soon as another host is ready";
     /// The database of a shared store rejects commits.
     DatabaseRefusing = "database-refusing",
         "fix the cause in the database; the host that owns the store retries every second and \
@@ -222,10 +223,10 @@ alarms! {
     /// - Messages restored from a backup cannot be checked against the inbox table, in which the
     ///   database records the messages already processed.
     MessagesInDoubt = "messages-in-doubt",
-        "if the database has lost commits, reconcile its data with the messages that the host's \
-         log names. If messages restored from a backup are held, follow the alarm's description. \
-         Otherwise fix the reported error, and the host completes or retries the messages \
-         automatically";
+        "if the database has lost commits, find the affected messages in the host's log, and \
+         reconcile the database's data with those messages. If messages were restored from a \
+         backup and are now held, follow the steps in this alarm's description. In any other case, \
+         fix the reported error; the host then completes or retries the messages automatically";
     /// A queue has refused a put within the last minute, because it has used up its share of the
     /// disk or of the memory for non-persistent messages.
     ShareFull = "share-full",
@@ -243,10 +244,11 @@ alarms! {
     /// A queue declared by an AMQP client has lost a message within the last hour in a way that no
     /// client requested. For example, its dead-letter exchange could not route the message.
     MessagesDropped = "messages-dropped",
-        "if queue {name} is at its length limit or has used up its share of the store, drain it. \
-         If the queue is private (exclusive and server-named), drain or unbind the private queues \
-         that were declared with the same token. Otherwise fix the queue's dead-letter exchange \
-         and that exchange's bindings. This alarm clears an hour after the last dropped message";
+        "if queue {name} is at its length limit or has used up its share of the store, drain the \
+         queue. If the queue is private (exclusive and server-named), find the private queues that \
+         were declared with the same token, and drain or unbind those queues. If neither case \
+         applies, fix the queue's dead-letter exchange and that exchange's bindings. This alarm \
+         clears an hour after the last dropped message";
     /// A schedule puts no messages, because of a pause or because its queue was deleted while a
     /// manifest still declares it.
     ScheduleStopped = "schedule-stopped",

@@ -121,7 +121,7 @@ impl Stall {
             };
             format!(
                 "queue \"{queue}\": attempts have failed for {duration} and none has succeeded \
-                 ({messages}, {retrying} waiting for a retry){expired}",
+                 ({messages} on the queue, {retrying} waiting for a retry){expired}",
                 queue = seen.queue,
                 duration = coarse(lasted),
                 messages = number_of(unsigned(counts.depth()), "message"),

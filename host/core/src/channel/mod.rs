@@ -237,22 +237,25 @@ impl Progress {
                  messages that it had already accepted"
             }
             StopCause::OtherSender => {
-                "the receiver has already accepted messages from a different store with this queue \
-                 manager's name: either this store is new, or two queue managers have the same name"
+                "the receiver has already accepted messages from a different store that used this \
+                 queue manager's name: either this queue manager's store is new, or two queue \
+                 managers have the same name"
             }
             StopCause::Gap => {
-                "the receiver is missing batches that it had confirmed: either it runs on an older \
-                 copy of its data, or this queue manager was renamed"
+                "the receiver is missing batches that it had confirmed: either the receiver runs \
+                 on an older copy of its data, or this queue manager was renamed"
             }
             _ => {
                 "the receiver has batches that this queue manager has no record of sending: either \
-                 this store is an older copy, or a copy of it is running elsewhere"
+                 this queue manager's store is an older copy, or a copy of the store is running \
+                 elsewhere"
             }
         };
         let lost = match there < here {
             true => format!(
-                "the receiver may have lost batches {first_lost} to {here}, which are those sent \
-                 after the time that \"oncue channel list\" shows on the receiver. In addition, ",
+                "the receiver may have lost batches {first_lost} to {here}. Run \"oncue channel \
+                 list\" on the receiver: those batches were sent after the time shown there. In \
+                 addition, ",
                 first_lost = there + 1
             ),
             false => String::new(),
@@ -271,7 +274,7 @@ impl Progress {
         format!(
             "because {fact} (the last batch is number {here} on this queue manager, and number \
              {there} on the receiver \"{peer}\"). This means that {lost}{doubled} may arrive twice \
-             if they are sent again.{new_keys} To choose whether to resend the doubtful messages \
+             if they are sent again.{new_keys} To choose whether to resend the possible duplicates \
              or set them aside, run \"oncue channel reset {peer}\""
         )
     }

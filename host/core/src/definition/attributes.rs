@@ -109,13 +109,13 @@ fn quoting_hint(part: &str, owner: &str) -> String {
     // A manifest's `[process]` table has no name, so quotes cannot be the fix there.
     if owner == "a process" {
         format!(
-            "write the attributes directly in the process's table (in a definitions file, quote a \
-             process name that has a dot, as in {quoted})"
+            "write the attributes directly in the process's table, not in a nested table. In a \
+             definitions file, a process name that has a dot needs quotes, as in {quoted}"
         )
     } else {
         format!(
-            "a name with a dot needs quotes, as in {quoted}, where NAME is the part before \
-            the dot"
+            "a name with a dot needs quotes, as in {quoted}, where NAME is the part before the \
+             dot; without quotes, TOML reads the part after the dot as a nested table"
         )
     }
 }

@@ -152,8 +152,8 @@ impl ValueKind<String> for Url {
             ),
             Some(rest) if has_password(rest) => reader.fault(
                 "contains a password; put the password in a secret and name the secret in the \
-                 attribute password-secret. If the URL contains no password but has an @ somewhere \
-                 after a colon, write that @ as %40",
+                 attribute password-secret. An @ anywhere after a colon is taken as the end of a \
+                 password, so if the URL has no password, write that @ as %40",
             ),
             Some(_) if is_plain && text.len() <= MAX_TEXT => return Some(text.clone()),
             None if text.is_empty() => return Some(String::new()),

@@ -157,7 +157,9 @@ impl QueueDefinition {
         }
         if queue.is_remote() {
             let message =
-                "names a queue on another queue manager; define the queue there".to_owned();
+                "names a queue on another queue manager; such a queue cannot be defined here, so \
+                 define the queue on that queue manager"
+                    .to_owned();
             faults.push(Fault {
                 path: Vec::new(),
                 message,
@@ -178,9 +180,9 @@ impl QueueDefinition {
             || attributes.receives_alarms;
         if attributes.usage == Usage::Transmission && has_other_use {
             let message = "is \"transmission\", which is reserved for the queue that holds a \
-                channel's outgoing messages. A transmission queue cannot be a system queue, have \
-                a process or a schedule, or receive alarms; set usage to \"normal\" or use \
-                another queue";
+                channel's outgoing messages. This queue cannot be a transmission queue, because it \
+                is a system queue, has a process or a schedule, or receives alarms; set usage to \
+                \"normal\" or use another queue";
             faults.push(Fault::new("usage", message));
         }
         faults

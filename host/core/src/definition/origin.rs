@@ -64,8 +64,8 @@ impl WebOrigin {
         };
         if rest.contains(['/', '?', '#']) {
             return Err(format!(
-                "{}, which has a path, query or trailing slash; end it after the host or port, \
-                 because a grant covers all paths",
+                "{}, which has a path, query or trailing slash; end the URL after the host or \
+                 port, because a grant covers all paths",
                 is()
             ));
         }

@@ -236,7 +236,8 @@ impl ProcessAttributes {
         }
         if self.is_host_only() && self.runs_on.iter().any(|label| label.as_str() == WORKER) {
             let message = "requires both the labels \"host\" and \"worker\", but no machine has \
-                 both; leave it empty to run on any machine";
+                both, so no task could run; remove one of the labels, or leave runs-on empty to \
+                run on any machine";
             faults.push(Fault::new("runs-on", message));
         }
         if let Some(database) = &self.grants.database
@@ -244,7 +245,8 @@ impl ProcessAttributes {
         {
             let message = format!(
                 "lists \"{database}\", but grants.database already grants that database with \
-                 exactly-once commits; remove the database from one of the two attributes"
+                 exactly-once commits, and a database cannot be granted in both ways; remove the \
+                 database from one of the two attributes"
             );
             faults.push(Fault::new("grants.databases-at-least-once", message));
         }

@@ -135,7 +135,7 @@ fn wrong_types_and_ranges_are_refused() {
             "\"grants.environment.A=B\" has \"=\" in its name, which is not allowed for an \
              environment variable; rename it",
             "\"grants.http.1\" is \"https://a.b/c\", which has a path, query or trailing slash; \
-             end it after the host or port, because a grant covers all paths",
+             end the URL after the host or port, because a grant covers all paths",
         ],
     );
 }

@@ -44,7 +44,10 @@ pub enum RoutingError {
         current: String,
         wanted: String,
     },
-    #[error("exchange \"{0}\" is in use (bindings: {1}); remove its bindings before you delete it")]
+    #[error(
+        "exchange \"{0}\" is in use (bindings: {1}), so it was not deleted; remove its bindings \
+         before you delete it"
+    )]
     InUse(ExchangeName, usize),
     #[error("the binding's key has {0} bytes; use at most {MAX_KEY_LENGTH}")]
     KeyTooLong(usize),
@@ -53,9 +56,9 @@ pub enum RoutingError {
     #[error("the binding's x-match is not valid; use all, any, all-with-x or any-with-x")]
     InvalidMode,
     #[error(
-        "the exchanges and bindings that this caller (token, plugin manifest or host) has defined \
-         take {used} bytes, but its quota is {limit} bytes; delete exchanges or bindings that are \
-         no longer needed"
+        "the caller (a token, a plugin manifest or the host) has too little quota for exchanges \
+         and bindings: its definitions take {used} bytes, but its quota is {limit} bytes; delete \
+         exchanges or bindings that are no longer needed"
     )]
     Quota { used: usize, limit: usize },
 }

@@ -201,12 +201,11 @@ fn decided_by_people(facts: &Facts<'_>) -> Vec<Condition> {
     let attributes = facts.attributes;
     let control = match (facts.control, facts.start_owed) {
         (Control::OffByDepth, true) => {
-            "turned off after the depth trigger fired; waiting to start \
-         a task"
+            "turned off after the depth trigger fired; the queue is waiting to start a task"
                 .to_owned()
         }
         (Control::OffByDepth, false) if facts.running > 0 => {
-            "turned off after the depth trigger fired; its task is running".to_owned()
+            "turned off after the depth trigger fired; the triggered task is running".to_owned()
         }
         (control, _) => control.as_str().to_owned(),
     };
@@ -307,7 +306,7 @@ fn pace(facts: &Facts<'_>, now: Timestamp) -> [Condition; 2] {
         |held| {
             let again = format_duration(held.retry_at.since(now));
             format!(
-                "the task start is blocked at trigger step {step}, because {reason}; next attempt \
+                "the task start is blocked, because {reason} (trigger step {step}); next attempt \
                  in {again}",
                 step = held.step,
                 reason = held.reason
@@ -320,7 +319,7 @@ fn pace(facts: &Facts<'_>, now: Timestamp) -> [Condition; 2] {
         |backoff| {
             let again = format_duration(backoff.until.since(now));
             format!(
-                "tasks in a row without progress: {}; next attempt in {again}",
+                "backing off (tasks in a row without progress: {}); next attempt in {again}",
                 backoff.failures
             )
         },

@@ -38,7 +38,7 @@ impl Model {
             Location::Waiting(wait, _) => Over::Wait(wait),
             Location::Leased { .. } => Over::Lease,
             Location::Free | Location::Parked => {
-                unreachable!("such a message is due only by its expiry")
+                unreachable!("a free or parked message becomes due only when it expires")
             }
         }
     }

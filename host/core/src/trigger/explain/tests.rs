@@ -72,7 +72,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
             })
         },
         "not-backing-off",
-        "tasks in a row without progress: 2; next attempt in 150ms",
+        "backing off (tasks in a row without progress: 2); next attempt in 150ms",
     );
     check(
         first,
@@ -96,8 +96,8 @@ fn the_deciding_condition_is_named_with_its_present_value() {
             ))
         },
         "start-not-held",
-        "the task start is blocked at trigger step 60, because the queue has no process definition \
-         to run; set its process attribute; next attempt in 1s",
+        "the task start is blocked, because the queue has no process definition to run; set its \
+         process attribute (trigger step 60); next attempt in 1s",
     );
     check(TriggerType::Depth, |_| (), "depth-reached", "1 of 100");
     check(TriggerType::None, |_| (), "trigger-type", "none");
@@ -105,7 +105,7 @@ fn the_deciding_condition_is_named_with_its_present_value() {
         TriggerType::Depth,
         |scene| (scene.control, scene.running) = (Control::OffByDepth, 1),
         "trigger-control",
-        "turned off after the depth trigger fired; its task is running",
+        "turned off after the depth trigger fired; the triggered task is running",
     );
     check(
         TriggerType::Every,
