@@ -115,9 +115,9 @@ impl Session {
         // message is stored. The warning comes first, because AMQP cuts a reply text at 255 bytes.
         let text = format!(
             "this put stored nothing: an earlier put to {place} has its idempotency key, and may \
-             be a different message. This token has reused keys too often to be told whether the \
-             two match (that needs the right \"browse\"). If the message was never accepted, send \
-             it with a new key"
+             be a different message. The host does not report whether the two messages match, \
+             because this token has reused keys too often and lacks the right \"browse\". If the \
+             message was never accepted, send it with a new key"
         );
         Err(ApiError::new(Code::NotPermitted, text))
     }

@@ -74,15 +74,15 @@ pub enum CommitError {
     /// Another commit has changed a state value that the unit read, or has used the idempotency key
     /// of a handler's put.
     #[error(
-        "state \"{0}\" was changed by another unit of work; retry this unit of work \
-         [state-conflict]"
+        "state \"{0}\" was changed by another unit of work, so this unit of work was not \
+         committed; retry this unit of work [state-conflict]"
     )]
     Conflict(String),
     /// The task that submitted the unit of work no longer holds one of the messages that the unit
     /// removes or updates.
     #[error(
-        "this unit of work was not committed, because the task no longer holds its messages; they \
-         were released or removed in the meantime [state-conflict]"
+        "this unit of work was not committed, because the task no longer holds its messages; the \
+         messages were released or removed in the meantime [state-conflict]"
     )]
     Fenced,
     /// The queue cannot be deleted because it still has messages.
@@ -118,14 +118,15 @@ pub enum CommitError {
     TooLarge { bytes: u64, max: u64 },
     /// The disk is full, or its free space is below the reserve. Nothing was written.
     #[error(
-        "the store is full; free disk space (for a shared store, also on the database server), \
-         or lower store-reserve if the free space is only below that setting [store-full]"
+        "the store is full; free disk space (for a shared store, also on the database server). If \
+         the disk still has free space, but less than store-reserve, you can lower store-reserve \
+         instead [store-full]"
     )]
     Full,
     /// A put would make a queue exceed its share of the disk or of memory. Nothing was written.
     #[error(
-        "queue \"{queue}\" has used up its share of the {resource}, and the rest is reserved for \
-         other queues, so the put is refused; drain the queue [store-full]"
+        "queue \"{queue}\" has used up its share of the {resource}, so the put is refused (the \
+         remaining space is reserved for other queues); drain the queue [store-full]"
     )]
     ShareFull {
         queue: QueueName,

@@ -410,15 +410,16 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
         if count > 0 {
             let times = if count == 1 { "time" } else { "times" };
             notes.push(format!(
-                "message \"{id}\" had failed {count} {times} before; the test case treats it as a \
-                 new message"
+                "message \"{id}\" had failed {count} {times} before the recorded attempt; the \
+                 test case omits the earlier failures and treats it as a new message"
             ));
         }
     }
     if unit.not_kept > 0 {
         notes.push(format!(
-            "the test case is incomplete: it lacks {count} of the messages, puts and state keys \
-             that the failed task used, so the test may behave differently",
+            "the test case is incomplete: the host did not keep {count} of the failed task's \
+             items (messages, puts and state keys), so the test may behave differently from the \
+             task",
             count = unit.not_kept
         ));
     }
@@ -431,16 +432,14 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
         notes.push("secrets are masked: each is replaced by [secret NAME]".to_owned());
     }
     if unit.listed_keys {
-        notes.push(
-            "the handler listed its state keys; the test case has only the keys that it read"
-                .to_owned(),
-        );
+        let note = "the handler listed its state keys, but the test case has only the keys whose \
+            values the handler read, so the list may be shorter in the test";
+        notes.push(note.to_owned());
     }
     if unit.browsed {
-        notes.push(
-            "the handler browsed a queue or read its depth; the test case omits those results"
-                .to_owned(),
-        );
+        let note = "the handler browsed a queue or read its depth, but the test case omits those \
+            results, so these calls may return different results in the test";
+        notes.push(note.to_owned());
     }
     notes
 }

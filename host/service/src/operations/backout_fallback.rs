@@ -103,10 +103,10 @@ impl Definitions<'_> {
     /// the other queues involved.
     fn fallback_refusal(self, queue: &QueueName) -> ApiError {
         let text = format!(
-            "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", and \
-             this change could send failed messages from a backout queue to the dead-letter \
-             queue, where the token can reach them; ask an administrator to make this change, or \
-             for a token that has the right",
+            "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", so the \
+             change is refused. The change could send failed messages from a backout queue to the \
+             dead-letter queue, where the token can reach them; ask an administrator to make this \
+             change, or ask for a token that has the right",
             token = self.identity().name
         );
         ApiError::new(Code::NotPermitted, text)

@@ -55,9 +55,9 @@ impl Exchanges<'_> {
             }
         })?;
         Some(format!(
-            "{end} is not durable, so the binding is deleted when that end is deleted, at the \
-             latest at the next restart or failover; to keep the binding, make both of its ends \
-             durable"
+            "{end} is not durable, so the binding is not durable either. The binding is deleted \
+             with that queue or exchange, no later than the next restart or failover; to keep the \
+             binding, make its source and its destination durable"
         ))
     }
 

@@ -320,10 +320,10 @@ impl Session {
         };
         if !may_stall(source) {
             let text = format!(
-                "token \"{}\" lacks the right \"publish\" on exchange \"{source}\". The right is \
-                 needed because, after this change, a publish to that exchange would fail \
-                 whenever this destination refuses the message; ask an administrator to make this \
-                 change, or for a token that has the right",
+                "token \"{}\" lacks the right \"publish\" on exchange \"{source}\", so the change \
+                 is refused. After the change, a publish to that exchange would fail whenever the \
+                 destination (of the binding, or the alternate exchange) refuses the message; ask \
+                 an administrator to make this change, or ask for a token that has the right",
                 identity.name
             );
             return Err(ApiError::new(Code::NotPermitted, text));
@@ -338,8 +338,8 @@ impl Session {
         };
         let text = format!(
             "token \"{}\" lacks the right \"publish\" on {place}, which routes to exchange \
-             \"{source}\". The right is needed because this change could make publishes to {place} \
-             fail; ask an administrator for a token that has it",
+             \"{source}\", so the change is refused. The change could make publishes to {place} \
+             fail; ask an administrator for a token that has the right",
             identity.name
         );
         Err(ApiError::new(Code::NotPermitted, text))

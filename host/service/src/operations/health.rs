@@ -55,7 +55,10 @@ impl Check {
             }),
             Self::Store => store.stopped.map(|why| {
                 let word = store_word(Some(why));
-                format!("the store is not accepting writes ({word}); see the log")
+                format!(
+                    "the store is not accepting writes (state: {word}); see the host's log \
+                    for the cause"
+                )
             }),
             Self::Triggers => triggers(handle).await,
             Self::Dlq => dead_letters(handle).await?,
@@ -79,7 +82,7 @@ async fn dead_letters(handle: &Handle) -> Result<Option<String>> {
     if parked > 0 {
         return Ok(Some(format!(
             "{} parked (set aside after failing), because no backout or dead-letter queue could \
-             accept them; make room in their backout queue or in the dead-letter queue",
+             accept them; make room in the messages' backout queue or in the dead-letter queue",
             if parked == 1 {
                 "1 message is".to_owned()
             } else {

@@ -90,8 +90,8 @@ impl Plugins<'_> {
             if let Some(expected) = expected
                 && versions_of(&self.handle().plugins().get(name.clone()).await?) != expected
             {
-                let detail = "nothing was rolled back, because the plugin's versions have changed; \
-                     review them and try again";
+                let detail = "nothing was rolled back, because the plugin's versions have changed \
+                    since you viewed them; review the current versions and try again";
                 return Err(ApiError::new(Code::DefinitionsChanged, detail));
             }
             self.handle().plugins().rollback(name.clone()).await

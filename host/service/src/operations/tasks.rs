@@ -38,8 +38,8 @@ impl Tasks<'_> {
         // One text for both cases, so that the error does not reveal whether the task exists.
         visible.ok_or_else(|| {
             let detail = format!(
-                "task {task} is not known; either its record was deleted or you have no right \
-                 to see its queue, so choose one from \"oncue tasks\""
+                "task {task} is not known; either its record was deleted or you have no right to \
+                 see its queue. Choose a task from \"oncue tasks\""
             );
             ApiError::new(Code::UnknownTask, detail)
         })

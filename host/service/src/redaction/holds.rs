@@ -110,10 +110,10 @@ fn summary(code: &str) -> String {
         "no-worker" => "no machine can run a task for this queue",
         "channel-stopped" => "the channel is stopped",
         "channel-retrying" => "the channel is retrying",
-        "move-stalled" => "the move to another queue manager is stalled",
+        "move-stalled" => "the move of this queue to another queue manager is stalled",
         "home-disputed" => {
-            "the home queue manager of this queue, or of a queue that its handler \
-             uses, is in doubt"
+            "it is uncertain which queue manager is the home of this queue, or of a queue that \
+             this queue's handler uses"
         }
         _ if SHORTAGES.contains(&code) => "no machine has enough free resources for a task",
         _ => code,

@@ -134,7 +134,7 @@ impl Backup {
             if messages != counted {
                 return Err(StoreError::Corrupt(format!(
                     "the recorded queue depths add up to {counted} messages, but the backup found \
-                     {messages}"
+                     {messages} messages in the store"
                 )));
             }
             frame::write(&mut out, &mut checksum, &Record::End {}, &[]);

@@ -150,7 +150,7 @@ impl SharedLog {
         if end < known {
             let what = format!(
                 "the database's log ends with entry {end}, but the database had earlier confirmed \
-                 storing entry {known}"
+                 storing entry {known}, so the newest entries are missing"
             );
             return Err(Mismatch::Lost(what).into());
         }
@@ -277,7 +277,7 @@ fn agree(known: Position, found: Position) -> Result<(), Mismatch> {
     match known.number == found.number && known != found {
         true => Err(Mismatch::Lost(format!(
             "entry {} of the database's log differs from the entry that the database had earlier \
-             confirmed storing",
+             confirmed storing, so the confirmed entry was replaced",
             known.number
         ))),
         false => Ok(()),

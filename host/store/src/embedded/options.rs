@@ -156,9 +156,9 @@ pub enum OpenError {
     /// The database of a shared store lacks commits that this host knows were acknowledged.
     #[error(
         "the database lacks acknowledged commits that are in this host's copy of the store \
-         (\"{directory}\"): {what}; check --store, and restart the database server that has those \
-         commits. To continue without them, start each host once with --accept-loss \
-         [store-corrupt]",
+         (\"{directory}\"): {what}; check --store (it may name the wrong database), and restart \
+         the database server that has those commits. To continue without those commits, start \
+         each host once with --accept-loss [store-corrupt]",
         directory = path.display()
     )]
     Diverged { path: PathBuf, what: String },

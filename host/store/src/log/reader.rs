@@ -172,12 +172,13 @@ impl Reader {
         if bytes[at..].starts_with(&segment::continuation(self.salt, next)) {
             let name = segment::name(next);
             self.lose(format!(
-                "the log continues in \"{name}\", which is missing, so any batches in that file \
-                 are lost"
+                "the next log file, \"{name}\", is missing, so any batches of commits in that \
+                 file are lost"
             ));
         } else if has_high_water && self.is_torn(bytes, at) {
             self.findings.remarks.push(format!(
-                "the log's last batch was only partly written {place} and is dropped"
+                "the log's last batch was only partly written {place}, so the incomplete batch is \
+                 dropped"
             ));
         } else {
             self.lose(format!("the log's last batch is damaged {place}"));

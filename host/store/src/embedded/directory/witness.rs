@@ -73,9 +73,9 @@ impl Witness {
         }
         Err(io::Error::other(format!(
             "this symbolic link points to a file that belongs to the data directory \"{owner}\", \
-             and two data directories cannot share the file. If \"{own}\" is a copy, such as one \
-             for a rehearsal, delete this link. If it permanently replaces that directory, delete \
-             the link in that directory instead",
+             and two data directories cannot share the file. If \"{own}\" is a copy, for example \
+             for testing, delete the link in \"{own}\". If \"{own}\" permanently replaces \
+             \"{owner}\", delete the link in \"{owner}\" instead",
             owner = owner.display(),
             own = own.display()
         )))
@@ -94,9 +94,9 @@ impl Witness {
         let exists = unless_missing(read.map(Some))?.is_some();
         if !exists && path.is_symlink() {
             return Err(io::Error::other(
-                "this symbolic link points to a missing file, so an older copy of the data \
-                 directory could not be detected; mount the volume that holds the file, or remove \
-                 the link to continue without this check",
+                "this symbolic link points to a missing file, so the host cannot check whether \
+                 the data directory was replaced by an older copy; mount the volume that holds \
+                 the file, or remove the link to continue without this check",
             ));
         }
         let end = engine.end().number;
@@ -112,9 +112,9 @@ impl Witness {
         let known = known.filter(|known| known.number > end);
         Ok(known.map(|HighWater { number, .. }| {
             format!(
-                "the log ends with batch {end}, but \"{file}\" records batch {number}, so the \
-                 store or its newest files were replaced by an older copy (put the newer copy back \
-                 if you have it)",
+                "the log ends with batch {end}, but \"{file}\" records batch {number} as written. \
+                 This means that the store or its newest files were replaced by an older copy \
+                 (put the newer copy back if you have it)",
                 file = path.display()
             )
         }))

@@ -207,7 +207,7 @@ impl OldEngine {
         if commit < durable {
             losses.push(format!(
                 "the data ends at commit {commit}, but commits up to {durable} had been synced to \
-                 disk"
+                 disk, so the newest commits are missing"
             ));
         }
         let mut rows = Vec::new();

@@ -136,7 +136,8 @@ pub(crate) fn replay(
     let (end, newest) = (findings.end.number, flushed.newest);
     if findings.losses.is_empty() && end < newest {
         losses.push(format!(
-            "the log ends with batch {end}, but the tables contain batch {newest}"
+            "the log ends with batch {end}, but the tables contain batch {newest}, so the log's \
+             newest batches are missing"
         ));
     }
     let suspects = compare_tables(dir, &engine, &flushed, &mut losses).map_err(disk)?;
@@ -171,8 +172,8 @@ fn find_superseded(dir: &DataDir, engine: &Engine, options: &EmbeddedOptions) ->
     // A repair must be able to replace an unreadable row. Other callers fail when they read it.
     let format: FormatRow = stored(dir, engine.tables.as_ref(), FORMAT_KEY).ok()??;
     options.superseded.contains(&format.origin).then(|| {
-        "this store is outdated: the store was given up with --accept-loss or replaced by a \
-         restore or a repair, and a host has run on the newer store since, so this store lacks \
+        "this store is outdated: the store was given up with --accept-loss, or was replaced by a \
+         restore or a repair. A host has since run on the replacement store, so this store lacks \
          that host's puts and removals (put the newer store back if you have it)"
             .to_owned()
     })
@@ -346,9 +347,9 @@ fn accept_loss(
     }
     if dir.archive.lines().is_empty() {
         tracing::warn!(
-            "this store has every message that its own records count. If it replaces another \
-             store, messages that only the other store had are not detected as missing; omit \
-             --accept-loss at the next start"
+            "no loss was found: this store has every message that its own records count. If this \
+             store replaces another store, the check cannot detect the loss of messages that only \
+             the other store had. Omit --accept-loss at the next start"
         );
     }
     renew_origin(engine, origin).map_err(disk)?;

@@ -175,8 +175,8 @@ pub(super) fn risk(space: Space) -> Option<&'static str> {
         Space::Tasks => "task records may be missing",
         Space::State => "values in the state of plugins may be missing or outdated",
         Space::Meta => {
-            "definitions, pause settings and the records of when schedules last ran may be \
-             missing or outdated, and a queue may have lost its name and its idempotency keys"
+            "definitions, pause settings and the last run times of schedules may be missing or \
+             outdated; a queue may also have lost its name and its idempotency keys"
         }
         Space::Ready
         | Space::Requeued

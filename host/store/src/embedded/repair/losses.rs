@@ -27,12 +27,13 @@ const KINDS: [(&str, &str); 4] = [
     (MESSAGE, "messages known to be lost"),
     (
         DROPPED_KEY,
-        "idempotency keys dropped so that their lost messages can be sent again",
+        "idempotency keys dropped because their messages were lost, so that those messages can be \
+         sent again",
     ),
     (
         DOUBTFUL_KEY,
-        "idempotency keys kept for messages that were either handled or lost (check each message, \
-         and resend it with a new key if it was lost)",
+        "idempotency keys kept although it is unknown whether their messages were handled or lost \
+         (check each message, and resend it with a new key if it was lost)",
     ),
     (DEFINITION, "queues whose definitions are lost"),
 ];

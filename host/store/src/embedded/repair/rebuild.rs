@@ -189,8 +189,9 @@ impl Rebuild<'_> {
                 Some(counted) if *counted == depth => {}
                 // Later commits may be lost too, so this count need not be the queue's last depth.
                 Some(counted) => changes.push(format!(
-                    "queue \"{name}\" has {depth} {noun} after the repair; its last readable count \
-                     was {counted}, but more messages may be missing than that suggests"
+                    "queue \"{name}\" has {depth} {noun} after the repair; its last readable \
+                     count was {counted}. That count may be outdated, so more messages may be \
+                     missing than the two numbers suggest"
                 )),
                 None => changes.push(format!(
                     "queue \"{name}\" has {depth} {noun} after the repair; its depth before the \

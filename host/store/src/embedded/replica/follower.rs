@@ -410,9 +410,9 @@ impl Follower {
                             self.checkpoint()
                                 .map_err(|error| self.copy.dir.disk_error(error))?;
                             return Ok(format!(
-                                "the database has lost acknowledged commits ({what}), and this \
-                                 host could not record the loss in the database to warn the other \
-                                 hosts ({error})"
+                                "the database has lost acknowledged commits ({what}). The other \
+                                 hosts may not know of the loss, because this host could not \
+                                 record the loss in the database ({error})"
                             ));
                         }
                         self.accept_loss(what)?;

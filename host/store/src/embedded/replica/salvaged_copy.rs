@@ -78,20 +78,21 @@ impl SalvagedCopy {
         let store = EmbeddedStore::open(&scratch.0, repairing)?;
         let mut warnings = vec![format!(
             "this is one host's copy of a shared store, and it ends at {end} of the shared log. \
-             Messages that were put later are missing, and messages that were handled later have \
-             reappeared. If the database still has the store, back up through a running host \
-             instead"
+             Messages that were put after that point are missing, and messages that were handled \
+             after that point have reappeared. If the database still has the store, back up \
+             through a running host instead"
         )];
         if original.has_diverged() {
-            let warning = "this copy stopped replicating when the database lost commits. It lacks \
-                everything that was committed after that loss, even if its log is longer than \
-                those of other hosts. If you restore this copy, messages that were handled since \
-                the loss are handled again";
+            let warning = "this copy stopped replicating when the database lost commits. This \
+                copy lacks everything that was committed after that loss, even if its log is \
+                longer than the logs of other hosts. If you restore this copy, messages that were \
+                handled since the loss are handled again";
             warnings.push(warning.to_owned());
         }
         if !is_one_moment {
             let warning = "the copy may contain parts of later entries of the shared log, so a \
-                handled message and the messages that its handler put may both be missing";
+                unit of work may be incomplete: a handled message may be gone while the handler's \
+                puts are missing";
             warnings.push(warning.to_owned());
         }
         // Drop references to the report's files, which are deleted with the temporary store.
