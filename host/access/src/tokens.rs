@@ -38,8 +38,9 @@ const TOKEN_BYTES: usize = 32;
 pub const MAX_TOKENS: usize = 1_000;
 
 const UNCONFIRMED: &str = "is revoked on this host, but may still work on other hosts that have \
- not confirmed the revocation; see \"oncue hosts\" and this host's log. If this host is stopped or \
-                           cannot reach the database, revoke the token on a running host";
+    not confirmed the revocation. To check the other hosts, see \"oncue hosts\" and this host's \
+    log. If this host is stopped or cannot reach the database, revoke the token on a running host \
+    instead";
 
 /// The SHA-256 hash of a token.
 pub(crate) type Hash = [u8; 32];
@@ -98,7 +99,11 @@ fn check_name(name: &str) -> Result<(), String> {
         .map(|_name| ())
         .map_err(|error| error.to_string())?;
     if name == LOCAL {
-        return Err("the name is reserved for callers of a host without tokens".to_owned());
+        return Err(
+            "the name is reserved for callers of a host without tokens, so a token cannot \
+            have this name"
+                .to_owned(),
+        );
     }
     Ok(())
 }

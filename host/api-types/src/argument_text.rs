@@ -32,12 +32,13 @@ pub fn arguments_to_bind(pairs: &[(String, String)]) -> Result<Arguments, String
         if !value.accepts_text(text) {
             return Err(fault(match value {
                 Argument::Encoded(_) => {
-                    "is an encoded AMQP value, which no property matches; create this binding \
-                     with a definitions file"
+                    "is an encoded AMQP value, which cannot match any message property; to bind \
+                     with this value, use a definitions file"
                 }
                 _ => {
-                    "is in quotes, so it would not match a property with the same text; remove \
-                     the quotes, or use a definitions file if they are part of the value"
+                    "is in quotes, so the binding would not match a message property with the same \
+                     text; remove the quotes. If the quotes are part of the value, create the \
+                     binding with a definitions file"
                 }
             }));
         }

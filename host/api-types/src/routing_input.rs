@@ -238,8 +238,8 @@ fn arguments(raw: &Raw) -> Result<Arguments, String> {
         let fault = |why: &str| format!("has \"{}\" {why}", cut_text(name));
         let value = argument(value).ok_or_else(|| match value {
             Raw::Float(_) => fault(
-                "with a number that is too large to compare exactly, or is not finite; \
-                 put it in quotes",
+                "with a number that is too large to compare exactly (or is infinite or NaN); put \
+                 the number in quotes",
             ),
             _ => fault("with a nested value, which is not supported; use a string or a number"),
         })?;

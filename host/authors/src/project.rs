@@ -201,7 +201,8 @@ fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
     let plugin = stem.map(PluginName::new).transpose();
     if let Err(error) = &plugin {
         faults.push(format!(
-            "the component's file name is used as the plugin name, but it is not valid: {error}"
+            "the component's file name is used as the plugin name, but that file name is not a \
+             valid plugin name: {error}"
         ));
     }
     match (name, component, plugin) {
@@ -257,7 +258,7 @@ mod tests {
                 "did you mean \"name\"?",
                 "\"project.build\" is",
                 "\"project.watch\" has an item",
-                "file name is used as the plugin name, but it is not valid",
+                "file name is used as the plugin name, but that file name is not a valid",
             ],
         );
         check(

@@ -71,7 +71,12 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
     for line in ["verify", "repair --accept-loss", "restore out"] {
         expect(&other, &format!("{line} --data-dir data"), 4, "only a copy");
     }
-    expect(&other, "restore out --data-dir data", 4, "save it first");
+    expect(
+        &other,
+        "restore out --data-dir data",
+        4,
+        "Save the copy first",
+    );
     fs::remove_dir_all(other.data().join("copy")).unwrap();
     expect(&other, "restore out --data-dir data", 0, "4 messages");
     let single = other.start();

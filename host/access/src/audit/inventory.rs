@@ -76,9 +76,9 @@ impl Inventory {
         };
         for number in lost_numbers(&self.known, &found) {
             tracing::error!(
-                "audit file \"{path}\" was deleted, renamed or changed, and not by the host's \
-                 rotation, so entries are missing or out of order; the host rotates these files \
-                 itself, so exclude them from tools such as logrotate",
+                "audit file \"{path}\" was deleted, renamed or changed by something other than the \
+                 host's rotation, so audit entries are missing or out of order. The host rotates \
+                 these files itself, so exclude them from tools such as logrotate",
                 path = path_of(&self.directory, number).display()
             );
             self.lost.push(format!("{FILE}.{number}"));

@@ -354,8 +354,8 @@ fn reopen(directory: &Path, path: &Path) -> io::Result<Open> {
     let opened = open(path)?;
     let path = path.display();
     tracing::warn!(
-        "audit file \"{path}\" was deleted, moved or replaced while in use; the host has \
-         reopened that path"
+        "audit file \"{path}\" was deleted, moved or replaced while in use; the host has reopened \
+         that path and writes new entries there"
     );
     Ok(opened)
 }
@@ -394,8 +394,8 @@ fn rotate(directory: &Path, file_bytes: u64) -> io::Result<Open> {
         // On a full disk, dropping the file is what makes room for new entries.
         let oldest = oldest.display();
         tracing::error!(
-            "old audit file \"{oldest}\" cannot be merged into the next one during rotation, so \
-             all its entries are dropped: {error}"
+            "old audit file \"{oldest}\" cannot be merged into the next audit file during \
+             rotation, so all entries of the old file are dropped: {error}"
         );
     }
     retention::finish(&oldest, &newer)?;

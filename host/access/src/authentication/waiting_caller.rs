@@ -96,8 +96,9 @@ impl WaitingCaller {
 
     /// Returns the error for a caller whose credentials became invalid while it waited.
     pub fn error() -> ApiError {
-        let detail = "while this request was waiting, its access token was changed, was \
-            revoked or expired; repeat the request with a valid token";
+        let detail = "the request is refused, because its access token became invalid (changed, \
+            revoked or expired) while the request was waiting; repeat the request with a valid \
+            token";
         ApiError::new(Code::NotAuthorized, detail)
     }
 }

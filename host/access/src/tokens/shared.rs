@@ -318,10 +318,9 @@ impl Local {
             .filter(|it| !has(all, it) && !revoked.contains(&hash_suffix(it)))
         {
             tracing::warn!(
-                "token \"{name}\" in this host's tokens file is not in effect. The shared store \
-                 either has a different token of that name or has reached its limit of tokens. \
-                 Create a token with another name, or, if the limit was reached, revoke an unused \
-                 token first",
+                "token \"{name}\" in this host's tokens file is not in effect. If the shared store \
+                 has a different token of that name, create a token with another name. If the \
+                 shared store has reached its limit of tokens, revoke an unused token first",
                 name = token.name
             );
         }

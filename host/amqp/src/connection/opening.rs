@@ -123,8 +123,8 @@ fn admit(server: &Server, login: &Login, negotiated: &Negotiated) -> Result<Shar
     let (asked, own) = (negotiated.virtual_host.as_str(), server.virtual_host());
     if asked != own {
         let detail = format!(
-            "vhost '{asked}' not found; this host has only the virtual host '{own}', which the \
-             setting amqp-virtual-host names"
+            "vhost '{asked}' not found; this host has only the virtual host '{own}'. Connect to \
+             that virtual host, or change the setting amqp-virtual-host"
         );
         return Err(Exception::new(ReplyCode::NotAllowed, detail));
     }

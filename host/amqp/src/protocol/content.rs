@@ -54,7 +54,10 @@ impl PartialMessage {
     pub(super) fn append(&mut self, piece: &[u8]) -> Result<(), Exception> {
         if piece.len() > self.size - self.content.len() {
             let announced = self.size - self.properties_size;
-            let detail = format!("the body is longer than the {announced} bytes in its header");
+            let detail = format!(
+                "the message body is longer than the {announced} bytes that its \
+                content header announced"
+            );
             return Err(Exception::new(ReplyCode::FrameError, detail).during(BasicPublish::ID));
         }
         self.content.extend_from_slice(piece);

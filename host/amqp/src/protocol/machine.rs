@@ -335,9 +335,9 @@ fn check_header(
     }
     if assembling >= max.saturating_mul(INTERLEAVED) {
         let detail = format!(
-            "the publish is refused, because this connection already has {assembling} bytes of \
-             partly sent messages on other channels; finish sending those messages before \
-             publishing another message"
+            "the publish is refused, because this connection has too much unfinished data: \
+             {assembling} bytes of partly sent messages on other channels; finish sending those \
+             messages before publishing another message"
         );
         return Err(Exception::new(ReplyCode::ResourceError, detail));
     }

@@ -50,8 +50,7 @@ pub fn componentize(screen: &Screen, args: &ComponentizeArgs) -> Result<(), Fail
     let what = match &made.style {
         Some(style) => format!("a {style}-style handler: {}", made.why),
         None => format!(
-            "the result is a valid component, but a host cannot run it as a message handler \
-             ({reason})",
+            "a valid component, but a host cannot run it as a message handler ({reason})",
             reason = made.why
         ),
     };

@@ -158,8 +158,9 @@ fn name_fault(name: &str) -> Option<String> {
     // Most programs would take such a file name for an option, or hide the file.
     if name.starts_with('-') || name.starts_with('.') {
         return Some(format!(
-            "plugin name \"{name}\" begins with {character:?}, which would make its file hidden or \
-             look like an option; begin with a letter or a digit [invalid-name]",
+            "plugin name \"{name}\" begins with {character:?}, so the plugin's file would be \
+             hidden or be mistaken for a command-line option; begin the name with a letter or a \
+             digit [invalid-name]",
             character = &name[..1]
         ));
     }

@@ -15,8 +15,9 @@ pub fn run(screen: &Screen, args: &WitArgs) -> Result<(), Failure> {
     let directory = args.directory.display().to_string();
     if !replaced.is_empty() {
         screen.say(&format!(
-            "warning: replaced files in \"{directory}\" that were edited or came from another \
-             version of oncue: {}; keep your own definitions in separate files",
+            "warning: some files in \"{directory}\" had been edited or came from another version \
+             of oncue. This command replaced those files: {}; keep your own definitions in \
+             separate files",
             replaced.join(", ")
         ));
     }

@@ -73,8 +73,8 @@ pub(crate) struct ExchangeArg {
 fn exchange_name(text: &str) -> Result<ExchangeName, String> {
     if text.is_empty() {
         return Err(
-            "the default exchange cannot be used here, because it only routes by queue name; name \
-             another exchange, or use \"oncue put\""
+            "the default exchange (the empty name) cannot be used with this command, because that \
+             exchange only routes by queue name; name another exchange, or use \"oncue put\""
                 .to_owned(),
         );
     }

@@ -62,8 +62,8 @@ impl Client {
     /// Returns the error for a list whose pagination never ends.
     pub(crate) fn endless(&self, list: &str) -> Failure {
         let message = format!(
-            "host \"{url}\" keeps returning more pages of {list}; request fewer entries, or check \
-             that --url points to an oncue host",
+            "host \"{url}\" keeps returning more pages of {list}, so the command gave up; request \
+             fewer entries, or check that --url points to an oncue host",
             url = self.base
         );
         Failure::new(Exit::Failed, message)

@@ -91,8 +91,8 @@ impl RequestTarget<'_> {
                  --ca-file"
                 .to_owned(),
             (Why::UnknownIssuer | Why::BadSignature, Some(file)) => format!(
-                "has a certificate that cannot be verified with \"{file}\"; pass the right file \
-                 with --ca-file, or omit it to use the system's CA certificates"
+                "has a certificate that cannot be verified with \"{file}\"; pass the right CA \
+                 certificate with --ca-file, or omit --ca-file to use the system's CA certificates"
             ),
             (Why::NotValidForName | Why::NotValidForNameContext { .. }, _) => {
                 format!(

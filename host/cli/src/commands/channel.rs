@@ -17,9 +17,9 @@ use crate::client::{Request, decode};
 
 /// The steps that replace the messages which a restored receiver has lost.
 const AFTER_RESTORE: [&str; 2] = [
-    "if the receiver was restored: before the reset, run \"oncue channel list\" there and note \
-     the RECEIVED time; messages sent after that time are lost, and the next batch overwrites the \
-     RECEIVED time",
+    "if the receiver was restored from a backup, run \"oncue channel list\" on the receiver and \
+     note the RECEIVED time; messages sent after that time are lost. Do this before the reset, \
+     because the next batch overwrites the RECEIVED time",
     "after the reset, put any lost messages again with NEW idempotency keys; a put with an old \
      key can succeed without sending anything",
 ];
@@ -269,8 +269,9 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     if view.state != "stopped" {
         let message = format!(
             "{channel_status}; only a stopped channel can be reset, so nothing was done. This \
-             channel needs no reset unless you want to remove an unconfirmed batch; in that case, \
-             run \"oncue channel stop\" first",
+             channel needs no reset unless you want to remove a batch of messages that the \
+             receiver has not confirmed. To remove such a batch, run \"oncue channel stop\", then \
+             repeat the reset",
             channel_status = headline(&view)
         );
         return Err(Failure::coded(Code::ChannelNotStopped, message));
@@ -319,8 +320,8 @@ fn release(context: &Context, name: &str) -> Result<(), Failure> {
         .client
         .ask(Request::post(&["senders", name, "release"]))?;
     let sentence = format!(
-        "sender \"{name}\" is no longer bound to its token; the next access token that sends \
-         messages under this sender name becomes the only token allowed to use it"
+        "sender \"{name}\" is no longer bound to its token. The next access token that sends \
+         messages under this sender name becomes the only token allowed to use the name"
     );
     done(context, &answer, &sentence)
 }

@@ -31,9 +31,10 @@ fn close(context: &Context, id: u64) -> Result<(), Failure> {
     context.perform(
         Request::delete(&["connections", &id.to_string()]),
         &format!(
-            "connection {id} is closing; its exclusive queues, and auto-delete queues that lose \
-             their last consumer, are deleted with their messages; on other queues, its \
-             unacknowledged messages are requeued, subject to x-delivery-limit and length limits"
+            "connection {id} is closing. Its exclusive queues are deleted with their messages, and \
+             so are auto-delete queues that lose their last consumer. On other queues, the \
+             connection's unacknowledged messages are requeued, subject to x-delivery-limit and \
+             length limits"
         ),
     )?;
     for warning in doomed {
@@ -77,11 +78,11 @@ pub(super) fn consumer(context: &Context, command: &ConsumerCommand) -> Result<(
         ConsumerCommand::Cancel { consumer: id } => context.perform(
             Request::delete(&["consumers", &id.to_string()]),
             &format!(
-                "consumer {id} is cancelled; it keeps its unacknowledged messages until its \
-                 connection closes. Closing the connection also deletes that connection's \
-                 exclusive queues and can delete the auto-delete queues of its other consumers. \
-                 Some clients subscribe again at once, so check \"oncue consumer list\" before \
-                 closing the connection"
+                "consumer {id} is cancelled, but keeps its unacknowledged messages until its \
+                 connection closes. Closing the connection also deletes the connection's exclusive \
+                 queues, and can delete auto-delete queues that other consumers on that connection \
+                 use. Some clients subscribe again at once, so check \"oncue consumer list\" \
+                 before closing the connection"
             ),
         ),
     }

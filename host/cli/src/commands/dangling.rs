@@ -59,7 +59,8 @@ pub(super) fn warn_of_dead_letter_sources(
 ) {
     let page = context.client.list("queues", &[], None);
     let found = page.and_then(|page| Ok(dead_letter_sources(decode(&page)?, queue, exchanges)));
-    let problem = format!("these queues have a dead-letter exchange that was bound to \"{queue}\"");
+    let problem =
+        format!("queue \"{queue}\" was bound to the dead-letter exchange of these queues");
     let fix = "their dead letters may be dropped unless that exchange routes them to another queue";
     warn(context, found, &problem, fix);
 }
@@ -79,7 +80,7 @@ pub(super) fn warn_of_backouts(context: &Context, queue: &str) {
 /// Warns if queues still name `process` as their process.
 pub(super) fn warn_of_triggers(context: &Context, process: &str) {
     let problem = format!("these queues still name the process \"{process}\"");
-    let fix = "no task starts for them until it is defined again";
+    let fix = "no task starts for these queues until the process is defined again";
     warn(
         context,
         queues_with(context, "process", process),

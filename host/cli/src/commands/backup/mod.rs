@@ -76,11 +76,12 @@ fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
     if reader.databases() > 0 {
         screen.say(&format!(
             "the backup has the definition of {databases} but no database contents. A restore can \
-             bring back messages whose database transactions were already committed. The host \
-             skips such a message while the database's inbox table (its list of handled messages) \
-             still lists it. If the message is older than inbox-retention and is not listed, the \
-             host holds its queue until you set the database's attribute accept-restore. A \
-             message that an application puts again is handled as a new message",
+             bring back messages whose database transactions were already committed. Each database \
+             records handled messages in its inbox table, and the host skips a restored message \
+             that is listed there. An unlisted message that is older than inbox-retention may also \
+             have been handled, so the host holds that message's queue until you set the \
+             database's attribute accept-restore. A message that an application puts again is \
+             handled as a new message",
             databases = number_of(reader.databases(), "database")
         ));
     }

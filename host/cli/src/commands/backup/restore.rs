@@ -59,10 +59,10 @@ pub(in crate::commands) fn run(
     refuse_other_host(context, &config, "restore", Effect::Keeps)?;
     refuse_copy(
         data,
-        "if the database is lost, the copy may be the only record of messages that the backup \
-         lacks, so save it first with \"oncue backup FILE --data-dir DIR\". To restore into this \
-         data directory, stop the host and move the copy out of it; to restore into a PostgreSQL \
-         database instead, use --store",
+        "if the shared store's database is lost, this copy of the store may be the only record of \
+         messages that the backup lacks. Save the copy first with \"oncue backup FILE --data-dir \
+         DIR\". To restore into this data directory, stop the host and move the copy out of the \
+         directory. To restore into a PostgreSQL database instead, use --store",
     )?;
     let (directory_lock, _hosts) = claim(data)?;
     let staging = data.join(RESTORING);

@@ -22,7 +22,8 @@ use crate::client::{Client, Request, decode};
 const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 
 const MOVED_STORE: &str = "before you restore or repair, check whether the store directory was \
-    moved; if it was, stop the host, move the directory back and run oncue verify";
+    moved. If so, stop the host, move the store directory back to its original path and run oncue \
+    verify";
 
 pub(super) enum Source<'a> {
     Host {
@@ -169,8 +170,8 @@ impl<'a> Source<'a> {
         let history = format!(
             "this copy of the store records {known}. If another host has been started with \
              --accept-loss more recently, this copy is out of date. In that case, run this command \
-             on each host and keep the backup that reports the latest --accept-loss time, even if \
-             that host's store log is shorter"
+             on each host and compare the --accept-loss times that it reports. Keep the backup \
+             with the latest time, even if it comes from a host with a shorter store log"
         );
         for warning in copy.warnings().iter().chain([&history]) {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.

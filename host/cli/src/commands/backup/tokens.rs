@@ -36,14 +36,17 @@ pub(super) fn warn_of_revocations(screen: &Screen, backup: &Summary) {
     let fact = match &backup.tokens {
         Some(tokens) if tokens.names.is_empty() => return,
         Some(tokens) => format!(
-            "these tokens existed when the backup was taken: {names}. A token that was revoked \
-             after {time} works again if the host's tokens.toml still has it",
+            "these tokens existed when the backup was taken: {names}. The backup does not record \
+             revocations after {time}, so a token that was revoked later works again if the host's \
+             tokens.toml still has it",
             names = tokens.names.join(", ")
         ),
-        None => "this backup does not record its host's tokens. A host without tokens.toml serves \
-            the restored store without authentication, and a revoked token works again if the \
-            host's tokens.toml still has it"
-            .to_owned(),
+        None => {
+            "this backup does not record its host's tokens. If the host has no tokens.toml, it \
+            serves the restored store without authentication. If the host has a tokens.toml, any \
+            revoked token that is still in that file works again"
+                .to_owned()
+        }
     };
     screen.warn_incomplete(&format!(
         "{fact}; check \"oncue token list\" before you start the host, and revoke such tokens again"

@@ -66,8 +66,8 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
         .any(|it| it.count > 1)
     {
         screen.say(
-            "the messages of one row may have different causes; add --messages to see the detail \
-             of each",
+            "dead letters that are counted in the same row may have different causes; add \
+             --messages to see the detail of each",
         );
     }
     for view in &views {

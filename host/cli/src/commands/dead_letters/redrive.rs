@@ -73,13 +73,14 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
         result
             .stayed
             .saturating_sub(result.held_back.unwrap_or_default()),
-        "each was skipped for one of these reasons. (1) It is in flight to a client or task. (2) \
-         Its original queue was deleted or is being cleared. (3) Its reason is not-permitted; \
-         redrive it with --reason not-permitted. (4) It could repeat a database transaction; \
-         select it by id. (5) Its original queue is at its x-max-length or x-max-length-bytes; \
-         drain that queue and repeat the redrive. (6) Its handler sent a request, and its original \
-         queue is moving or has moved to another queue manager; if the request may be sent again, \
-         use \"oncue message resend\"",
+        "each message was skipped for one of these reasons. (1) The message is in flight to a \
+         client or task. (2) Its original queue was deleted or is being cleared. (3) Its \
+         dead-letter reason is not-permitted; redrive it with --reason not-permitted. (4) \
+         Redriving the message could repeat a database transaction; to redrive it anyway, select \
+         it by id. (5) Its original queue is at its x-max-length or x-max-length-bytes; drain that \
+         queue and repeat the redrive. (6) Its handler sent a request, and its original queue is \
+         moving or has moved to another queue manager; if the request may be sent again, use \
+         \"oncue message resend\"",
     );
     for plugin in &result.compiling {
         context.screen.say(&still_compiling(plugin));
@@ -98,6 +99,7 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
 fn still_compiling(plugin: &str) -> String {
     format!(
         "plugin \"{plugin}\": its next version is still being compiled, so the previous version \
-         gets these messages; check \"oncue plugin list\", then redrive any that fail again"
+         gets these messages; wait until \"oncue plugin list\" shows the new version, then redrive \
+         any messages that failed again"
     )
 }

@@ -34,7 +34,8 @@ const FOREIGN: [(&str, &str, &str); 5] = [
     (
         "topic_permissions",
         "topic permission of user",
-        "oncue grants rights per exchange, not per routing key",
+        "oncue grants rights per exchange, not per routing key, so topic permissions cannot be \
+         imported",
     ),
     (
         "parameters",
@@ -54,16 +55,15 @@ const IDENTIFIERS: [&str; 3] = ["internal_cluster_id", "cluster_name", "cluster_
 const NOT_DURABLE: &str = "it is not durable, so it needs no import; clients declare non-durable \
     queues and exchanges each time they connect";
 
-const NOT_EXPORTED: &str = "it is used as a dead-letter or alternate exchange, but the file does \
-                            not define it (RabbitMQ does not export internal exchanges); define \
-                            and bind the exchange, or its messages are dropped";
+const NOT_EXPORTED: &str = "this exchange is used as a dead-letter or alternate exchange, but the \
+    file does not define it (RabbitMQ does not export internal exchanges); define and bind the \
+    exchange, or messages sent to it are dropped";
 
-const DUPLICATE: &str = "an earlier entry has the same name but other settings, and only that \
-                         entry is imported; remove one of the entries";
+const DUPLICATE: &str = "an earlier entry has the same name but other settings, and only the \
+    earlier entry is imported; remove one of the entries";
 
-const NO_DEFAULT_TYPE: &str = "oncue has no default queue type, so a client that declares an \
-     imported quorum queue without x-queue-type is refused; have clients pass \
-     x-queue-type";
+const NO_DEFAULT_TYPE: &str = "oncue has no default queue type. If a client declares an imported \
+    quorum queue without x-queue-type, the declaration is refused; have clients pass x-queue-type";
 
 /// A definition that was left out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -439,8 +439,9 @@ impl Import {
             |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));
         let arguments = fields(entry, "arguments").iter();
         let arguments = arguments.map(|(name, value)| Some((name.clone(), exact(value)?)));
-        let inexact = "an argument is a list, a table, a very large number or \"undefined\", \
-                       which cannot be imported; have the client create this binding";
+        let inexact = "an argument of this binding is a list, a table, a very large number or \
+            \"undefined\", and such a value cannot be imported; have the client create this \
+            binding";
         let key = text(entry, "routing_key").unwrap_or_default();
         Ok(Some(Binding {
             arguments: Arguments(arguments.collect::<Option<_>>().ok_or(inexact)?),

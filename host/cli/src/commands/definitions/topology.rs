@@ -147,9 +147,9 @@ pub(super) fn warn_of_defined_queues(context: &Context, topology: &Topology) {
         let name = view["name"].as_str().unwrap_or_default();
         if view["declaration"].is_null() && declared.contains(name) {
             context.screen.warn_incomplete(&format!(
-                "queue \"{name}\" was defined by an operator or a manifest, so it keeps oncue's \
-                 rules instead of RabbitMQ's, and the file's declaration is not in effect; to \
-                 replace it with the file's declaration, drain and delete the queue, and apply \
+                "queue \"{name}\" was defined by an operator or a manifest, so the file's \
+                 declaration is not in effect. The queue keeps oncue's rules instead of \
+                 RabbitMQ's. To use the file's declaration, drain and delete the queue, and apply \
                  the file again"
             ));
         }

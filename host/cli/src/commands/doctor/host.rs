@@ -81,7 +81,7 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
 fn unreachable_host(config: &Config, base: &str, is_local: bool, failure: &Failure) -> Line {
     if !is_local && conflicting_url(config, is_local, Effect::Removes).is_some() {
         let cure = "Check the URL, and check that the host is running. The other checks describe \
-             this machine; use --here to run only those.";
+            this machine, not the host. To check only this machine, use --here.";
         return of_host(Line::fail("host", failure.message.clone(), cure));
     }
     let fact =

@@ -54,9 +54,9 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
     };
     if has_settings && lines.iter().any(|line| line.of == Of::Host) {
         context.screen.say(
-            "the settings that you passed were ignored, because a host is already running and was \
-             checked with its own settings. To check instead whether a host could start on this \
-             machine with your settings, add --here",
+            "the settings that you passed were ignored, because a host is already running. This \
+             command checked the running host with that host's own settings. To check instead \
+             whether a host could start on this machine with your settings, add --here",
         );
     }
     let worst = lines.iter().map(|line| line.state).max();
@@ -108,10 +108,10 @@ fn check_all(context: &Context, config: &Config) -> Vec<Line> {
                 "the host did not report its checks: {error}",
                 error = failure.message
             );
-            let cure = "The host's own checks are missing, so the checks marked \"here\" were \
-                run by this command, on this machine and as your user. To get the host's \
-                checks, use a token with the observer role. Or log in to the host's machine as \
-                the user that runs the host, and run \"oncue doctor --here\".";
+            let cure = "The host's own checks are missing, so this command ran checks on this \
+                machine, as your user; those results are marked \"here\". To get the host's \
+                checks, use a token with the observer role. Or log in to the host's machine as the \
+                user that runs the host, and run \"oncue doctor --here\".";
             lines.push(Line::warn("the host's machine", fact, cure));
             lines.extend(own(config));
         }

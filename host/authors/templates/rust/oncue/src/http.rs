@@ -147,7 +147,7 @@ impl Request {
 }
 
 /// A request that has been sent.
-#[must_use = "call `wait`; dropping it cancels the request"]
+#[must_use = "dropping a `Pending` cancels its request; call `wait` to get the response"]
 pub struct Pending {
     future: FutureIncomingResponse,
     request: Request,

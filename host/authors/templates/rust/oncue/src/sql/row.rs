@@ -42,8 +42,8 @@ impl Row<'_> {
         match <[Value; 1]>::try_from(self.values) {
             Ok([value]) => Ok(Field(value)),
             Err(_) => Err(Error::custom(
-                "the row does not have exactly one column, so it cannot \
-                be read as a single value; use a struct or a tuple for these columns",
+                "the row does not have exactly one column, so it cannot be read as a single value; \
+                 read the row into a struct or a tuple instead",
             )),
         }
     }
