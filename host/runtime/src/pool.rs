@@ -274,9 +274,9 @@ impl Pools {
                 Ok(engine) => all.push(InstancePool::new(engine, each, is_worker)?),
                 Err(error) => {
                     tracing::warn!(
-                        "could reserve address space for only {} pools of WebAssembly instances \
-                         ({error:#}); tasks still run, but the threads that run them share these \
-                         pools",
+                        "could reserve address space for only {} pools of WebAssembly instances, \
+                         fewer than planned ({error:#}); tasks still run, but several threads \
+                         must share a pool",
                         all.len()
                     );
                     break;

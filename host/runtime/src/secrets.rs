@@ -62,8 +62,9 @@ impl HostFiles {
         {
             let keys = client_certs::key_files(list).map_err(|error| {
                 SecretError(format!(
-                    "secret \"{name}\" may be the key of a client certificate, which no handler \
-                     may read, and the list of client certificates cannot be checked: {error}"
+                    "secret \"{name}\" is withheld because it may be the key of a client \
+                     certificate, which no handler may read. The host cannot rule that out, \
+                     because the list of client certificates cannot be checked: {error}"
                 ))
             })?;
             own.extend(keys.into_iter().map(|key| (client_certs::SETTING, key)));

@@ -36,8 +36,8 @@ const OTHER_PROTOCOL: &[u8] = b"PRI ";
 /// The error for a listen address that other machines could reach without tokens and TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "refusing to listen on {address}, which other machines can reach, because {missing}, \
-     or listen on 127.0.0.1 [invalid-configuration]"
+    "refusing to listen on {address}, which other machines can reach, because {missing}. \
+     Alternatively, listen on 127.0.0.1 [invalid-configuration]"
 )]
 pub struct AddressRefused {
     address: SocketAddr,
@@ -176,7 +176,7 @@ where
     tokio::select! {
         biased;
         done = served.into_future() => done.map(|()| Stopped::Clean),
-        () = kept => unreachable!("it is kept for as long as the server serves"),
+        () = kept => unreachable!("the `kept` future never ends while the server runs"),
         () = bound => {
             connections.cut_off();
             Ok(Stopped::CutOff)
@@ -186,8 +186,7 @@ where
 
 /// Returns a complete raw HTTP 503 response for a rejected connection.
 async fn response(fact: &str, setting: &str) -> Bytes {
-    let detail =
-        format!("{fact}, and the request was not processed; try again, or raise {setting}");
+    let detail = format!("{fact}, so the request was not processed; try again, or raise {setting}");
     let problem = Problem::new(Code::TooManyRequests, detail);
     let (parts, body) = problem.write(REFUSED_ID).into_parts();
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
@@ -264,7 +263,7 @@ mod tests {
         check("[::ffff:127.0.0.1]:7373", Ok(()));
         let sentence = "refusing to listen on 0.0.0.0:7373, which other machines can reach, \
              because this host does not require a token; create one with \"oncue token \
-             create\", or listen on 127.0.0.1";
+             create\". Alternatively, listen on 127.0.0.1";
         check("0.0.0.0:7373", Err(sentence));
         check("10.0.0.1:7373", Err("refusing to listen on 10.0.0.1:7373"));
         check("[::]:7373", Err("refusing to listen on [::]:7373"));

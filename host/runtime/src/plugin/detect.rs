@@ -90,8 +90,8 @@ pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
     let (def, by) = styles.find_map(|def| Some((def, fitting(interfaces, def)?)))?;
     let (_, _, other) = of_another_version(interfaces)?;
     Some(format!(
-        "its export {export} would run in {style} style, so build it against {package} alone, \
-         without {unsupported}",
+        "its export {export} would run in {style} style, so build it against {package} alone, and \
+         remove the unsupported export {unsupported}",
         export = by.full(),
         style = def.style,
         package = against(by),
@@ -350,7 +350,7 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
     let build = format!("build it against {}", against(wanted));
     if name.package.is_empty() && !ours.package.is_empty() {
         return format!(
-            "it exports {} at the top level instead of in that interface; {build}",
+            "it exports {} at the top level instead of inside the handler interface; {build}",
             export.name
         );
     }
@@ -375,10 +375,11 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
         });
         if let Some((def, by)) = sibling {
             return format!(
-                "from version {version} of that package, this host can call only {export} ({style} \
-                 style), not {interface}; {build}",
+                "from version {version} of package {package}, this host can call only {export} \
+                 ({style} style), not {interface}; {build}",
                 export = by.full(),
                 style = def.style,
+                package = name.package,
                 interface = name.interface
             );
         }

@@ -94,7 +94,7 @@ fn a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
         ];
         check(&wasmcloud(version, HANDLE_BROKER), &parts, "wrong-world");
     }
-    let says = "from version 0.3.0 of that package, this host can call only \
+    let says = "from version 0.3.0 of package wasmcloud:messaging, this host can call only \
      wasmcloud:messaging/incoming-handler@0.3.0 \
                 (wasi-messaging style), not handler; build it against wasmcloud:messaging@0.2";
     check(

@@ -168,8 +168,9 @@ pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
             == TriggerType::None
     };
     let untriggered = definitions.queues.iter().all(is_untriggered).then(|| {
-        "no queue triggers the plugin, because every queue in its manifest has trigger = \"none\"; \
-         add a [queue.NAME] table for its input queue"
+        "no queue triggers the plugin, because every queue in its manifest has trigger = \
+         \"none\"; add a [queue.NAME] table for its input queue, and do not set trigger = \
+         \"none\" in that table"
             .to_owned()
     });
     process
@@ -295,8 +296,8 @@ fn check_queue(queue: &QueueName, patch: &QueuePatch, plugin: &PluginName) -> Ve
         && process.as_ref() != Some(&ProcessName::from(plugin))
     {
         let message = format!(
-            "binds the queue to another process; remove this attribute, because a manifest's \
-             queues are always served by its own process, \"{plugin}\""
+            "binds the queue to another process, but a manifest's queues are always served by the \
+             manifest's own process, \"{plugin}\"; remove this attribute"
         );
         faults.push(Fault::new("process", message));
     }

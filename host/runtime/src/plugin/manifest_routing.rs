@@ -95,8 +95,8 @@ fn binding(raw: &Raw, queues: &[(QueueName, QueuePatch)]) -> Result<Binding, Vec
         Destination::Queue(_) => ("queue", "is not a queue of this manifest; add [queue.NAME]"),
         Destination::Exchange(_) => (
             "to-exchange",
-            "is not allowed, because a manifest can bind \
-            only its own queues; use \"queue\" instead",
+            "is not allowed, because a binding in a manifest must lead to one of the manifest's \
+             queues, not to an exchange; use \"queue\" instead",
         ),
     };
     Err(vec![Fault::new(field, message)])

@@ -68,9 +68,9 @@ impl ReceivedPlugins {
         let folder = cache.metadata()?;
         if folder.mode() & 0o022 != 0 || folder.uid() != rustix::process::geteuid().as_raw() {
             return Err(io::Error::other(
-                "other users can write to the cache directory, or another user owns it, so the \
-                 compiled plugins in it cannot be trusted; make the worker's user its owner and \
-                 only writer",
+                "other users can write to the cache directory, or another user owns the \
+                 directory, so the cached plugins cannot be trusted; make the user that runs the \
+                 worker the directory's owner and only writer",
             ));
         }
         let engine = bridge::compatibility().map_err(io::Error::other)?;

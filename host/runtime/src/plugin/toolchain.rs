@@ -41,7 +41,7 @@ fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String>
     let (problem, fix) = match (is_known, has_stderr) {
         (true, true) => return None,
         (true, false) => (
-            "has no standard error stream, which the host needs to see Python's warnings",
+            "has no standard error stream on which to report Python's warnings",
             "without --stub-wasi",
         ),
         (false, _) => (
@@ -50,8 +50,8 @@ fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String>
         ),
     };
     Some(format!(
-        "{problem}, so a message may commit although a Python coroutine was never awaited; build \
-         it {fix}"
+        "{problem}, so the host cannot detect a Python coroutine that was never awaited. A \
+         message may commit even though the coroutine did not run; build the component {fix}"
     ))
 }
 

@@ -57,8 +57,9 @@ pub(super) fn separate(modules: &mut [&mut Cow<'_, [u8]>]) -> Result<(), String>
         return Ok(());
     };
     let unknown = || {
-        "is a Go program whose memory layout this host does not recognise, so its heap could \
-         overwrite the WASI adapter; build it with Go 1.25 to 1.27, without an obfuscator"
+        "is a Go program whose memory layout this host does not recognise, so the Go heap could \
+         overwrite the memory of the component's WASI adapter; build it with Go 1.25 to 1.27, \
+         without an obfuscator"
             .to_owned()
     };
     let (with_room, room) = make_room(modules[program]).ok_or_else(unknown)?;
@@ -89,8 +90,8 @@ pub(super) fn unverified(modules: &[&mut Cow<'_, [u8]>]) -> Option<String> {
         ),
     };
     Some(format!(
-        "{problem} that this host does not recognise, so its heap and the WASI adapter may \
-         overwrite each other; {fix}"
+        "{problem} that this host does not recognise, so the Go heap and the component's WASI \
+         adapter may overwrite each other's memory; {fix}"
     ))
 }
 

@@ -181,7 +181,10 @@ impl Run {
         let time = format_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         CallEnd::Stopped {
             outcome: Outcome::PastDeadline,
-            detail: format!("ran past its {name} of {time}; raise {name} if it needs more"),
+            detail: format!(
+                "ran past its {name} of {time}; raise {name} if the handler needs \
+                more time"
+            ),
             backtrace: None,
         }
     }

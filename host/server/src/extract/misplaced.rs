@@ -94,8 +94,8 @@ pub(crate) async fn refuse_misplaced(
     }
     let hint = match operation {
         Operation::AckLease => {
-            "to acknowledge a message and put others, use POST /v1/leases/settle; to requeue it, \
-             use /nack instead of /ack"
+            "to acknowledge a message and put other messages in one request, use POST \
+             /v1/leases/settle; to requeue the message, use /nack instead of /ack"
         }
         _ => "send any parameters in the query string (see /openapi.json)",
     };
@@ -200,7 +200,7 @@ fn parameter_hint(operation: Operation, field: &str, value: &str) -> Option<&'st
         Operation::ResendMessage => (true, "pass it as a field of the JSON body"),
         Operation::ImportMessages => (
             put::FIELDS.contains(&field) || is_property(&format!("{PREFIX}{field}")),
-            "an import keeps the fields that each message has in the JSON body",
+            "an import takes each message's fields from the JSON body, so set the field there",
         ),
         Operation::GetMessages => (
             matches!(

@@ -78,8 +78,8 @@ impl Front {
                 {
                     return Err(unknown(
                         "the response from the host that owns the store was lost, and the \
-                         message's lease has since ended, either because this request succeeded or \
-                         because the lease expired",
+                         message's lease has since ended. Either this request succeeded, or the \
+                         lease expired",
                     ));
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {
@@ -183,7 +183,7 @@ impl Front {
         let waited = format_millis(millis(self.owner_timeout()));
         let detail = format!(
             "this host could not pass the request to a host that owns the store within {waited} \
-             ({why}); nothing was done, so try again, and see \"oncue hosts\""
+             ({why}); nothing was done, so try again. If the error persists, see \"oncue hosts\""
         );
         Problem::new(Code::StoreMoved, detail)
     }

@@ -86,7 +86,10 @@ impl Front {
                     } else {
                         "unfit to be the owner"
                     };
-                    tracing::warn!("this host is {state} but cannot hand over the store: {why}");
+                    tracing::warn!(
+                        "this host is {state} and should give up the store, but cannot \
+                        hand over the store to another host: {why}"
+                    );
                     logged = why;
                 }
                 _ => {}
@@ -194,8 +197,8 @@ impl Front {
                 Ok((from, owner))
             }
             Some(owner) => Err(refused(&format!(
-                "host \"{successor}\" did not take over, and \"{owner}\" owns the store; \
-                 see \"oncue hosts\""
+                "the chosen host \"{successor}\" did not take over the store, and host \
+                 \"{owner}\" owns the store instead; see \"oncue hosts\""
             ))),
             None => {
                 let why = self.trouble.lock().clone();

@@ -121,8 +121,9 @@ impl Links {
         link.state.greeting = greeting
             .and_then(|greeting| self.secret.read_greeting(&challenge, greeting))
             .ok_or(
-                "the program at that address did not identify itself as a host of this store; if \
-                 this persists, correct the advertise setting of the host that should be there",
+                "the program at the advertised address did not identify itself as a host of this \
+                 store; if this persists, correct the advertise setting of the host that \
+                 advertises the address",
             )?;
         link.answered = Instant::now();
         self.peer_requires_tokens

@@ -89,8 +89,9 @@ impl Front {
         let detail = match (was_served_recently, any_role) {
             (true, true) => return Ok(()),
             (true, false) => {
-                "this host is not the store's confirmed owner; add ?role=any to the \
-                 request if a follower should also count as ready"
+                "this host is not the store's confirmed owner, and by default only the owner \
+                 counts as ready; add ?role=any to the request if a follower should also count as \
+                 ready"
             }
             (false, _) => "this host cannot reach an owner of the store; see this host's log",
         };

@@ -248,7 +248,7 @@ impl Front {
     ) -> Result<Response, Problem> {
         let shows_cause = identity.is_some_and(|it| it.may(Right::Observe));
         if problem.code() == Code::CommitUnknown && !shows_cause {
-            let why = "the host that owns the store did not confirm it";
+            let why = "the host that owns the store did not confirm the request";
             return Err(super::delivery::unknown(why));
         }
         if problem.code() != Code::StoreMoved

@@ -228,9 +228,9 @@ impl<'a> Forward<'a> {
         if via.contains(&own) || via.len() == MAX_HOPS {
             let (queue, way) = (&self.to.queue, via.join(" -> "));
             let detail = format!(
-                "the queue managers disagree about the home of queue \"{queue}\" (forwarding path \
-                 {way} -> {own}); run \"oncue queue move {queue} --to HOME --force\" on each of \
-                 them"
+                "the queue managers disagree about the home of queue \"{queue}\", so the request \
+                 cannot be delivered (forwarding path {way} -> {own}); choose one home, and run \
+                 \"oncue queue move {queue} --to HOME --force\" on each queue manager"
             );
             return Err(Problem::new(Code::HomeDisputed, detail));
         }
@@ -291,9 +291,10 @@ impl<'a> Forward<'a> {
             _ if faults.iter().any(|it| it.path == REPEAT_ONLY) => Problem::new(
                 Code::CommitUnknown,
                 format!(
-                    "put is disabled for queue \"{queue}\", and its home queue manager \"{home}\" \
-                     runs an older release that cannot check whether an earlier attempt of this \
-                     put succeeded, so the message may already be stored; enable put, then retry"
+                    "put is disabled for queue \"{queue}\", but an earlier attempt of this put \
+                     may already have stored the message. The home queue manager \"{home}\" runs \
+                     an older release that cannot check this while put is disabled; enable put, \
+                     then retry"
                 ),
             ),
             // Unchanged, these errors would seem to be about the client or this host.

@@ -164,7 +164,8 @@ fn read_get(queue: QueueName, query: &Query) -> RouteResult<GetRequest> {
                 if waits_too_long {
                     let most = format_millis(MAX_WAIT);
                     return Err(format!(
-                        "is {value}; use at most {most}, and repeat the get to wait longer",
+                        "is {value}, which is too long; use at most {most}, and repeat the get to \
+                         wait longer",
                         value = shown(value)
                     ));
                 }

@@ -310,14 +310,14 @@ impl Capacity {
         if attributes.memory > total.memory && attributes.must_fit_host() {
             let (asked, all) = (format_bytes(attributes.memory), format_bytes(total.memory));
             faults.push(format!(
-                "memory is {asked} but the host has only {all} for all tasks"
+                "the attribute memory is {asked} but the host has only {all} for all tasks \
+                 together"
             ));
         }
         if attributes.fuel > total.fuel && attributes.must_fit_host() {
             let (asked, all) = (format_count(attributes.fuel), format_count(total.fuel));
             faults.push(format!(
-                "fuel is {asked} but the host has only {all} for all tasks together; lower the \
-                 attribute fuel"
+                "the attribute fuel is {asked} but the host has only {all} for all tasks together"
             ));
         }
         if attributes.table_elements > *table_elements {

@@ -17,9 +17,10 @@ impl Catalog {
             if self.unsettled.is_empty() && !record.removed {
                 record.removed = true;
                 actions.push(Action::Warn(format!(
-                    "plugin \"{plugin}\" is no longer in the plugins directory, so it counts as \
-                     removed and its earlier versions will not serve as a fallback; if you did \
-                     not remove it, check the setting \"plugins-dir\" and restore its files"
+                    "plugin \"{plugin}\" is no longer in the plugins directory and counts as \
+                     removed. The host will not fall back to the plugin's earlier versions. If \
+                     you did not remove the plugin, check the setting \"plugins-dir\" and restore \
+                     the plugin's files"
                 )));
                 actions.push(Action::Remember(plugin.clone(), record.clone()));
             }

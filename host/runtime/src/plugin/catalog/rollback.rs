@@ -89,10 +89,10 @@ impl PluginEntry {
         let mut versions = self.record.versions.iter();
         if versions.any(|kept| kept.component == serving && kept.reinstated) {
             return Err(format!(
-                "plugin \"{plugin}\" has already returned to version {current}, because its \
-                 manifest named that component file again. The rollback is refused, because it \
-                 could undo that change by going to version {other}; to run another version, name \
-                 its file in the manifest",
+                "plugin \"{plugin}\" has already returned to version {current}, because the \
+                 manifest was changed back to that version's component file. The rollback is \
+                 refused, because switching to version {other} could undo the manifest change. To \
+                 run another version, name its component file in the manifest",
                 current = serving.short(),
                 other = component.short()
             ));

@@ -261,8 +261,9 @@ impl PluginEntry {
         (share > 0).then(|| {
             Action::Warn(format!(
                 "plugin \"{plugin}\": version {short} gets all messages although rollout.share is \
-                 {share}, because the plugin is new or its previous version was removed; to roll \
-                 out a version, replace the component file without removing it first",
+                 {share}. A rollout needs a previous version, but the plugin is new or its \
+                 previous version was removed. To roll out a version, overwrite the component \
+                 file instead of removing the file first",
                 plugin = update.plugin,
                 short = version.component.short()
             ))
@@ -340,8 +341,8 @@ fn style_beside(current: &GoodVersion, next: &GoodVersion) -> Result<Style, Stri
     let obstacle = if current.version.style.works_the_queue()
         || next.version.style.works_the_queue()
     {
-        "a trigger-style handler gets messages from the queue itself, so the host cannot divide \
-         the messages between two versions"
+        "a trigger-style handler gets messages from the queue itself instead of being called with \
+         each message, so the host cannot divide the messages between two versions"
     } else if seen_by_handlers(current) != seen_by_handlers(next) {
         "the versions embed different process attributes; add a separate manifest file, so that \
          both versions get the same attributes"

@@ -93,9 +93,9 @@ impl Listing {
         }
         let mut listing: Self = serde_json::from_slice(bytes).map_err(|error| {
             io::Error::other(format!(
-                "the list of plugins in the database is damaged ({error}); to rebuild the list, \
-                 find its row in the database table \"documents\" and empty the column \"body\". \
-                 The hosts then upload their plugin files again"
+                "the list of plugins in the database is damaged ({error}). To rebuild the list, \
+                 find the plugin list's row in the database table \"documents\" and empty the \
+                 column \"body\" of that row. The hosts then upload their plugin files again"
             ))
         })?;
         listing.files.retain(|name, _| plugin_file(name).is_some());

@@ -140,8 +140,8 @@ impl Synchronizer {
             .chain(self.lost.iter().map(|digest| {
                 format!(
                     "the plugin file with digest {digest} is missing from the database, so this \
-                     host cannot download it; remove that plugin's file from the plugins \
-                     directory, then deploy it again"
+                     host cannot download the file; remove the affected plugin's file from the \
+                     plugins directory, then deploy the plugin again"
                 )
             }))
             .chain(error.map(|error| {
@@ -443,8 +443,8 @@ impl Synchronizer {
                     Ok(false) => continue,
                     Err(error) => {
                         let why = format!(
-                            "cannot be updated ({error}); the copy in the shared store is used \
-                             instead"
+                            "cannot be updated ({error}); this host uses the shared store's copy \
+                             of the file instead of the local copy"
                         );
                         self.unwritten.insert(name.clone(), why);
                     }

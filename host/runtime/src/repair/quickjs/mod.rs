@@ -28,9 +28,9 @@ pub(crate) const DROPPED_PROMISE: &str = "used a promise (async, await or then),
      by \"oncue new\", which supports promises";
 
 const UNKNOWN_RUNTIME: &str = "was built with a version of componentize-qjs whose promises this \
-    host cannot check, so a message may commit although a promise was dropped or rejected, and \
-    Math.random may return the same numbers in every instance; build it with componentize-qjs \
-    0.4.5 or 0.5.0";
+    host cannot check. A message may therefore commit even though a promise was dropped or \
+    rejected. Math.random may also return the same numbers in every instance. To fix both \
+    problems, build it with componentize-qjs 0.4.5 or 0.5.0";
 
 /// A built-in string that appears in the data of every QuickJS engine.
 const ENGINE_MARKER: &[u8] = b"<arg_var>";

@@ -182,7 +182,7 @@ impl Capture {
                 Outcome::OutputLimit,
                 format!(
                     "wrote more than {most} to standard output, but queue \"{queue}\" accepts at \
-                    most {most}; write less or raise its max-message-length"
+                     most {most} per message; write less or raise the queue's max-message-length"
                 ),
             ));
         }

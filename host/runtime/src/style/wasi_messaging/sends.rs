@@ -179,7 +179,9 @@ async fn reply(
 ) -> Result<(), CallError> {
     let message = take(guest, message)?;
     let Some(asked) = guest.table.get(asked)?.delivered().map(Arc::clone) else {
-        let text = "a handler can reply only to a message that it received".to_owned();
+        let text = "the reply was refused, because a handler can reply only to a message that it \
+            received, not to a message that it created"
+            .to_owned();
         return Err(SendError(Error::Other(text)).into());
     };
     let header = &asked.message.header;
