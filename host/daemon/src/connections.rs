@@ -39,8 +39,8 @@ pub(super) fn options(config: &Config) -> ServerOptions {
         .filter(|each| *each > bound && config.optional("amqp-listen").is_none())
     {
         tracing::warn!(
-            "connections-per-address is {each}, but the total connection limit is only {bound}, so \
-             no address can open that many connections; raise max-connections too"
+            "connections-per-address is {each}, but the total connection limit is only {bound}, \
+             so the limit per address can never be reached; raise max-connections too"
         );
     }
     let count = |number| usize::try_from(number).unwrap_or(usize::MAX);

@@ -14,8 +14,8 @@ pub(super) fn store_result(ended: &Handle) -> Result<(), Failure> {
              the host again"
         }
         Some(StopReason::Missing) => {
-            "its store was deleted, moved or replaced while it ran; put the store back or restore \
-             a backup"
+            "its store was deleted, moved or replaced while the host was running; put the store \
+             back or restore a backup"
         }
         _ => return Ok(()),
     };

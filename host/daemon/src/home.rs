@@ -56,9 +56,9 @@ pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
             false => "",
         };
         let message = format!(
-            "a restore into \"{directory}\" has not finished; wait for it if it is still running. \
-             Otherwise, run `oncue restore` again, or remove \"{partial}\"{next_step} to begin \
-             with empty queues",
+            "a restore into \"{directory}\" has not finished. If the restore is still running, \
+             wait for it. If the restore was interrupted, run `oncue restore` again. To begin \
+             with empty queues instead, remove \"{partial}\"{next_step}",
             directory = data.display(),
             partial = restoring.display()
         );
@@ -273,8 +273,8 @@ pub fn check_user(data: &Path) -> Result<(), Failure> {
             let (data, user) = (data.display(), owner.user);
             let message = format!(
                 "data directory \"{data}\" belongs to user {user}, who would be unable to open \
-                 files created by root; run this as that user (sudo -u '#{user}'), or take the \
-                 directory over (chown -R root)"
+                 files created by root; run this command as that user (sudo -u '#{user}'), or \
+                 make root the directory's owner (chown -R root)"
             );
             Err(Failure::coded(Code::InvalidConfiguration, message))
         }

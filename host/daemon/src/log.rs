@@ -149,9 +149,9 @@ fn warn_of_hidden_errors(config: &Config) {
         return;
     }
     let message = format!(
-        "setting \"log\" is {written:?}, which has no default level, so even errors are hidden \
-         unless the setting names the module that logs them; begin the setting with error, warn, \
-         info, debug or trace"
+        "setting \"log\" is {written:?}, which has no default level. Modules that the setting \
+         does not name therefore log nothing, not even errors; begin the setting with error, \
+         warn, info, debug or trace"
     );
     let line = if is_json(config) {
         json_line("WARN", &json!({ "message": message }))

@@ -50,7 +50,8 @@ pub(crate) fn record(data: &Path) {
     match write(data) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::Unsupported => tracing::debug!(
-            "the file system has no creation times, so a copy of the data directory is not detected"
+            "the file system does not record when files were created, so the host cannot detect \
+             that the data directory has been replaced by a copy"
         ),
         // A host must be able to start on a full disk, and the next start tries again.
         Err(error) => tracing::warn!(%error, "\"{}\" cannot be written", data.join(FILE).display()),

@@ -36,9 +36,10 @@ pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
     let is_proxied = config.is_on("insecure-http");
     // A proxy makes even a loopback address public, so a lost tokens file must not open the host.
     if mode == Mode::Auto && is_proxied && !access.is_enforced() {
-        let message = "there is no tokens file, so anyone who reaches this host through its proxy \
-             (setting \"insecure-http\" is on) would have full access; put tokens.toml back, \
-             create a token with \"oncue token create\", or set auth to off";
+        let message = "the host refuses to start, because there is no tokens file and setting \
+            \"insecure-http\" is on, which suggests a proxy in front of the host. Anyone who \
+            reaches that proxy would have full access; put tokens.toml back, create a token with \
+            \"oncue token create\", or set auth to off";
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
     if mode == Mode::Off {

@@ -54,21 +54,21 @@ pub(crate) enum Fault {
     #[error("the inbox table cannot be used ({cause}); ask a database administrator to run: {fix}")]
     Inbox { cause: String, fix: String },
     #[error(
-        "the inbox table (oncue_inbox) was replaced by another table of that name while a \
-        transaction was starting, so the transaction was not started"
+        "the transaction was not started, because the inbox table (oncue_inbox) has just been \
+         replaced by another table of the same name"
     )]
     InboxReplaced,
     #[error(
-        "the connection now leads to another server than the one that the host checked \
-        earlier, so the transaction was not started"
+        "the transaction was not started, because the database server behind the connection has \
+         changed since the host checked it"
     )]
     ServerReplaced,
     #[error(
         "the session's {0} was changed by a pooler's connect_query, another client of the pooler \
-         or a login trigger. That change would not last, because the host resets the session after \
-         each transaction; use ALTER ROLE ... SET instead, and make the pooler reconnect \
-         (RECONNECT in PgBouncer; without it, PgBouncer also keeps setting a server's former \
-         TimeZone)"
+         or a login trigger. The host refuses this session, because it resets the session after \
+         each transaction and the change would be lost. Use ALTER ROLE ... SET instead, and then \
+         make the pooler reconnect (RECONNECT in PgBouncer). Until it reconnects, PgBouncer also \
+         keeps setting a server's former TimeZone"
     )]
     SessionSetting(String),
     #[error(

@@ -109,10 +109,10 @@ impl State {
     fn report_possible_loss(&mut self, database: &DatabaseName, time: &str, cause: &str) {
         let description = format!(
             "database \"{database}\" may have lost at-least-once transactions that it had \
-             committed up to {time}, and the host cannot check, because {cause}. The messages of \
-             those transactions are not handled again, so check that the database has the last \
+             committed up to {time}. The host cannot check, because {cause}. The messages of \
+             those transactions are not handled again. Check that the database has the last \
              changes that handlers made before that time, and reconcile the data if any are \
-             missing; this alarm clears by itself after an hour"
+             missing. This alarm clears by itself after an hour"
         );
         tracing::error!(%database, "{description}");
         self.possible_loss = Some((description, Instant::now()));
@@ -153,9 +153,11 @@ impl PlainCommits {
             let is_primary = connection.facts.started.is_some();
             if is_primary && !std::mem::replace(&mut self.0.lock().has_warned, true) {
                 tracing::warn!(%database, "the host cannot detect lost at-least-once commits, \
-                    because the database refuses pg_control_system, pg_current_wal_insert_lsn, \
-                    pg_walfile_name, pg_last_wal_receive_lsn or pg_last_wal_replay_lsn; grant \
-                    EXECUTE on them, or use grants.database");
+                    because the database refuses a call to pg_control_system, \
+                    pg_current_wal_insert_lsn, pg_walfile_name, pg_last_wal_receive_lsn or \
+                    pg_last_wal_replay_lsn; grant EXECUTE on these functions to the database \
+                    user, or give the process this database through grants.database instead of \
+                    grants.databases-at-least-once");
             }
             return Ok(None);
         };
@@ -265,7 +267,8 @@ impl PlainCommits {
         };
         let mut state = self.0.lock();
         if let Some(newest) = state.marks.iter().rfind(|mark| is_older(mark)).cloned() {
-            let cause = "its oldest table was dropped and created again, as pg_restore does";
+            let cause = "the database's oldest table was dropped and created again, as pg_restore \
+                does";
             state.report_possible_loss(database, time_of(&newest), cause);
             state.marks.retain(|mark| !is_older(mark));
             state.is_stored_mark_stale = true;

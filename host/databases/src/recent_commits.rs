@@ -66,9 +66,9 @@ impl State {
         }
         let description = format!(
             "database \"{database}\" may have lost transactions that it had committed, because it \
-             has another inbox table than before, or no inbox table; the messages of those \
-             transactions were already removed and are not handled again, so check the data using \
-             the ids in the host's log"
+             has another inbox table than before, or no inbox table. The messages of those \
+             transactions were already removed and are not handled again. Check the database's \
+             data for each message whose id is listed in the host's log"
         );
         tracing::error!(%database, %messages, "{description}");
         self.loss = Some((description, Instant::now()));

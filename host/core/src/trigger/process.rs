@@ -185,8 +185,8 @@ pub fn finish(
     let known = entry.gate.lower(task, end, &entry.attributes, now);
     debug_assert!(
         known,
-        "task {task} ended, but its queue's trigger state does not list it as \
-        running"
+        "task {task} ended, but the trigger state of its queue has no record that the task was \
+         running"
     );
     ledger.give_back(grant);
     std::iter::once(Step::ClearIndicator).collect()

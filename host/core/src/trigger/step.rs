@@ -159,7 +159,8 @@ impl Trace {
     pub fn pass(&mut self, step: Step) {
         debug_assert!(
             self.length < MAX_TRACE,
-            "the trigger trace already has the maximum of {MAX_TRACE} steps: {self}"
+            "cannot add a step, because the trigger trace already has the maximum of {MAX_TRACE} \
+             steps; steps so far: {self}"
         );
         if let Some(next) = self.steps.get_mut(self.length) {
             *next = step;

@@ -87,7 +87,10 @@ fn judge(steady: Duration, wall: Option<Duration>, since_epoch: Duration) -> Lin
         let cure = "Set the clock, because schedules and token expiry depend on it.";
         return Line::fail(
             NAME,
-            format!("{shown}, which cannot be right because it predates this release"),
+            format!(
+                "{shown}, which cannot be right because that time is before this version of \
+                oncue was released"
+            ),
             cure,
         );
     }

@@ -126,7 +126,8 @@ fn directory(name: &'static str, path: &Path, there: &Path) -> Line {
         return Line::fail(
             name,
             fact,
-            "A file is in the way of the directory. Move the file, or choose another directory.",
+            "A file exists at a path where a directory is needed. Move the file, or choose \
+             another directory.",
         );
     }
     if let Err(error) = tempfile::NamedTempFile::new_in(there) {
@@ -365,8 +366,8 @@ fn judge_watching(
     Line::ok(
         NAME,
         format!(
-            "plugin file changes are reported (inotify: {instances} instances, {watches} watches \
-             per user)",
+            "the kernel reports changes to plugin files (inotify limits per user: {instances} \
+             instances, {watches} watches)",
             instances = shown(instances),
             watches = shown(watches)
         ),

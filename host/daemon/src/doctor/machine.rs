@@ -127,7 +127,10 @@ fn judge_pool(wanted: u32, slots: u32, pooled: bool, address_space: Option<u64>)
          unit), or lower \"slots\". The address space is only reserved and uses no memory.";
     let slots_text = format_number(u64::from(slots));
     if !pooled {
-        let fact = format!("cannot be reserved{limit}; tasks will start more slowly");
+        let fact = format!(
+            "address space for the pool cannot be reserved{limit}; tasks will \
+            start more slowly"
+        );
         Line::warn(NAME, fact, cure)
     } else if slots < wanted {
         let wanted = format_number(u64::from(wanted));

@@ -27,7 +27,8 @@ pub fn check_settings(config: &Config) -> Vec<Line> {
 /// The files can change while the host runs.
 pub(super) fn handler_network(config: &Config) -> Option<Line> {
     let failure = network::of(config).err()?;
-    let cure = "Correct this before the host restarts, because a host cannot start with it.";
+    let cure = "Correct this problem before the host restarts. Otherwise, the host will fail to \
+        start.";
     Some(Line::warn("handler network", failure.message, cure))
 }
 
@@ -37,7 +38,7 @@ fn finding(name: &'static str, failure: Failure) -> Line {
         let cure = "A host starts only if its user can read this file.";
         return Line::warn(name, failure.message, cure);
     }
-    let cure = "Correct this first, because a host cannot start with it.";
+    let cure = "Correct this problem first, because it prevents a host from starting.";
     Line::fail(name, failure.message, cure)
 }
 

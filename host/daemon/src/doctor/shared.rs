@@ -83,7 +83,7 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
     let off: Vec<_> = off.map(|host| host.name.as_str()).collect();
     if !off.is_empty() {
         let fact = format!(
-            "clocks out of sync with the database: {hosts}",
+            "hosts with clocks out of sync with the database: {hosts}",
             hosts = off.join(", ")
         );
         let cure = "Run a time service on every machine. Messages and schedules use the \

@@ -127,9 +127,9 @@ fn check_no_previous_copy(data: &Path) -> Result<(), Failure> {
     }
     let (copy, previous) = (copy.display(), previous.display());
     Err(invalid(format!(
-        "cannot move \"{copy}\" aside, because \"{previous}\" still holds the copy of an \
-         earlier store; delete that directory, after saving any messages that you need with: \
-         oncue backup rescue.backup --data-dir \"{previous}\""
+        "cannot move \"{copy}\" aside, because \"{previous}\" still holds the copy of an earlier \
+         store. First save any messages that you need (oncue backup rescue.backup --data-dir \
+         \"{previous}\"), and then delete \"{previous}\""
     )))
 }
 
@@ -220,9 +220,10 @@ pub(super) async fn register(
         };
         if may_be_apart {
             return Err(invalid(format!(
-                "this host is at {own_url} and host \"{name}\" is at {url}, but a loopback address \
-                 is reachable from one machine only; give each host a --listen or --advertise \
-                 address that all hosts can reach",
+                "this host is at {own_url} and host \"{name}\" is at {url}. The two hosts may be \
+                 on different machines, and a loopback address cannot be reached from another \
+                 machine; give each host a --listen or --advertise address that all hosts can \
+                 reach",
                 own_url = me.url
             )));
         }

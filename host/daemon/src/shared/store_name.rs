@@ -48,7 +48,8 @@ pub(super) async fn check(
         Some(recorded) => {
             return Err(invalid(format!(
                 "setting \"name\" is {name:?}, but the store at {database} belongs to queue \
-                 manager {recorded:?}; check --store, or join it with --name {recorded}"
+                 manager {recorded:?}; check that --store names the right database, or start this \
+                 host with --name {recorded} to join that queue manager"
             )));
         }
         None => tracing::warn!(

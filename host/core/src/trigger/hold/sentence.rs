@@ -62,15 +62,15 @@ impl HoldReason {
             Self::HomeUnconfirmed(queue) => write!(
                 f,
                 "queue \"{queue}\" delivers no messages, because this store was restored and the \
-                 queue may have moved since the backup; wait until the other queue managers \
-                 confirm its home (the queue manager that stores it). If they cannot, first remove \
-                 any copies of moved messages and run \"oncue queue move {queue} --to HOME \
-                 --force\""
+                 queue may have moved since the backup. Wait until the other queue managers \
+                 confirm its home (the queue manager that stores the queue). If the home cannot \
+                 be confirmed, first remove any copies of moved messages, and then run \"oncue \
+                 queue move {queue} --to HOME --force\""
             ),
             Self::Moving => f.write_str("the queue is being moved to another queue manager"),
             _ => f.write_str(
-                "a queue that this queue's handler is allowed to use is being moved to another \
-                 queue manager; tasks resume after the move",
+                "this queue's handler has access to a queue that is being moved to another queue \
+                 manager; tasks resume when that move has finished",
             ),
         }
     }
@@ -124,9 +124,9 @@ impl HoldReason {
             }
             Self::ParkedMessage(count) => write!(
                 f,
-                "{} parked after failing, because no backout or dead-letter queue had room; make \
-                 room in one of those queues, or run \"oncue message release\" to retry a parked \
-                 message",
+                "{} parked (set aside on this queue) after failing, because no backout or \
+                 dead-letter queue had room. Make room in the backout queue or the dead-letter \
+                 queue, or run \"oncue message release\" to retry a parked message",
                 messages(*count)
             ),
             _ => f.write_str("no message is on the queue"),
@@ -190,8 +190,9 @@ impl HoldReason {
             ),
             Self::CircuitOpen(target) => write!(
                 f,
-                "target \"{target}\" seems to be down, so its circuit is open until a probe \
-                 succeeds; to probe now, run \"oncue target probe {target}\""
+                "target \"{target}\" seems to be down, so its circuit is open: deliveries are \
+                 suspended until a probe (a trial delivery) succeeds; to probe now, run \"oncue \
+                 target probe {target}\""
             ),
             Self::DatabaseBusy(name) => write!(
                 f,
@@ -257,9 +258,9 @@ impl fmt::Display for HoldReason {
                 f.write_str("an operator turned the trigger off; turn it on to start tasks")
             }
             Self::TriggerOffByDepth => f.write_str(
-                "the depth trigger fired and turned itself off; it turns on again when an operator \
-                 enables it. If the queue's rearm attribute is auto, it also turns on when its \
-                 task ends",
+                "the depth trigger fired and turned itself off. An operator can turn the trigger \
+                 on again. If the queue's rearm attribute is auto, the trigger also turns itself \
+                 on when the triggered task ends",
             ),
             Self::TriggerTypeNone => f.write_str(
                 "the trigger type is none, so messages wait for an application to get them",
@@ -277,7 +278,8 @@ impl fmt::Display for HoldReason {
                 let messages = messages(*counted);
                 write!(
                     f,
-                    "{messages} eligible, but the trigger waits for {depth} (trigger-depth)"
+                    "{messages} eligible, but the trigger waits for {depth} eligible messages \
+                     (the queue's trigger-depth)"
                 )
             }
             // The rule does not know the cause; `oncue status` reports it.

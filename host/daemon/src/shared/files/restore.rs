@@ -78,8 +78,8 @@ pub(in crate::shared) async fn admit(
         None => false,
         Some(_) if accepts_stale_files => {
             tracing::warn!(
-                "the restored store takes this host's tokens and plugins without checking that \
-                 they are up to date, because this host was started with --accept-stale-files"
+                "this host was started with --accept-stale-files, so the restored store takes \
+                 this host's tokens and plugins without checking that they are up to date"
             );
             true
         }
@@ -107,11 +107,11 @@ pub(in crate::shared) async fn admit(
     })
 }
 
-const CHOOSE: &str = "Start the host that was running most recently before any other, adding \
-    --accept-stale-files for that start only. Then start the other hosts";
+const CHOOSE: &str = "Find the host that was running most recently. Start that host first, and \
+    add --accept-stale-files for that start only. Then start the other hosts";
 
-const REPLACE_TOKENS: &str = "Start another host first, put that file back, or create a token \
-    with \"oncue token create\"";
+const REPLACE_TOKENS: &str = "Start another host first, put this host's tokens.toml back, or \
+    create a token with \"oncue token create\"";
 
 const WAIT: &str = "First start a host that was running when the backup was taken, and then this \
     one. If no such host is left, check this host's tokens and plugins directory, and start it \
@@ -147,7 +147,8 @@ fn is_up_to_date(
             WAIT,
         ),
         (Some(_), _) if copy.is_some() || was_shared(&Tokens::path(data)) => (
-            "this host has no record of having the backup's versions of the tokens and plugins",
+            "this host cannot confirm that its tokens and plugins are as recent as the versions \
+             recorded in the backup",
             WAIT,
         ),
         // Without a copy, the host may have left a shared store for the local store in the backup.
@@ -155,8 +156,9 @@ fn is_up_to_date(
             // A refusal would also stop up-to-date hosts, and so break existing recovery scripts.
             tracing::warn!(
                 "the restored store takes this host's tokens and plugins unchecked, because the \
-                 backup does not record their versions; if this host was down before the backup, \
-                 check \"oncue token list\" and \"oncue plugin list\""
+                 backup does not record their versions. If this host was down before the backup \
+                 was taken, its tokens and plugins may be outdated; check \"oncue token list\" \
+                 and \"oncue plugin list\""
             );
             return Ok(true);
         }

@@ -102,7 +102,7 @@ fn is_empty_array(value: &Value) -> bool {
 fn not_text(number: usize) -> SqlError {
     SqlError::Refused(format!(
         "parameter ${number} has bytes that are not UTF-8 text, but the statement does not expect \
-         bytea there; use a bytea column, or write ${number}::bytea if the statement accepts any \
-         type at that position"
+         bytea for this parameter; use a bytea column, or write ${number}::bytea if the statement \
+         accepts any type for the parameter"
     ))
 }
