@@ -161,8 +161,8 @@ fn costs(inspection: &Inspection, fact: &mut impl FnMut(&str, String)) {
         );
         fact("empty call", text);
         if call.detail.is_some() {
-            let note = "this call ran without any grants, not even those in the manifest; to run \
-                        the handler with its grants, use \"oncue run\"";
+            let note = "this call ran without any permissions (grants), not even those in the \
+                plugin's manifest; to run the handler with its grants, use \"oncue run\"";
             fact("", note.to_owned());
         }
     }

@@ -132,15 +132,16 @@ pub(super) async fn close(
     let connection = connections.iter().find(|it| it.id == id);
     let deleted = match connection.and_then(describe_deletions) {
         Some(deletions) => format!("This deletes {deletions}."),
-        None => "Its exclusive queues, and auto-delete queues that lose their last consumer, are \
-                 deleted with their messages."
+        None => "The connection's exclusive queues are deleted with their messages. So is any \
+            auto-delete queue that loses its last consumer."
             .to_owned(),
     };
     let done = viewer.connections().close(id).await;
     let done = done.map(|()| {
         format!(
-            "Connection {id} is closing. {deleted} On other queues, its unacknowledged messages \
-             are requeued, subject to x-delivery-limit and length limits."
+            "Connection {id} is closing. {deleted} On queues that are not deleted, the \
+             connection's unacknowledged messages are requeued, subject to x-delivery-limit and \
+             length limits."
         )
     });
     Ok(back(&viewer, PATH, done.map_err(Into::into)))

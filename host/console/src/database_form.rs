@@ -77,7 +77,8 @@ impl Draft {
             Editor::new(frame, format!("Alter {}", view.name), action)
         } else {
             let mut editor = Editor::new(frame, "New database".to_owned(), "/databases/define");
-            let hint = "The name that a handler's grants.database refers to.";
+            let hint = "To give a handler access to this database, use this name in \
+                grants.database.";
             let field = Field::new(NAME, String::new(), hint, form);
             editor.fields.push(field);
             editor

@@ -34,8 +34,8 @@ pub(super) fn pairs(text: &str) -> Result<Vec<(String, String)>, PageError> {
     let pairs: Option<Vec<_>> = pairs.collect();
     pairs.filter(|it| it.len() <= MAX_PAIRS).ok_or_else(|| {
         let detail = format!(
-            "a list of names and values in the form has a line without \"=\", or too \
-                many lines; write up to {MAX_PAIRS} lines of name=value"
+            "a name=value field of the form is invalid: either a line has no \"=\", or there are \
+             too many lines; write up to {MAX_PAIRS} lines of name=value"
         );
         Problem::new(Code::InvalidParameter, detail).into()
     })

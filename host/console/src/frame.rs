@@ -223,8 +223,9 @@ fn warnings(status: &StatusView) -> Vec<Warning> {
         "missing" => warn(
             true,
             "The store's directory or its files were deleted, moved or replaced, so puts fail. \
-             Try \"oncue backup\" before you stop the host. Then put the store's files back or \
-             restore a backup, and restart the host.",
+             The running host may still be able to read the data, so try \"oncue backup\" before \
+             you stop the host. Then put the store's files back or restore a backup, and restart \
+             the host.",
         ),
         "closed" => warn(true, "The store is closed, so puts fail."),
         other => warn(

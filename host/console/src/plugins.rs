@@ -313,8 +313,8 @@ pub(super) async fn roll_back(
     let done = done.map(|digest| {
         let digest = format::digest(&digest);
         format!(
-            "Version {digest} of \"{plugin}\" is active until its file gets new content in \
-            the plugins directory."
+            "Version {digest} of \"{plugin}\" is active until you put a different build of the \
+             plugin in the plugins directory."
         )
     });
     Ok(back(&viewer, &page_of(&plugin), done.map_err(Into::into)))
@@ -338,8 +338,8 @@ pub(super) async fn pause(
             format!("Process \"{process}\" is paused. No tasks start for its queues.")
         } else {
             format!(
-                "Process \"{process}\" is no longer paused itself. Any pause of the host or of a \
-                 queue still applies."
+                "Process \"{process}\" is resumed. If the host or a queue was paused separately, \
+                 that pause still applies."
             )
         }
     });

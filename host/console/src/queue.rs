@@ -90,7 +90,7 @@ fn label(name: &str) -> String {
         "not-paused" => "Nothing is paused",
         "get-enabled" => "Get is enabled",
         "messages-count" => "An eligible message is waiting",
-        "start-not-held" => "No earlier attempt to start a task is blocked",
+        "start-not-held" => "The handler is not known to be missing or unable to start",
         "not-backing-off" => "No backoff after failures",
         "no-start-under-way" => "No task is being started",
         "no-consumer-open" => "No consumer has the queue open",
@@ -134,7 +134,10 @@ fn unmet_label(name: &str) -> String {
         "starts-owed" => "No message needs another task",
         "depth-reached" => "The trigger depth is not reached",
         "below-max-tasks" => "The queue is at its max-tasks limit",
-        "at-home" => "The queue cannot be served on this queue manager now",
+        "at-home" => {
+            "The queue is stored elsewhere, its location is unconfirmed, or a queue \
+            move blocks it"
+        }
         "circuit-closed" => "The target's circuit is not closed",
         "target-has-room" => "The target is at its target.max-tasks limit",
         "within-rate" => "The rate limit is reached",

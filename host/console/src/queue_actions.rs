@@ -69,7 +69,10 @@ pub(super) async fn trigger(it: OnQueue) -> Response {
 fn trigger_notice(queue: &str, on: bool, trigger: TriggerType) -> String {
     let word = if on { "on" } else { "off" };
     if trigger == TriggerType::None {
-        format!("Trigger control is {word} for \"{queue}\", but the queue has no trigger.")
+        format!(
+            "Trigger control is {word} for \"{queue}\". This setting has no effect, because \
+            the queue has no trigger."
+        )
     } else {
         format!("The trigger of \"{queue}\" is {word}.")
     }

@@ -23,8 +23,8 @@ use super::viewer::Viewer;
 const MAX_EDITED: u64 = 256 << 10;
 
 /// The message shown when the same resend form is submitted twice, with or without edits.
-const SENT_BEFORE: &str = "This form was already submitted, and the copy was sent. To send \
-    another, open \"Edit and send again\" once more";
+const SENT_BEFORE: &str = "This form was already submitted, and a copy of the message was sent \
+    then. To send another copy, open \"Edit and send again\" once more";
 
 #[derive(Template)]
 #[template(path = "resend.html")]
@@ -116,7 +116,7 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
         Ok((to, copy, is_dead_letter)) => {
             let put = format!("The copy {} was put to \"{}\"", copy.id, to);
             let notice = if copy.repeated {
-                format!("No new copy was sent. {SENT_BEFORE}. {put} by the first submission.")
+                format!("No new copy was sent. {put} earlier. {SENT_BEFORE}.")
             } else if is_dead_letter && viewer.may_on(Right::Operate, queue) {
                 format!(
                     "{put}. The original, which this page shows, was marked as resent, so a \
@@ -124,8 +124,8 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
                 )
             } else if is_dead_letter {
                 format!(
-                    "{put}. The original, which this page shows, was not marked as resent, \
-                     because that needs the right \"operate\"."
+                    "{put}. This page shows the original. The original was not marked as resent, \
+                     because you do not have the right \"operate\" on its queue."
                 )
             } else {
                 format!("{put}. This page shows the original.")

@@ -21,8 +21,9 @@ use crate::client::Request;
 /// The maximum length of a body inside `input.json`. A longer body is written to its own file.
 const MAX_INLINE: usize = 64 << 10;
 
-const REAL_REQUESTS: &str = "warning: this handler may make HTTP requests, and \"oncue test\" \
-     really sends them each time it runs this case; \"oncue replay\" sends none";
+const REAL_REQUESTS: &str = "warning: this handler may make HTTP requests. Each time \"oncue \
+    test\" runs this case, the handler really sends those requests; \"oncue replay\" sends no \
+    requests";
 
 /// Exports a failed task as a test case.
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {

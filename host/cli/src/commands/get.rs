@@ -102,9 +102,9 @@ fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpResponse>, F
                     return Err(failure);
                 }
                 context.screen.say(
-                    "a response from the host was lost, so the get is being retried. If that \
-                     response held a message, the message returns to the queue when its lease \
-                     expires",
+                    "a response from the host was lost, so the request for a message is being \
+                     retried. If the lost response held a message, that message returns to the \
+                     queue when its lease expires",
                 );
                 continue;
             }
@@ -150,8 +150,8 @@ fn give_back(context: &Context, args: &GetArgs, messages: &[MessageJson]) {
     });
     if let Err(failure) = returned {
         context.screen.warn_incomplete(&format!(
-            "messages that were not printed may stay leased, and an expired lease counts as a \
-             failed attempt: {failure}"
+            "cannot return the unprinted messages to the queue, so they may stay leased. If a \
+             lease expires, that counts as a failed attempt for its message. Cause: {failure}"
         ));
     }
 }

@@ -37,20 +37,21 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
     let (name, to) = (args.queue.as_str(), args.to.as_str());
     if args.force {
         let what = format!(
-            "changing the home of queue \"{name}\" (the queue manager that stores it) without \
-             coordinating with the other queue managers"
+            "changing which queue manager stores queue \"{name}\", without coordinating with the \
+             other queue managers"
         );
         context.screen.say(&format!(
-            "a forced move changes only this queue manager, so run this command with --force on \
-             the destination queue manager \"{to}\" first, then on the other queue managers. A \
-             forced move does not keep message order, leases or idempotency keys"
+            "with --force, only this queue manager records the queue's new location. Run this \
+             command with --force on the destination queue manager \"{to}\" first, then on every \
+             other queue manager. A forced move does not keep message order, leases or \
+             idempotency keys"
         ));
         // Only an ordinary move refuses to transfer such messages.
         context.screen.warn_incomplete(&format!(
-            "a forced move can repeat a handler's request. If a handler has sent a request for a \
-             message of queue \"{name}\" that is still being handled or awaits a retry, the \
-             message gets a new id at \"{to}\", and the handler sends the request again. To \
-             prevent that, let those messages finish or remove them first"
+            "a forced move can repeat a handler's request. Messages of queue \"{name}\" get new \
+             ids at queue manager \"{to}\", so a request that was already sent for an unfinished \
+             message is sent again. To prevent that, first finish or remove the messages that \
+             are being handled or await a retry"
         ));
         context.screen.confirm(&what, name, args.yes)?;
     }

@@ -54,7 +54,9 @@ fn hosts(view: &HostsView, drained: &[String]) -> Table {
         if drained.contains(&host.name) {
             state = match tone {
                 Tone::Good => {
-                    "drained; becomes the store's owner only if no other host can".to_owned()
+                    "drained; this host becomes the store's owner only if no other host can take \
+                     over"
+                        .to_owned()
                 }
                 _ => format!("drained; {state}"),
             };

@@ -105,8 +105,8 @@ fn settle(context: &Context, args: &SettleArgs) -> Result<(), Failure> {
     let mut request = Request::post(&["leases", "settle"]).json(&fields);
     if !args.put.is_empty() {
         request = request.when_unknown(
-            "the leases may have been settled and the messages put; check the queues before you \
-             put those messages again",
+            "the command may have succeeded, which would have settled the leases and put the new \
+             messages; check the queues before you put those messages again",
         );
     }
     context.perform(request, &sentence)

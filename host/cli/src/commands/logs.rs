@@ -117,11 +117,11 @@ fn ids_of_ended(records: &[Record]) -> HashSet<u64> {
 
 fn nothing(args: &LogsArgs) -> &'static str {
     if args.queue.is_some() || args.plugin.is_some() || args.failed {
-        "none of the recently finished tasks that match has written log output that you may \
-         read; reading a task's log needs the browse right on its queue"
+        "no readable log output was found in the recently finished tasks that match the filters; \
+         to read a task's log, you need the browse right on the task's queue"
     } else {
-        "none of the recently finished tasks has written log output that you may \
-         read; reading a task's log needs the browse right on its queue"
+        "no readable log output was found in the recently finished tasks; to read a task's log, \
+         you need the browse right on the task's queue"
     }
 }
 

@@ -200,8 +200,8 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     }
     for it in plugins.iter().filter(|it| has_fact(it, PINNED)) {
         context.screen.say(&format!(
-            "warning: plugin \"{}\" is pinned by a rollback, so its file is not live; the earlier \
-             version runs instead of the one in the plugins directory",
+            "warning: plugin \"{}\" was rolled back, so an earlier version runs instead of the \
+             file in the plugins directory",
             it.name
         ));
     }
@@ -248,9 +248,9 @@ fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {
     let answer = context.client.ask(request)?;
     let digest = short_digest(&decode::<RolledBack>(&answer)?.digest);
     let sentence = format!(
-        "plugin \"{name}\" uses version {digest} until its file in the plugins directory gets \
-        different content; copying the same build again does not undo the rollback. The manifest \
-        file is not reverted, so undo any change to that file yourself"
+        "plugin \"{name}\" now uses version {digest}. The rollback lasts until you put a \
+         different build in the plugins directory; copying the same build again does not end the \
+         rollback. The manifest file is not reverted, so undo any manifest changes yourself"
     );
     done(context, &answer, &sentence)
 }

@@ -320,12 +320,13 @@ fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {
 fn describe_retry(name: &str, retried: u64) -> String {
     if retried == 0 {
         return format!(
-            "no message is waiting for a retry; to retry dead letters, run: oncue dlq redrive \
-             --from {name}"
+            "nothing was retried, because no message is waiting for a retry. This command does \
+             not retry dead letters; for those, run: oncue dlq redrive --from {name}"
         );
     }
     format!(
-        "the retry delay of {} has ended; if no retry follows, see \"oncue explain {name}\"",
+        "the retry delay of {} was ended early; if no retry starts, run \"oncue explain {name}\" \
+         to see why",
         messages(retried)
     )
 }
@@ -341,8 +342,8 @@ fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
         context,
         &answer,
         &format!(
-            "queue \"{name}\": {count} removed; messages that a task or consumer is \
-            processing are kept"
+            "queue \"{name}\": {count} removed. Clearing a queue does not remove messages that a \
+             task or consumer is processing"
         ),
     )
 }

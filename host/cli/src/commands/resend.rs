@@ -97,7 +97,10 @@ fn kept_original(context: &Context, args: &ResendArgs) -> &'static str {
              \"operate\"), so a redrive delivers it again"
         }
         Some(None) => "stays on its queue and can still be handled",
-        None => "was not removed, and could not be read to check whether it is marked as resent",
+        None => {
+            "was not removed. Reading the original failed, so it is unknown whether a \
+            redrive will skip it as already resent"
+        }
     }
 }
 
@@ -155,8 +158,8 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
         Some(Err(binary)) => edit["body-base64"] = to_base64(binary.as_bytes()).into(),
         None => {}
     }
-    let unknown = "it is unknown whether the copy was put; check the destination queue before you \
-                   retry, unless you gave an --idempotency-key";
+    let unknown = "it is unknown whether the copy was put. If you gave an --idempotency-key, you \
+        can retry safely; otherwise, check the destination queue before you retry";
     let request = Request::post(&["queues", queue, "messages", &id, "resend"]);
     let request = request.query("remove", args.remove.then_some(true));
     // Read the original first, because --remove deletes it.
@@ -166,8 +169,9 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
         .ask(request.json(&edit).when_unknown(unknown))?;
     for name in unmatched {
         context.screen.say(&format!(
-            "warning: --unset \"{name}\" matches no text property of the original; check the name \
-             and its case against the copy's properties"
+            "warning: --unset \"{name}\" matches no text property of the original message, so \
+             the copy may still have the property that you meant. Names are case-sensitive; \
+             check the copy's properties"
         ));
     }
     if context.screen.is_json() {

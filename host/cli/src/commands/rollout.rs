@@ -28,8 +28,8 @@ pub(super) fn summary(plugin: &PluginView) -> Option<String> {
     } = plugin.rollout.as_ref()?;
     let (digest, share) = (short_digest(&next.digest), next.share);
     Some(format!(
-        "next version {digest} gets {share} % of the messages. The rollout waits for \
-         {waits_for}"
+        "next version {digest} gets {share} % of the plugin's messages. The rollout is waiting \
+         for {waits_for}"
     ))
 }
 

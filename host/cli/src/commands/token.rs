@@ -101,15 +101,16 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
     if !Owner::of(data).is_ok_and(|owner| owner.has_served) {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         context.screen.say(&format!(
-            "no host has run on \"{directory}\" yet; if your host uses another data directory, \
-             create the token again and pass that directory with --data-dir",
+            "no host has run on data directory \"{directory}\" yet, so the token may be in the \
+             wrong place. If your host uses another data directory, create the token again with \
+             --data-dir set to the host's directory",
             directory = data.display()
         ));
     }
     if tokens::shared::is_pending(path) {
         context.screen.say(
-            "the token is not valid on the other hosts until this host is running and can reach \
-             the database",
+            "the other hosts do not accept the token yet; this host shares the token with them \
+             once this host is running and can reach the database",
         );
     }
     if is_first {

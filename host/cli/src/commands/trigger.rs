@@ -41,8 +41,8 @@ pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> 
         warn_if_held(context, &answer, &[]);
     } else if answer["attributes"]["trigger"] == "none" {
         context.screen.say(&format!(
-            "warning: queue \"{name}\" has trigger=none, so its trigger starts no tasks anyway; \
-             to stop AMQP deliveries, run \"oncue pause --queue {name}\""
+            "warning: queue \"{name}\" has trigger=none, so turning its trigger off has no \
+             effect; to stop deliveries to AMQP clients, run \"oncue pause --queue {name}\""
         ));
     }
     let word = if is_on { "on" } else { "off" };

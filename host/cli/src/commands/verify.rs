@@ -26,12 +26,14 @@ const REPAIR: &str =
 /// The store cannot tell whether an AMQP client declared the queue. If an operator defines such a
 /// queue, the client's next declaration may fail, because a defined queue refuses most declaration
 /// arguments.
-const LOST_DECLARATION: &str = "if an AMQP client declares a recovered queue with arguments or \
-    auto-delete, do not define that queue yourself, because the client's declaration could then \
-    fail. Instead, resume, drain and delete it, so that the client can declare it again. Before \
-    you change a recovered-N queue, check the other queues for outdated definitions";
+const LOST_DECLARATION: &str = "do not define a recovered queue yourself if an AMQP client \
+    declares that queue with arguments or auto-delete. Your definition could make the client's \
+    declaration fail. Instead, resume, drain and delete the queue, so that the client can \
+    declare it again. Before you change a queue named recovered-N, check the other queues for \
+    outdated definitions";
 
-const NEW_ID: &str = "a repair gives the store a new id, even if nothing was lost";
+const NEW_ID: &str = "a repair gives the store a new id, even if nothing was lost; channels use \
+    the id to detect that the store was repaired";
 
 const CHECK_DEFINITIONS: &str = "changes to definitions and bindings may have been lost; start the \
     host, and check \"oncue export\" and \"oncue exchange bindings\" before applications resume";
@@ -101,11 +103,11 @@ fn settings(cli: &Cli, data: &DataArgs) -> Result<Config, Failure> {
 fn find_store(config: &Config) -> Result<PathBuf, Failure> {
     let data = Path::new(config.text("data-dir"));
     check_user(data)?;
-    let cure = "this command cannot check or repair a local copy of a shared store. If you \
-        suspect that the copy is damaged, stop the host and remove the copy; the host \
-        downloads a new one when it starts. To check every message, run \"oncue backup\" \
-        against any host. If the database is lost, back up the local copy with \"oncue backup \
-        --data-dir\"";
+    let cure = "this command cannot check or repair a host's local copy of a shared store. If \
+        you suspect that the local copy is damaged, stop the host and remove the copy; the host \
+        downloads a new copy when it starts. To check every message, run \"oncue backup\" \
+        against any host. If the shared store's database is lost, back up the local copy with \
+        \"oncue backup --data-dir\"";
     refuse_copy(data, cure)?;
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {

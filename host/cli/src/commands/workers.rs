@@ -117,7 +117,8 @@ fn unchecked(failure: Failure) -> Result<String, Failure> {
         let why = failure.message;
         return Ok(format!("warning: workers were not checked: {why}"));
     }
-    let fact = "the host has finished loading, but it is unknown whether its workers have";
+    let fact = "the host has finished loading plugins, but its workers could not be checked and \
+        may still be loading";
     Err(failure.with_faults(vec![fact.to_owned()]))
 }
 

@@ -382,7 +382,7 @@ fn custom_section(name: &str, content: &[u8]) -> Vec<u8> {
     let length = |bytes: usize| u8::try_from(bytes).expect("short enough for one byte of LEB128");
     assert!(
         name.len() + content.len() < 127,
-        "the section length must fit in one byte"
+        "the length of a WebAssembly custom section must fit in one byte"
     );
     let mut section = vec![
         0,

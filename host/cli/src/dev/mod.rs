@@ -194,7 +194,10 @@ struct DevLoop<'a> {
 impl DevLoop<'_> {
     async fn work(&mut self, mut inbox: mpsc::Receiver<Event>, url: &str) -> Result<(), Failure> {
         let name = &self.project.name;
-        let line = format!("oncue: dev of \"{name}\" on {url} (press Ctrl-C to stop)");
+        let line = format!(
+            "oncue: development host for project \"{name}\" is running on {url} \
+            (press Ctrl-C to stop)"
+        );
         let fields = json!({ "project": name, "url": url });
         self.reporter.say("ready", &line, fields)?;
         self.reporter.plugin_state().await?;
@@ -320,9 +323,9 @@ impl DevLoop<'_> {
         self.chain += 1;
         if self.chain >= MAX_CHAIN {
             self.dirty = false;
-            let line = "files keep changing during the build, so automatic rebuilding is \
-                paused until a file changes again; add the files that the build writes to the \
-                project's ignore list";
+            let line = "files changed during several builds in a row, so automatic rebuilding is \
+                paused until the next file change. If the build itself writes those files, add \
+                them to the project's ignore list";
             return self.reporter.say("waiting", line, json!({}));
         }
         self.rebuild().await

@@ -260,8 +260,8 @@ impl<'a> Reporter<'a> {
 }
 
 /// The explanation that is printed for a parked message.
-const PARKED: &str = "it stays on its queue, because neither its backout queue nor the \
-     dead-letter queue accepts it";
+const PARKED: &str = "the message stays on its queue, because neither the backout queue nor the \
+    dead-letter queue accepts it";
 
 fn headline(record: &TaskRecord) -> String {
     let took = record

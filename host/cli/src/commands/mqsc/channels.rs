@@ -30,7 +30,8 @@ const IGNORED: [(&str, &str); 12] = [
     ("SHORTRTY LONGRTY", "channels retry without limit"),
     (
         "BATCHINT BATCHLIM",
-        "a batch contains the messages that are already waiting, up to 4 MiB",
+        "a channel does not wait to fill a batch; it sends the messages that are already \
+         waiting, up to 4 MiB per batch",
     ),
     (
         "BATCHHB HBINT KAINT DISCINT",
@@ -86,7 +87,8 @@ const FIXED: [(&str, &str, &str); 7] = [
     (
         "SSLPEER",
         "",
-        "the remote certificate is verified against the host name only",
+        "oncue cannot filter peers by distinguished name; the remote certificate is verified \
+         against the host name only",
     ),
     (
         "MSGEXIT RCVEXIT SCYEXIT SENDEXIT",
@@ -155,8 +157,9 @@ pub(super) fn assumed(name: &str) -> AttributeReport {
         outcome: Outcome::Assumed,
         attribute: format!("CHANNEL({})", quoted_name(name)),
         text: format!(
-            "the channel must have the same name as the remote queue manager; set its access \
-             token with \"oncue channel alter {name} --token-secret NAME\""
+            "oncue assumes that the channel has the same name as the remote queue manager, which \
+             is required. MQSC cannot set the channel's access token, so set the token with \
+             \"oncue channel alter {name} --token-secret NAME\""
         ),
     }
 }
@@ -171,8 +174,8 @@ pub(super) fn why_not(verb: Verb, name: &str, parameters: &[Parameter]) -> Optio
     };
     if !is_sender {
         return Some(
-            "only CHLTYPE(SDR) is supported; receivers and clients use an access token instead of \
-             a channel definition",
+            "only sender channels, CHLTYPE(SDR), are supported; receivers and clients need no \
+             channel definition, because they use an access token",
         );
     }
     name.starts_with("SYSTEM.")

@@ -469,8 +469,8 @@ fn assume(translated: &mut Translated, command: &MqscCommand) {
         translated.told.push(AttributeReport {
             outcome: Outcome::Assumed,
             attribute: "NOTRIGGER".to_owned(),
-            text: "trigger-control = off, the default in IBM MQ; the queue starts no tasks \
-                until you set TRIGGER"
+            text: "trigger-control = off is assumed, because triggering is off by default in IBM \
+                MQ; the queue starts no tasks until you set TRIGGER"
                 .to_owned(),
         });
     }

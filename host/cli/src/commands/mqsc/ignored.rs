@@ -17,15 +17,18 @@ pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     ("NOHARDENBO", "backout counts are always durable"),
     (
         "RETINTVL",
-        "oncue never deletes a queue because of its retention interval, and neither does IBM MQ",
+        "a retention interval has no effect: neither oncue nor IBM MQ deletes a queue when the \
+         interval ends",
     ),
     (
         "QDPMAXEV",
-        "the queue-full alarm is always on, because a full queue rejects puts",
+        "the queue-full alarm is always on and cannot be turned off, because a full queue \
+         rejects puts",
     ),
     (
         "CAPEXPRY",
-        "message expiry cannot be capped; default-expiry applies to puts that set no expiry",
+        "oncue cannot cap a message's expiry; the closest attribute is default-expiry, which \
+         applies only to puts that set no expiry",
     ),
     (
         "NPMCLASS",
@@ -52,7 +55,8 @@ pub(super) const QUEUE_IGNORED: &[(&str, &str)] = &[
     ("CLWLUSEQ", "oncue has no clusters"),
     (
         "CUSTOM",
-        "oncue does not read custom attributes; default-expiry can replace CAPEXPRY",
+        "oncue does not read custom attributes; if CUSTOM sets CAPEXPRY, consider the \
+         default-expiry attribute instead",
     ),
     (
         "INDXTYPE",

@@ -60,8 +60,8 @@ impl Tally {
         }
         let Some(last) = self.lines.last() else {
             sentences.push(
-                "no local queue or process was refused; only unsupported object types were \
-                refused"
+                "no local queue or process was refused; every refused command was for an object \
+                 type that oncue does not support"
                     .to_owned(),
             );
             return sentences;

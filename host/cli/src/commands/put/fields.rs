@@ -140,8 +140,9 @@ impl Fields {
         let key = self.0.iter().find(|(name, _)| name == IDEMPOTENCY_KEY);
         let cure = match key {
             Some((_, key)) => format!(
-                "repeat the same command within the queue's idempotency-window, so that the \
-                 idempotency key \"{key}\" keeps {them} from being put twice"
+                "to retry safely, repeat the same command before the queue's idempotency-window \
+                 ends; until then, the idempotency key \"{key}\" keeps {them} from being put \
+                 twice"
             ),
             None if queue.contains('@') => {
                 "a retry could create duplicates, so check the queue on the destination queue \
