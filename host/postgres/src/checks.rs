@@ -98,11 +98,12 @@ fn commits(loss: Option<String>) -> Found {
     match loss {
         Some(what) => (
             format!(
-                "the database has lost acknowledged commits, so no host serves requests: {what}"
+                "the database has lost commits that it had already acknowledged, so no host serves \
+                 requests: {what}"
             ),
             Some(
-                "restart the database server that has those commits, or start a host once with \
-             --accept-loss",
+                "restart the database server that still has the lost commits; or, to continue \
+                 without those commits, start a host once with --accept-loss",
             ),
         ),
         None => ("no host has reported lost commits".to_owned(), None),
@@ -177,8 +178,9 @@ fn standby(row: &Row) -> Found {
         ),
         (names, count) if count < required => (
             format!(
-                "commits wait for {required} synchronous standbys \"{names}\", but only {count} \
-                 connected, so no commit can finish"
+                "commits wait for {required} synchronous standbys (synchronous_standby_names is \
+                 \"{names}\"), but the number of connected standbys is only {count}, so no commit \
+                 can finish"
             ),
             Some(
                 "start the missing standbys and check their application_name, or lower the \
@@ -237,8 +239,8 @@ fn tls(row: &Row, mode: Mode) -> Found {
     match row.get("ssl") {
         true if mode == Mode::VerifyFull => ("encrypted, to a verified server".to_owned(), None),
         true if mode == Mode::VerifyCa => (
-            "encrypted, and the certificate's authority is verified; only sslmode=verify-full \
-             always checks the server's name"
+            "encrypted, and the certificate's authority is verified, but the server's name may not \
+             be; to always check the name, use sslmode=verify-full"
                 .to_owned(),
             None,
         ),

@@ -42,8 +42,8 @@ pub enum ConnectError {
     )]
     NoTls,
     #[error(
-        "{0}; the server needs a certificate for this name, and ?sslrootcert=FILE must name the \
-         CA that signed it"
+        "{0}; the server needs a certificate for the host name in the URL, and ?sslrootcert=FILE \
+         must name the CA that signed the certificate"
     )]
     Certificate(String),
     /// The server cannot be reached, or the connection broke.

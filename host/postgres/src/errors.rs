@@ -38,8 +38,9 @@ pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
     let text = cause.to_string();
     if let Some(rustls::Error::InvalidCertificate(_)) = inner.and_then(|it| it.downcast_ref()) {
         unsupported(format!(
-            "{text}; the server needs a certificate for this name (X.509 version 3, not a CA \
-             certificate), and ?sslrootcert=FILE must name the CA that signed it"
+            "{text}; the server needs a certificate for the host name in the URL (X.509 version 3, \
+             not a CA certificate), and ?sslrootcert=FILE must name the CA that signed the \
+             certificate"
         ))
     } else if text.contains("does not support TLS") {
         unsupported(
@@ -106,7 +107,7 @@ fn of_server(error: &DbError) -> io::Error {
         ),
         SqlState::TOO_MANY_CONNECTIONS => (
             ErrorKind::Other,
-            "configure the database to allow eight connections for each host",
+            "raise the database's connection limit to allow eight connections for each oncue host",
         ),
         SqlState::UNDEFINED_TABLE => (
             ErrorKind::Other,

@@ -137,8 +137,8 @@ impl Files {
 fn within_bound(name: &str, length: usize) -> io::Result<usize> {
     if length > MAX_DOCUMENT {
         let text = format!(
-            "the list of {name} is too large ({length} bytes, but the limit is {MAX_DOCUMENT}); \
-             remove some entries"
+            "the shared store's list \"{name}\" is too large ({length} bytes, but the limit is \
+             {MAX_DOCUMENT}); remove some entries"
         );
         return Err(io::Error::other(text));
     }

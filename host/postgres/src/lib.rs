@@ -117,8 +117,10 @@ impl Postgres {
     pub fn ignored_search_path(&self) -> Option<Check> {
         self.address.relies_on_search_path.then(|| Check {
             name: "database schema",
-            fact: "the store's URL sets search_path, which does not select the store's schema"
-                .to_owned(),
+            fact:
+                "the store's URL sets search_path, but search_path has no effect on which schema \
+                the store uses"
+                    .to_owned(),
             cure: Some(
                 "add schema=NAME to --store, or schema=oncue to keep using the default schema"
                     .to_owned(),

@@ -37,8 +37,8 @@ const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
 /// The maximum time that is added to a bulk statement's timeout on a slow connection.
 const EXTRA_TIME_MAX: Duration = Duration::from_secs(300);
 
-const SUPERSEDED: &str =
-    "another listed server is now the primary; stop this old primary, or make it a standby";
+const SUPERSEDED: &str = "another database server in the store's URL is now the primary; stop \
+    the old primary, or make it a standby";
 
 type Driver = tokio_postgres::Connection<Socket, Stream>;
 

@@ -223,8 +223,9 @@ fn find_roots(mode: Mode, file: Option<&str>, home: Option<PathBuf>) -> io::Resu
     if let Some(list) = default("root.crl") {
         return Err(invalid(format!(
             "asks for certificate verification, but oncue cannot check the revocation list \
-             \"{path}\", which other PostgreSQL clients would apply; run the host as an \
-             operating system user whose home directory does not contain that file",
+             \"{path}\". Other PostgreSQL clients would apply that list, so oncue refuses to \
+             connect without checking it. Run the host as an operating system user whose home \
+             directory does not contain that file",
             path = list.display()
         )));
     }

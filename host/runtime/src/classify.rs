@@ -102,7 +102,7 @@ fn host_failure(error: &wasmtime::Error) -> Option<String> {
     if error.is::<PoolConcurrencyLimitError>() {
         return Some(format!(
             "the instance pool has no free slot, because too many WebAssembly instances are \
-             running at once ({})",
+             running at once (engine error: {})",
             error.root_cause()
         ));
     }
@@ -184,7 +184,8 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
         }
         _ if backtrace.is_some_and(environment_overflowed) => {
             "could not read its environment, which is limited to about 50 KiB for a WASI preview 1 \
-             module; move large properties into the body"
+             module; message properties are passed in the environment, so move large properties \
+             into the message body"
                 .to_owned()
         }
         (Some(Trap::StackOverflow), None) => "ran out of stack: it recursed too deeply".to_owned(),

@@ -30,8 +30,8 @@ pub enum PluginError {
     WrongWorld(String),
     /// The component exports no known handler interface.
     #[error(
-        "the component exports {list} and no handler; export \"{message}\" or \
-         \"{trigger}\" [{code}]",
+        "the component exports {list} and no handler; to provide a handler, export either \
+         \"{message}\" or \"{trigger}\" [{code}]",
         list = quoted(exports), message = crate::contract::ON_MESSAGE,
         trigger = crate::contract::ON_TRIGGER, code = self.code()
     )]

@@ -153,7 +153,8 @@ impl TaskHost for WasmTaskHost {
         };
         if loaded.bound(component.style).is_none() {
             return Err(StartError(format!(
-                "plugin \"{}\" has no handler of {} style; set style = \"auto\" [start-failed]",
+                "plugin \"{}\" does not export a handler for the style \"{}\"; set style = \
+                 \"auto\" in the plugin's manifest [start-failed]",
                 component.plugin, component.style
             )));
         }

@@ -125,7 +125,7 @@ fn a_replay_and_a_test_open_no_socket_and_say_so() {
         let letter = desk.fails("p", &steps);
         says(
             &desk.replay(&[&letter], "diverged"),
-            "a replay cannot open them",
+            "a replay cannot open sockets",
         );
 
         let input = json!({"messages": [{"text": steps}]});

@@ -159,8 +159,8 @@ impl Manager {
                 tracing::error!(%queue,
                     "the queue's definition is missing from the store, so the queue is paused; \
                      define the queue again, then resume it. If an AMQP client declares the queue \
-                     with arguments or auto-delete, do not define it. Instead, resume, drain and \
-                     delete it, so that the client can declare it again");
+                     with arguments or auto-delete, do not define the queue yourself. Instead, \
+                     resume, drain and delete the queue, so that the client can declare it again");
                 row.paused = true;
             }
             self.recover_queue(queue, row, None, counts);

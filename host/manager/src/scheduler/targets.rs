@@ -121,7 +121,7 @@ impl Targets {
             target.circuit.outage()?;
             let health = target.health(now);
             Some(format!(
-                "target \"{name}\" seems to be down: its circuit is {health}"
+                "target \"{name}\" seems to be down: its circuit breaker is {health}"
             ))
         });
         let subject = Subject::Target(name.clone());

@@ -83,8 +83,8 @@ impl NewDeclarations {
             };
             faults.extend(checked.err().map(|it| {
                 let reason = format!(
-                    "the queue already exists with a different {argument} ({it}); delete the \
-                     queue first",
+                    "the queue already exists with a different {argument} ({it}); to change \
+                     {argument}, delete the queue first",
                     argument = it.argument
                 );
                 fault("declared", name.as_str(), reason)

@@ -140,7 +140,8 @@ impl Notes {
         if zone.is_some_and(|zone| !UTC.contains(&zone.as_str())) {
             notes.push(
                 "TZ is granted, but the sandbox has no time zone data and local time stays UTC; \
-                 build the zone into the component and name it in the code"
+                 include the time zone data in the component, and select the time zone by name in \
+                 the handler's code"
                     .to_owned(),
             );
         }

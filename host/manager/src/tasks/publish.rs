@@ -27,7 +27,10 @@ impl Task {
         }
         self.refused(&format!("publish {exchange}"));
         let fix = match exchange.is_default() {
-            true => "name an exchange, or put to the queue instead",
+            true => {
+                "handlers cannot use the default exchange, so name an exchange or put directly \
+                to the queue"
+            }
             false => "add it to grants.publish",
         };
         Err(PortError::NotGranted(format!(

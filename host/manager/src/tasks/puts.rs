@@ -131,7 +131,7 @@ impl Task {
                 && requests.all(|header| header.amqp.as_ref().is_some_and(is_from_amqp))
         };
         if drops {
-            self.refused("reply to an AMQP caller whose reply queue no longer exists");
+            self.refused("reply to an AMQP caller (the caller's reply queue no longer exists)");
         }
         drops
     }
@@ -299,7 +299,7 @@ impl Task {
             attempts: 0,
             detail: format!(
                 "the message has passed through too many handlers (hop {hop} of {limit}); if this \
-                 is not a loop, raise the queue's hop-limit (255 turns it off)",
+                 is not a loop, raise the queue's hop-limit (hop-limit=255 turns the check off)",
                 hop = header.hop_count
             ),
             backtrace: None,
@@ -512,8 +512,8 @@ fn beyond_declared_limit(error: ApiError) -> PortError {
 #[cold]
 fn queue_full(queue: &QueueName, depth: u64, own: u64, max: u64) -> PortError {
     let fix = if own > 0 && own >= max {
-        "the handler's own uncommitted puts would fill the queue, so put fewer messages at once or \
-         raise max-depth"
+        "the handler's own uncommitted puts would fill the queue. Put fewer messages in one unit \
+         of work, or raise max-depth"
     } else {
         "raise max-depth or drain it"
     };

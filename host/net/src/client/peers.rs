@@ -193,13 +193,13 @@ fn attribute_to_remote(error: LinkError, url: &str, to: &ManagerName, secret: &s
     let of_token = [Code::NotAuthorized, Code::NotPermitted].map(Code::as_str);
     let message = match of_token.contains(&code.as_str()) {
         true if secret.is_empty() => format!(
-            "{url} needs a token; create a token on that host with --transfer, store the token in \
-             a secret on this host, and name that secret with \"oncue channel alter {to} \
-             --token-secret NAME\""
+            "{url} needs a token; create a token on the remote host with --transfer, store the \
+             token in a secret on the local host, and name that secret with \"oncue channel alter \
+             {to} --token-secret NAME\""
         ),
         true => format!(
             "{url} refuses the token in secret \"{secret}\"; check the URL, or create a token on \
-             that host with --transfer; its response was: {message}"
+             the remote host with --transfer. The remote host's response was: {message}"
         ),
         false => format!("{url} says: {message}"),
     };

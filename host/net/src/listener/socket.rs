@@ -68,7 +68,10 @@ impl Stream {
             Self::Plain(stream) => Pin::new(stream),
             Self::Secure(stream) => Pin::new(&mut **stream),
             Self::Handshake(_) | Self::Closed => {
-                unreachable!("a stream was used during its TLS handshake or after closing")
+                unreachable!(
+                    "a connection was read or written during its TLS handshake or after \
+                    it was closed"
+                )
             }
         }
     }

@@ -103,8 +103,8 @@ pub(super) fn refuse_unsupported(
     ] {
         if applies && variable(name).is_some_and(|value| !value.is_empty()) {
             let text = format!(
-                "the environment variable {name} is set, but oncue cannot check {what}, which that \
-                 variable asks for; unset the variable in the environment of this host"
+                "the environment variable {name} asks for a check of {what}, but oncue does not \
+                 support that check; unset {name} in the environment of this host"
             );
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }

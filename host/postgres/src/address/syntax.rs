@@ -118,8 +118,9 @@ impl Parameters {
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         if percent_decode_str(user).any(|byte| byte == b':') {
             return Err(invalid(
-                "has %3A in its user name, so a password may have become part of the name; give \
-                 the password separately. If the name really has a colon, write ?user=NAME",
+                "has an encoded colon (%3A) in its user name, so the user name may contain a \
+                 password by mistake; give the password separately. If the name really has a \
+                 colon, write ?user=NAME",
             ));
         }
         self.set_part("user", user);

@@ -202,8 +202,8 @@ fn scope(entry: &Entry) -> Result<Scope, String> {
     }
     if entry.origins.is_empty() && entry.socket_hosts.is_empty() {
         return Err(
-            "the entry names no server to present the client certificate to; add origins or \
-             socket-hosts"
+            "the client certificate's entry names no server, so the certificate would never be \
+             used; list the servers in origins or socket-hosts"
                 .to_owned(),
         );
     }

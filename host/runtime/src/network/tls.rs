@@ -177,7 +177,8 @@ impl Paths {
         for old in known().map(|it| &it.assignment.cert) {
             if certificates.iter().all(|new| new.assignment.cert != *old) {
                 tracing::warn!(certificate = %old.display(), "a client certificate is no longer \
-                    presented, because its entry is removed or invalid, or a file is deleted");
+                    presented to servers, because its entry in handler-client-certs was removed or \
+                    is invalid, or because its certificate or key file was deleted");
             }
         }
         let unchanged = previous.filter(|it| {

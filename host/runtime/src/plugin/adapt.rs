@@ -83,8 +83,9 @@ fn embedded_world(bytes: &[u8]) -> Result<Bindgen, String> {
     let (_, world) = decoded.map_err(|error| {
         let cause = error.root_cause();
         format!(
-            "has an embedded world that cannot be read ({cause}); generate all of its bindings \
-             with one tool and from one WIT world, then rebuild it"
+            "has an embedded world that cannot be read ({cause}). The world is the WIT interface \
+             description that a bindings generator adds to a module. Generate all bindings with \
+             one tool and from one WIT world, then rebuild the module"
         )
     })?;
     Ok(world)
@@ -103,9 +104,9 @@ fn neither(module: &Module<'_>) -> String {
     };
     format!(
         "is a core module with neither a main function (_start) nor an embedded world: it exports \
-         {exports} and imports {imports}; build it as a program (a WASI command), or with bindings \
-         that embed their WIT world (wit-bindgen), or specify its world by running oncue plugin \
-         componentize --world {world}"
+         {exports} and imports {imports}. Build the module as a program (a WASI command), or with \
+         bindings that embed their WIT world (wit-bindgen). Alternatively, specify the world by \
+         running oncue plugin componentize --world {world}"
     )
 }
 
@@ -151,7 +152,10 @@ fn unknown_imports(module: &Module<'_>, world: &Bindgen) -> Result<Option<String
 fn fix(from: &str) -> &'static str {
     match from {
         PREVIEW_1 => "build it against WASI preview 1 without extensions",
-        "env" => "link all its libraries, because imports from \"env\" are undefined symbols",
+        "env" => {
+            "link all its libraries, because an import from the module \"env\" is a symbol \
+            that the linker could not find"
+        }
         "wasi" => "build it without threads",
         "wasi_unstable" => "build it with a compiler that targets wasi_snapshot_preview1",
         "gojs" | "go" => "build it with GOOS=wasip1",

@@ -180,8 +180,8 @@ pub(super) fn precautions_of(
                 channel.name
             );
             let summary = format!(
-                "queue \"{queue}\" cannot move, because a failing channel may still hold messages \
-                 that its handler put"
+                "queue \"{queue}\" cannot move, because a channel is failing and may still hold \
+                 messages from the queue's handler"
             );
             let text = format!("queue \"{queue}\" cannot move: {why}");
             return Err(ApiError::restricted(Code::MoveRefused, summary, text));
@@ -226,14 +226,15 @@ fn check_no_restored_message(catalog: &Catalog, entry: &QueueEntry) -> Result<()
     let event = if id.origin != store.next_id().origin {
         "a restore or a repair"
     } else if unsettled::may_include(&catalog.shared, &entry.name, id)? {
-        "the queue's last in-doubt dead letter"
+        "the queue's last in-doubt dead letter (a message whose database commit had an unknown \
+         result)"
     } else {
         return Ok(());
     };
     let why = format!(
-        "message {id} was put before {event}, so database \"{database}\" may have committed it, \
-         and the destination queue manager would handle it again; wait until such messages have \
-         been handled here"
+        "message {id} was put before {event}, so database \"{database}\" may have committed the \
+         message already. The destination queue manager would handle the message again; wait until \
+         all such messages have been handled here"
     );
     Err(refused(&entry.name, why))
 }
@@ -262,8 +263,9 @@ fn message_with_request(
 pub(super) fn request_stall(shared: &ManagerState, queue: &QueueName, id: MessageId) -> String {
     format!(
         "a handler has sent a request for message {id}, and a retry at the destination queue \
-         manager would send it again; cancel the move with \"oncue queue move {queue} --to \
-         {own}\", and repeat it after the message has been handled here",
+         manager would send the request again, so the queue's move cannot finish. Cancel the move \
+         with \"oncue queue move {queue} --to {own}\", wait until the message has been handled \
+         here, then move the queue again",
         own = shared.name
     )
 }
@@ -292,8 +294,8 @@ pub(super) fn unmet_precautions(
         && serving.is_none_or(|it| it.digest != *digest)
     {
         unmet.push(format!(
-            "activate version {digest:.64} of the queue's plugin, because the source \"{from}\" \
-             runs that version after a rollout or a rollback"
+            "activate version {digest:.64} of the queue's plugin, because the source queue manager \
+             \"{from}\" runs that version after a rollout or a rollback"
         ));
     }
     match plugin_with_state(catalog, entry) {

@@ -90,7 +90,10 @@ fn check_grant(shared: &ManagerState, host: &dyn TaskHost, secret: &str) -> Resu
     let purpose = if let Some(database) = shared.database_definitions.with_password(&is_same) {
         format!("the password of database \"{database}\"")
     } else if let Some(database) = shared.database_definitions.with_key_file(secret) {
-        format!("named like the sslkey file of database \"{database}\"")
+        format!(
+            "possibly the client key of database \"{database}\" (the sslkey file has the same \
+            name)"
+        )
     } else if let Some(database) = pools.and_then(|it| it.with_client_key(secret)) {
         format!("the client key of database \"{database}\"")
     } else if let Some(channel) = shared.channels.with_token(&is_same) {

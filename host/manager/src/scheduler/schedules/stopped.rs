@@ -83,7 +83,7 @@ fn paused(
     (first < wall && wall.since(first) > limit).then(|| {
         format!(
             "queue \"{queue}\": every scheduled run since {time} was missed, and the {what} is \
-             paused",
+             paused; resume the {what} so that scheduled messages are handled",
             time = schedule.timetable.written(first),
             what = if entry.paused { "queue" } else { "host" }
         )

@@ -75,8 +75,9 @@ impl Manager {
         if has_no_trigger && serves_gets && (entry.paused || self.cx.catalog.host.paused) {
             let what = if entry.paused { "queue" } else { "host" };
             view.sentence = format!(
-                "queue \"{name}\" is held: it has no trigger, and the {what} is paused, so AMQP \
-                 consumers receive no messages; gets over HTTP are not paused"
+                "queue \"{name}\" is held: the {what} is paused, so AMQP consumers receive no \
+                 messages. Gets over HTTP are not paused. The queue has no trigger, so no handler \
+                 runs"
             );
         }
         view.sentence.extend(self.full_clause(entry));

@@ -209,7 +209,7 @@ fn control_warning(entry: &QueueEntry) -> Option<String> {
     let (actual, wanted) = if is_on { ("on", "off") } else { ("off", "on") };
     let queue = &entry.name;
     Some(format!(
-        "the trigger of queue \"{queue}\" is {actual} although trigger-control is {wanted}; to \
-         turn it {wanted}, run \"oncue trigger {wanted} {queue}\""
+        "the trigger of queue \"{queue}\" is {actual} although trigger-control is {wanted} in the \
+         queue's definition; to turn the trigger {wanted}, run \"oncue trigger {wanted} {queue}\""
     ))
 }

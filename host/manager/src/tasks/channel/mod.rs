@@ -261,10 +261,10 @@ impl<'a> Sender<'a> {
                 actual = name.escape_debug().to_string()
             ),
             TransferAnswer::NameTaken => format!(
-                "queue manager \"{peer}\" refuses messages from \"{own}\", because a different \
-                 token already sends under that name, or the receiver has the same name; give each \
-                 queue manager its own name. If only the token has changed, run \"oncue channel \
-                 release {own}\" on \"{peer}\" instead. Then start the channel"
+                "queue manager \"{peer}\" refuses messages from \"{own}\". Either a different \
+                 token already sends under the name \"{own}\", or the receiver has that name too. \
+                 If two queue managers share the name, rename one. If only the sender's token has \
+                 changed, run \"oncue channel release {own}\" on \"{peer}\". Then start the channel"
             ),
         }
     }

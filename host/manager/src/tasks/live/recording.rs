@@ -13,8 +13,9 @@ use crate::observe::masking::Secrets;
 use crate::tasks::recorder::{MAX_BODY, MAX_BYTES};
 use crate::tasks::task::Task;
 
-const REUSED: &str = "the instance had handled other messages before (reuse, batch, or a long task \
-    in trigger style); a replay uses a fresh instance and may behave differently";
+const REUSED: &str = "the handler's instance had handled other messages before, because of the \
+    reuse or batch attribute or a long task in trigger style. A replay uses a fresh instance, so \
+    the handler may behave differently";
 
 /// Returns the placeholder for a body that a recording omits.
 pub(super) fn left_out(message: &Message) -> Body {
@@ -60,8 +61,8 @@ fn recording(task: &Task, unit: &FailedUnit, message: Option<&Arc<Delivered>>) -
     notes.extend(recorder.is_cut.then(|| {
         format!(
             "the handler's inputs exceed the size of a recording ({max_mib} MiB of responses, and \
-             a few thousand clock readings and random numbers); a replay may differ from that \
-             point",
+             a few thousand clock readings and random numbers), so later inputs were not recorded; \
+             a replay may behave differently once the recorded inputs run out",
             max_mib = MAX_BYTES >> 20
         )
     }));

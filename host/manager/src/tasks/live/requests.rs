@@ -389,8 +389,8 @@ impl LiveSession {
             if self.is_request_cancelled() {
                 return Err(PortError::Cancelled(
                     "the handler is waiting for a reply, but there are no free resources to start \
-                     the task that would send it, so this \
-                     task is cancelled and will be retried [insufficient-resources]"
+                     the replying handler, so the waiting task is cancelled and will be retried \
+                     [insufficient-resources]"
                         .to_owned(),
                 ));
             }

@@ -189,8 +189,8 @@ impl Connection {
                     registration
                         .update(offer, rights.clone())
                         .or(Err(Violation(
-                            "the host refused the worker's updated capacity; the worker receives \
-                             the reason when it joins again",
+                            "the host refused the worker's updated capacity and ended the worker's \
+                             session; the worker is told the reason when it tries to join again",
                         )))?;
                     self.changed.notify_waiters();
                 }

@@ -141,7 +141,7 @@ impl Mode for ReplaySession {
 
     async fn drain(&self, handler: &mut impl Handler) {
         let Some(message) = self.player.lock().recording.message.clone() else {
-            self.diverge("the message that the handler was called for");
+            self.diverge("the handler's input message");
             return;
         };
         self.task.unit.lock().got(Arc::clone(&message.0), None);

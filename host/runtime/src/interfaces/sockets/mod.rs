@@ -194,8 +194,8 @@ fn is_online(guest: &Guest) -> bool {
     };
     if session.is_replay() {
         session.diverge(
-            "the handler's socket traffic, because sockets are never recorded and a \
-             replay cannot open them",
+            "the handler's socket traffic. Socket traffic is never recorded, and a replay cannot \
+             open sockets",
         );
     } else if network.forbids_sockets {
         session.refused(SOCKET_IN_TEST);
@@ -221,9 +221,9 @@ fn create_tcp(guest: &mut Guest, family: IpAddressFamily) -> Returned<Socket> {
         if !reserved.cover(open + 1) {
             // Other tasks hold the sockets, so this is no fault of the message.
             return Err(Stop::Host(format!(
-                "no socket is free, because running tasks use all that are allowed (the limits are \
-                 {MAX_PROCESS_SOCKETS} per process definition and {MAX_HOST_SOCKETS} in total); \
-                 lower max-tasks"
+                "no socket is free, because running tasks have reached a socket limit (the limits \
+                 are {MAX_PROCESS_SOCKETS} per process definition and {MAX_HOST_SOCKETS} in \
+                 total); lower max-tasks"
             ))
             .into());
         }

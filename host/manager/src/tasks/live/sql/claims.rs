@@ -70,8 +70,8 @@ impl LiveSession {
             if !completed.is_empty() {
                 let id = message.message.header.id;
                 let why = format!(
-                    "another host has already committed some of the messages that \
-                 were batched with message {id}"
+                    "another host has already committed some messages in the same batch as message \
+                     {id}, so this host rolled back the batch's transaction"
                 );
                 state.transactions.roll_back(self);
                 return Err(sql.interrupted(why));

@@ -159,8 +159,9 @@ impl LiveSession {
             if let Err(DatabaseError::Unavailable(why)) = &committed {
                 let queue = &self.spec.queue;
                 tracing::warn!(%database, %queue, error = %why, "an at-least-once transaction may \
-                    have committed without reaching a standby of the database; later commits wait \
-                    until the standby has that transaction, unless this host stops first");
+                    have committed on the primary database server without reaching a standby. \
+                    Later commits wait until the standby has the transaction. If this host stops \
+                    first, that wait does not resume");
             }
             committed.map_err(|why| self.commit_error(sql, &database, &why))?;
         }
