@@ -355,8 +355,8 @@ impl QueueManager {
         let drained = self.enter_and_wait(Phase::Draining, deadline).await;
         if !drained {
             tracing::warn!(
-                "terminating the tasks that are still running at the shutdown deadline; no \
-                 failed attempt is counted"
+                "the shutdown deadline has passed; terminating the tasks that are still running. \
+                 The termination does not count as a failed attempt for their messages"
             );
         }
         if !self.enter_and_wait(Phase::Cancelling, CUT_OFF).await {

@@ -52,8 +52,8 @@ impl Backups<'_> {
         let read = backup.lock().read_at(offset);
         read.inspect_err(|_| drop(self.end(id)))?.ok_or_else(|| {
             let message = format!(
-                "offset {offset} is outside the range from which this backup can be resumed; pass \
-                 the number of bytes that you have received, or begin a new backup"
+                "the backup cannot be resumed at byte offset {offset}; set the offset to the \
+                 number of bytes that you have received, or begin a new backup"
             );
             ApiError::new(Code::InvalidCursor, message)
         })

@@ -143,11 +143,11 @@ impl Declared<'_> {
             }
             Some(current) => (
                 current.check_equivalent(declaration),
-                "use its existing arguments, or delete it first",
+                "use the existing arguments, or delete the queue",
             ),
             None => (
                 declaration.check_provided_by(&queue.attributes.load()),
-                "use passive=true, because an operator or plugin defined the queue",
+                "an operator or plugin defined the queue; declare with passive=true",
             ),
         };
         checked.map_err(|difference| {

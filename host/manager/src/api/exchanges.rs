@@ -290,8 +290,8 @@ impl Exchanges<'_> {
             if extra_copies > 10 * MAX_UNIT_PUTS || extra_bytes > MAX_FAN_OUT_BYTES {
                 let text = format!(
                     "the unit of work is too large, because exchanges would make at least \
-                     {extra_copies} additional copies of its messages ({extra_bytes} bytes); \
-                     commit fewer messages at once"
+                     {extra_copies} additional copies of the messages, and those copies would \
+                     total {extra_bytes} bytes; commit fewer messages at once"
                 );
                 return Err(ApiError::new(Code::UnitTooLarge, text));
             }

@@ -119,10 +119,10 @@ fn nothing_kept(record: &TaskRecord) -> ApiError {
              tasks --failed"
         ),
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
-            "task \"{id}\" ended with outcome {outcome} but cannot be exported. A failure at the \
-             commit is never saved. Any other failed call is no longer in memory, because newer \
-             failures replaced it or the host restarted; export the next task that fails, or try \
-             \"oncue replay {id}\"",
+            "task \"{id}\" ended with outcome {outcome} but cannot be exported. If the task failed \
+             at the commit, nothing was saved. If the handler itself failed, the saved call is no \
+             longer in memory, because newer failures replaced it or the host restarted. Export \
+             the next task that fails, or try \"oncue replay {id}\"",
             outcome = outcome.as_str()
         ),
         Some(outcome) => format!(

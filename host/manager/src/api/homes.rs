@@ -64,10 +64,10 @@ impl Homes<'_> {
         };
         if channel.awaits_reset() {
             return Err(format!(
-                "no request is forwarded until channel \"{manager}\" is reset, because this host's \
-                 store was restored or repaired. If this host is a test copy, do not reset the \
-                 channel. Otherwise, let the channel run until it stops, then run \"oncue channel \
-                 reset {manager}\""
+                "this host's store was restored or repaired, so no request is forwarded until \
+                 channel \"{manager}\" is reset. If this host is a test copy, do not reset the \
+                 channel. Otherwise, let the channel run until the channel stops by itself, and \
+                 then run \"oncue channel reset {manager}\""
             ));
         }
         Ok(channel.attributes())
@@ -185,10 +185,11 @@ impl Homes<'_> {
         let turn = match call(self.shared, to, HomeRequest::Check(queue.clone(), needs)).await? {
             HomeAnswer::Fits(_) if precautions.are_essential() => {
                 return Err(format!(
-                    "this queue is paused, turned off, disabled or pinned to an earlier plugin \
-                     version, and queue manager \"{to}\" runs an older release that cannot confirm \
-                     that it would keep that restriction after the move; upgrade \"{to}\", or \
-                     remove the restriction on this queue manager first"
+                    "this queue has a restriction: it is paused, turned off, disabled or pinned to \
+                     an earlier plugin version. Moving the queue could lose the restriction, \
+                     because queue manager \"{to}\" runs an older release and cannot confirm \
+                     support for it. Upgrade \"{to}\", or remove the restriction on this queue \
+                     manager first"
                 ));
             }
             HomeAnswer::Fits(turn) | HomeAnswer::FitsSafely(turn) => turn,

@@ -124,9 +124,9 @@ impl DeadLetters<'_> {
             return Ok(());
         }
         let text = format!(
-            "queue \"{queue}\" is not the backout or dead-letter queue of \"{origin}\", where \
-             these dead letters came from; import these dead letters to \"{dead_letter_queue}\", \
-             then redrive them",
+            "these dead letters came from queue \"{origin}\" and cannot be imported to queue \
+             \"{queue}\", which is not the backout or dead-letter queue of \"{origin}\"; import \
+             the dead letters to \"{dead_letter_queue}\", then redrive them",
             dead_letter_queue = QueueName::dead_letter()
         );
         Err(ApiError::new(Code::InvalidParameter, text))

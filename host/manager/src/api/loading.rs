@@ -76,7 +76,8 @@ impl Plugins<'_> {
         let plugins = self.handlers(Some(queues.clone())).await?.plugins;
         let is_meant = |name: &PluginName| plugins.contains_key(name);
         for plugin in loading.borrow().keys().filter(|name| is_meant(name)) {
-            tracing::info!(%plugin, "the redrive is waiting until the plugin's new file is loaded");
+            tracing::info!(%plugin, "a plugin is being replaced, so the redrive is waiting until \
+                the plugin's new file is loaded");
         }
         self.until_loaded(&mut loading, is_meant, end).await?;
         while let Some(task) = self.handlers(Some(queues.clone())).await?.outdated {

@@ -109,8 +109,9 @@ impl Channels<'_> {
         drop(request);
         if let Some(manager) = rights.manager.as_ref().filter(|it| **it != transfer.from) {
             let text = format!(
-                "this token is allowed to send only under the name of queue manager \
-                 \"{manager}\", not as \"{sender}\"; create a token with --sends-as {sender}",
+                "the request from queue manager \"{sender}\" was refused, because its token may \
+                 send only as queue manager \"{manager}\"; create a token with --sends-as \
+                 {sender}",
                 sender = transfer.from
             );
             return Err(ApiError::new(Code::NotPermitted, text));
@@ -135,8 +136,8 @@ impl Channels<'_> {
         }
         Err(ApiError::new(
             Code::StoreBusy,
-            "the batch was not stored, because the queues that it is addressed to were changed \
-             during every attempt to store it; send the batch again",
+            "the batch was not stored, because its destination queues were changed during every \
+             attempt to store the batch; send the batch again",
         ))
     }
 
@@ -236,9 +237,9 @@ impl Channels<'_> {
         }
         if senders.len() >= MAX_CHANNELS {
             let text = format!(
-                "{MAX_CHANNELS} queue managers have already sent messages to this queue manager, \
-                 which is the maximum, so a new sender is refused; give the new sender the name of \
-                 an earlier sender that is no longer in use"
+                "the new sender is refused, because the limit of {MAX_CHANNELS} sending queue \
+                 managers is reached. Every queue manager that has sent messages here counts; \
+                 rename the new sender to reuse the name of a retired sender"
             );
             return Err(ApiError::new(Code::TooManyDefinitions, text));
         }

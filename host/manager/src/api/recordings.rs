@@ -75,8 +75,8 @@ impl Tasks<'_> {
             match unit {
                 Some(unit) => unit.secrets.mask_whole(&mut delivered.message),
                 None if has_secrets => notes.push(format!(
-                    "the body of message {id} was read from its queue, and secrets in it are not \
-                     masked"
+                    "the body of message {id} was read from its queue instead of from the \
+                     recording, so any secrets in the body are not masked"
                 )),
                 None => {}
             }
@@ -100,9 +100,9 @@ fn not_recorded(record: &TaskRecord, message: Option<MessageId>) -> ApiError {
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
             "task \"{id}\" has no recording of a failure{on}. A failure at the commit, after the \
              handler has returned, is never recorded; \"oncue task show {id}\" shows the cause. If \
-             the handler itself failed, its recording is stored only if it is at most {max_kib} \
-             KiB, the message is persistent and the process has recordings = \"stored\". In that \
-             case, redrive the message and replay its next failure",
+             the handler itself failed, redrive the message and replay its next failure. A \
+             recording is stored only under three conditions: the recording is at most {max_kib} \
+             KiB, the message is persistent, and the process has recordings = \"stored\"",
             max_kib = MAX_BYTES >> 10
         ),
         Some(outcome) => format!(

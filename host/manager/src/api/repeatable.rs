@@ -44,9 +44,9 @@ impl Handle {
             let window = hidden.as_ref().map_or(of_queue, |_| request.window);
             let age = request.in_doubt_for;
             if age.is_some_and(|age| age.saturating_add(MARGIN) >= window) {
-                let message = "an earlier attempt may have put the message, but that cannot \
-                               be checked because its idempotency key has expired; find out \
-                               whether the message arrived before you put it again";
+                let message = "the put was not repeated, because an earlier attempt may have put \
+                    the message. The idempotency key has expired, so a duplicate would not be \
+                    detected; find out whether the message arrived before you put it again";
                 return Err(ApiError::new(Code::CommitUnknown, message));
             }
             added.push(hidden.is_some());

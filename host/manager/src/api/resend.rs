@@ -94,9 +94,9 @@ fn check_not_in_doubt(original: &Message, to: &QueueName) -> Result<(), ApiError
         return Ok(());
     }
     let text = format!(
-        "the database transaction of message {id} may have committed, and resending creates a copy \
-         with a new id, which would run the transaction again; redrive the message instead, which \
-         keeps the id that the database's inbox table uses to detect duplicates",
+        "message {id} cannot be resent, because its database transaction may have committed. A \
+         resent copy gets a new id and would run the transaction again; redrive the message \
+         instead. A redrive keeps the id, so the database's inbox table can detect a duplicate",
         id = original.header.id
     );
     Err(ApiError::new(Code::MessageInUse, text))

@@ -109,9 +109,9 @@ pub fn consumed_outputs<'a>(
             _ => continue,
         };
         let warning = format!(
-            "queue \"{queue}\" is in the manifest and therefore triggers the plugin's handler, so \
-             on a host the handler consumes the {messages}; {fix}, or set trigger = \"first\" if \
-             this is intended"
+            "queue \"{queue}\" is in the manifest and therefore triggers the plugin's handler. \
+             When the plugin runs on a host, the handler consumes the {messages}; {fix}, or set \
+             trigger = \"first\" if this is intended"
         );
         warnings.insert(queue, warning);
     }

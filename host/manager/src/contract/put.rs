@@ -171,9 +171,8 @@ fn expires_before_due(options: &PutOptions, attributes: &QueueAttributes) -> Opt
         let cause = match options.expiry {
             Some(_) => format!("its expiry removes the message {expiry} after the put"),
             // The value is left out, because a publisher may have no right to see the queue.
-            None => "a put without an expiry gets the queue's default-expiry, which counts from \
-                the put and is not longer than the delay, so the message would expire before it is \
-                delivered"
+            None => "the message would expire before it is delivered. The put sets no expiry, so \
+                the queue's default-expiry applies, counted from the time of the put"
                 .to_owned(),
         };
         let message = format!("is {delay}, but {cause}; give an expiry longer than the delay");

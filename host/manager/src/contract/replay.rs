@@ -47,14 +47,13 @@ impl std::fmt::Display for AlteredInput {
         match self {
             Self::Random { recorded, drawn } => write!(
                 formatter,
-                "the handler requested {drawn} random bytes in the replay but {recorded} in the \
-                 original call, so the \
-                 replay may have used different random numbers"
+                "the handler requested {drawn} random bytes in the replay but {recorded} random \
+                 bytes in the original call, so the replay may have used different random numbers"
             ),
             Self::SkippedWait => formatter.write_str(
-                "the replay did not wait in the handler's get or request call, because the \
-                 recording omits how long the original call waited; a failure that depends on that \
-                 wait may not be reproduced",
+                "the handler's get or request call returned without waiting in the replay, because \
+                 waiting times are not recorded; a failure that depends on the waiting time may \
+                 not be reproduced",
             ),
         }
     }

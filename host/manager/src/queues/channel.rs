@@ -290,9 +290,9 @@ impl Channel {
         let own = &shared.name;
         let unused = (self.name.as_str() == own).then(|| {
             format!(
-                "the channel is not used, because its name, and therefore its destination \
-                 \"{own}\", is this queue manager's own name; name a channel after the queue \
-                 manager that it sends to"
+                "the channel is not used, because it would send to this queue manager itself. A \
+                 channel's name is its destination, and \"{own}\" is this queue manager's own \
+                 name; name the channel after the destination queue manager"
             )
         });
         let hold = facts.hold.map(|hold| hold.to_string());

@@ -215,8 +215,8 @@ impl ManagerState {
             (Some(moving), _) => moving.describe(&home),
             (None, Some(other)) if queue.depth() > 0 => format!(
                 "the queue is stored at queue manager \"{home}\", but still has {messages} on this \
-                 queue manager, which will be forwarded there once no consumer holds a lease on \
-                 them and there is disk space; {route}",
+                 queue manager. The remaining messages will be forwarded to \"{home}\" when no \
+                 consumer holds a lease on them and disk space is available; {route}",
                 messages = number_of(queue.depth(), "message"),
                 route = self.describe_route(other)
             ),

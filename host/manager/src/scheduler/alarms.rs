@@ -256,8 +256,8 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
         && declared.declaration.arguments.rejects_publishes()
         && length <= state.attributes.load().max_depth
     {
-        return "drain the queue faster, or delete it once it is empty and declare it with a \
-                higher x-max-length; raising max-depth does not lift that limit"
+        return "drain the queue faster, or raise its limit: delete the empty queue and declare it \
+            with a higher x-max-length. Raising max-depth does not change x-max-length"
             .to_owned();
     }
     if let (Subject::Queue(queue), Alarm::NoProgress | Alarm::ServiceInterval) = (subject, alarm)
@@ -270,8 +270,8 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
             _ => "service-interval",
         };
         return format!(
-            "check the applications that consume the queue (oncue explain {queue}); {limit} sets \
-             the time limit"
+            "check the applications that consume the queue (oncue explain {queue}); the queue's \
+             attribute {limit} sets the time limit for this alarm"
         );
     }
     if *subject == Subject::Host && alarm == Alarm::MessagesDropped {

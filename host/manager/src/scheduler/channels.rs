@@ -225,10 +225,10 @@ impl ChannelTable {
             let latest = status.progress.last_dead_letter?;
             (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
                 format!(
-                    "queue manager \"{peer}\" could not deliver messages from this queue manager \
-                     to their destination queues, and has made them dead letters: {dead_letters} \
-                     in total, the latest within the last hour; check the dead letters on \
-                     \"{peer}\"",
+                    "queue manager \"{peer}\" received messages from this queue manager but could \
+                     not deliver them to their destination queues. \"{peer}\" dead-lettered those \
+                     messages ({dead_letters} in total, the latest within the last hour); check \
+                     the dead letters on \"{peer}\"",
                     peer = channel.name,
                     dead_letters = number_of(status.progress.dead_letters, "dead letter")
                 )

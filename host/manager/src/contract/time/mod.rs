@@ -118,8 +118,8 @@ impl TimeNote {
             let seconds = steady.since(self.steady) / 1_000;
             tracing::info!(
                 seconds,
-                "the time for which this host was down is estimated from the system clock; that \
-                 time counts as elapsed for message delays, leases and expiry"
+                "this host's downtime is estimated from the system clock; message delays, leases \
+                 and expiry times advance by the estimated downtime"
             );
         }
         steady

@@ -152,9 +152,9 @@ fn check_restored(
                 return None;
             }
             (
-                "may no longer have the inbox rows that record which of those messages were \
-                 committed (the messages are older than the database's current or earlier \
-                 inbox-retention)",
+                "may have deleted its records of their commits (inbox rows are deleted after \
+                 inbox-retention, and the messages are older than the current or an earlier value \
+                 of that attribute)",
                 "Remove the messages that were already handled, and run",
             )
         }
@@ -165,8 +165,8 @@ fn check_restored(
         ),
         Ok(None) if completed.contains(key) => return None,
         Ok(None) => (
-            "had not been used when the store was saved, and it is unknown whether its inbox \
-             table has been replaced since then",
+            "may have a different inbox table now (the host cannot check, because the database had \
+             not been used when the store was saved)",
             "If oncue_inbox was dropped or truncated, or the URL was changed, remove the messages \
              that were already handled. Then, whether or not you removed any, run",
         ),

@@ -26,14 +26,15 @@ impl Loss {
             }
             Self::StoreShare => "it has used up its share of the store",
             Self::FanOut => {
-                "its token has bound too many private queues for each to get a copy of \
-                a message of that size"
+                "the queue's token has bound too many private queues, and the message was too \
+                 large to copy to all of those queues"
             }
             Self::NoExchange => "its dead-letter exchange does not exist",
             Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",
             Self::Cycle => {
-                "its dead-letter exchange leads back to a queue that the message has already left; \
-                 that queue got no copy, but the other destinations did"
+                "its dead-letter exchange forms a loop, which leads back to a queue that the \
+                 message has already left. Only the copy for that earlier queue was dropped; the \
+                 other destinations got their copies"
             }
             Self::TooManyCopies => "dead-lettering would have made too many copies",
             Self::Full => {
@@ -41,8 +42,8 @@ impl Loss {
                  or declare it with a higher limit"
             }
             Self::Redriven => {
-                "the queue was at its length limit, and newer messages pushed a redriven dead \
-                 letter out; stop the publishers before a redrive"
+                "the queue was at its length limit, so a redriven dead letter was removed to make \
+                 room for newer messages; stop the publishers before a redrive"
             }
         }
     }

@@ -33,10 +33,10 @@ impl ManagerState {
             return false;
         }
         let detail = format!(
-            "message {original} is from before a restore or a repair, and its dead-letter \
-             exchange may already have republished it under another id, so a database could \
-             commit it twice. If the message was already handled, discard it; otherwise redrive \
-             it by its id"
+            "message {original} is from before a restore or a repair. A dead-letter exchange may \
+             already have republished the message under another id, so a database could commit the \
+             message twice. If the message was already handled, discard it; otherwise redrive it \
+             by its id"
         );
         let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
         let reason = DeadLetterReason::InDoubt;

@@ -49,11 +49,11 @@ impl<'a> RestoredExpiry<'a> {
     /// the message may expire as usual.
     pub(crate) fn keep(&self, queue: &QueueName, message: &Message) -> Option<Disposition> {
         let process = self.handler(queue, message)?;
-        let detail = "the message is from before a restore or a repair and has expired, but a \
-            database may already have committed it. You can redrive it by its id with \
-            --include-expired. If oncue_inbox has a value for that id, the redrive restores the \
-            messages that the handler put; otherwise it runs the handler although the message has \
-            expired";
+        let detail = "the message has expired, but was kept because a database may already have \
+            committed it before a restore or a repair. You can redrive the message by its id with \
+            --include-expired. If the table oncue_inbox has a value for that id, the redrive \
+            restores the messages that the handler put. Otherwise, the redrive runs the handler on \
+            the expired message";
         let (reason, now) = (DeadLetterReason::InDoubt, self.catalog.shared.now());
         let mut record = DeadLetter::of_channel(reason, queue.clone(), detail.to_owned(), now);
         // A process without a task makes a redrive skip the message unless it is selected by id.

@@ -228,10 +228,10 @@ impl Deletion {
         }
         let (queue, reason) = (self.queue.name.clone(), DeadLetterReason::Undeliverable);
         let detail = format!(
-            "the message was kept instead of being deleted with its queue, because either it \
-             arrived while queue \"{queue}\" was being deleted with if-empty, or the queue was \
-             deleted as non-durable after a repair; declare the queue again, and then redrive the \
-             message"
+            "the message was kept instead of being deleted with its queue. Either the message \
+             arrived while queue \"{queue}\" was being deleted with the if-empty flag, or the \
+             queue was non-durable and was deleted after a repair of the store. To recover the \
+             message, declare the queue again, and then redrive the message"
         );
         shared.metrics.dead_letters(reason, 1);
         Disposition::Move {

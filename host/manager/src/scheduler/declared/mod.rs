@@ -153,11 +153,12 @@ impl DeclaredTable {
                 .may_be_outdated
                 .store(true, Ordering::Relaxed);
             tracing::error!(
-                "a repair may have left queues with outdated definitions, so x-expires, \
-                 auto-delete and length limits that drop messages are suspended, and other dropped \
-                 messages go to oncue.dead-letter. To return to normal operation, check the \
-                 definitions with \"oncue export\", then define or delete each recovered-N queue \
-                 that the repair created, and restart the host"
+                "a repair may have left queues with outdated definitions. To prevent message loss, \
+                 three features are suspended: x-expires, auto-delete, and length limits that drop \
+                 messages. Messages that would be dropped for other reasons go to \
+                 oncue.dead-letter. To return to normal operation, check the definitions with \
+                 \"oncue export\", then define or delete each recovered-N queue that the repair \
+                 created, and restart the host"
             );
         }
         Ok(())
@@ -196,8 +197,9 @@ impl DeclaredTable {
                     declared.deletable.get_or_init(Vec::new);
                     tracing::error!(queue = %queue.name, messages,
                         "deleting a non-durable queue and moving its messages to \
-                         oncue.dead-letter, because the repair may have lost a later, durable \
-                         definition of the queue; create the queue again, then redrive them");
+                         oncue.dead-letter. The messages are kept because the queue may have been \
+                         redefined as durable, and the repair of the store may have lost that \
+                         definition. Create the queue again, then redrive the messages");
                 } else if messages > 0 && !(declaration.exclusive && queue.name.is_server_named()) {
                     tracing::warn!(queue = %queue.name, messages,
                         "deleting a queue and its messages, because a client declared the queue \

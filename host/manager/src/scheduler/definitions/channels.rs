@@ -99,10 +99,10 @@ impl Manager {
             }
             Some(entry) if entry.counts.depth() > 0 => {
                 let text = format!(
-                    "channel \"{name}\" has messages on queue \"{queue}\", so it cannot be \
-                     deleted; wait until they are sent. To delete the channel sooner, stop the \
-                     channel, clear the queue, and reset the channel so that unconfirmed messages \
-                     become dead letters"
+                    "channel \"{name}\" has messages on queue \"{queue}\", so the channel cannot \
+                     be deleted; wait until the messages are sent. To delete the channel sooner, \
+                     stop the channel, clear the queue, and reset the channel. The reset turns \
+                     messages whose arrival is unconfirmed into dead letters"
                 );
                 return Err(ApiError::new(Code::QueueNotEmpty, text));
             }
@@ -193,9 +193,9 @@ pub(crate) fn check_channels<'a>(
         let queue = queue.filter(|queue| !queue.is_remote() && !queue.is_reserved());
         let fault = match (queue, catalog.shared.channels.get(name)) {
             (None, _) => Some(
-                "names a remote or reserved queue, or is not set and the default queue name \
-                 (\"to.\" followed by the channel's name) is too long; set it to a local queue \
-                 whose name does not start with \"oncue.\""
+                "must be set to a local queue whose name does not start with \"oncue.\". Either \
+                 the value names a remote or reserved queue, or no value is set and the default \
+                 (\"to.\" followed by the channel's name) is too long"
                     .to_owned(),
             ),
             (Some(queue), Some(known)) => (queue != known.queue)

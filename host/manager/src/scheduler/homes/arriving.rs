@@ -22,10 +22,11 @@ use crate::scheduler::targets::Targets;
 /// moved. This happens if that manager was restored from a backup.
 fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     format!(
-        "the queue is already stored at \"{home}\", which may have handled messages that \
-         \"{from}\" still has. To avoid duplicates, first stop the channel and remove those \
-         messages from \"{from}\", because finishing the move sends them again. To finish the \
-         move, run \"oncue queue move {queue} --to {home} --force\" at \"{from}\""
+        "the queue is already stored at \"{home}\". Queue manager \"{from}\" may still have \
+         messages that \"{home}\" has already handled, and finishing the move would send those \
+         messages again. To avoid duplicates, first stop the channel and remove those messages \
+         from \"{from}\". To finish the move, run \"oncue queue move {queue} --to {home} --force\" \
+         at \"{from}\""
     )
 }
 
@@ -128,8 +129,8 @@ impl Manager {
             return at_once(match step {
                 // Otherwise each manager would name the other as the home.
                 MoveStep::Open if is_from_home => HomeAnswer::Refused(format!(
-                    "the move was abandoned. To keep the queue at \"{0}\", run \"oncue queue \
-                     move {queue} --to {0} --force\" there",
+                    "the move was abandoned. To keep the queue at queue manager \"{0}\", run \
+                     \"oncue queue move {queue} --to {0} --force\" at \"{0}\"",
                     theirs.other
                 )),
                 MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
@@ -205,8 +206,8 @@ impl Manager {
                 ..mine
             });
             let waits = HomeAnswer::Waits(
-                "the destination queue manager is waiting for the puts that its own clients and \
-                 handlers made to the queue, which have not finished yet"
+                "the destination queue manager is waiting for its own clients and handlers to \
+                 finish their puts to the queue"
                     .to_owned(),
             );
             let staged = self.stage_move(&queue, row, None, now);

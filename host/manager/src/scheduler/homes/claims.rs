@@ -182,8 +182,9 @@ impl HomeTable {
                 }
                 Some(_) => format!(
                     "queue \"{queue}\" was moved to queue manager \"{by}\", but \"{by}\" reports \
-                     that the move never happened and that the queue is still stored here; if \
-                     \"{by}\" was restored from a backup, the moved messages may be lost"
+                     that the move never happened. According to \"{by}\", the queue is still \
+                     stored on this queue manager; if \"{by}\" was restored from a backup, the \
+                     moved messages may be lost"
                 ),
             });
             cx.set_queue_alarm(queue, Alarm::HomeDisputed, text, now);

@@ -59,9 +59,10 @@ impl HomeTable {
         let present = safeguards_of(&cx.catalog, targets, entry);
         if let Some(brake) = present.difference(&row.safeguards).find(|it| it.is_brake()) {
             let why = format!(
-                "an operator stopped the queue on this queue manager after the move began, and the \
-                 destination would keep running it. To continue the move, {action} at \
-                 \"{destination}\", then undo the operator's change on this queue manager",
+                "an operator stopped the queue on this queue manager after the move began. The \
+                 operator's change is not part of the move, so the queue would keep running at the \
+                 destination. To continue the move, {action} at \"{destination}\", then undo the \
+                 operator's change on this queue manager",
                 action = brake.instruction(),
                 destination = record.other
             );
@@ -153,8 +154,9 @@ pub(super) fn precautions_of(
         && target.circuit.outage().is_some()
     {
         let why = format!(
-            "the circuit of target \"{0}\" is open, but the destination queue manager would resume \
-             calling the target; wait for the circuit to close, or run \"oncue target close {0}\"",
+            "the circuit of target \"{0}\" is open, so calls to the target are suspended. After a \
+             move, the destination queue manager would resume calling the target; wait for the \
+             circuit to close, or run \"oncue target close {0}\"",
             target.name()
         );
         return Err(refused(queue, why));
@@ -163,9 +165,10 @@ pub(super) fn precautions_of(
     check_no_restored_message(catalog, entry)?;
     if let Some(id) = message_with_request(&catalog.shared, queue)? {
         let why = format!(
-            "a handler has sent a request for message {id}, and a retry at the destination queue \
-             manager would send it again; wait until the message has been handled here. \
-             Alternatively, remove the message, or resend it with --remove to allow a new request"
+            "a handler has sent a request for message {id}. After a move, the destination queue \
+             manager would retry the message and send the request a second time; wait until the \
+             message has been handled on this queue manager. Alternatively, remove the message, or \
+             resend it with --remove to allow a new request"
         );
         return Err(refused(queue, why));
     }
