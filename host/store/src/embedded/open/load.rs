@@ -82,14 +82,14 @@ fn read_records(
                 "has an invalid definition name or kind",
             ));
         };
-        let begin = all.len();
-        all.extend_from_slice(record.payload());
-        found.push((kind, name.to_owned(), begin..all.len()));
+        let payload = record.payload();
+        all.extend_from_slice(payload);
+        found.push((kind, Box::<str>::from(name), payload.len()));
     }
-    let all = all.freeze();
+    let mut all = all.freeze();
     let records = found.into_iter();
     Ok(records
-        .map(|(kind, name, place)| (kind, name, all.slice(place)))
+        .map(|(kind, name, length)| (kind, name.into_string(), all.split_to(length)))
         .collect())
 }
 
