@@ -16,8 +16,8 @@ Examples:
 The directory must contain oncue-project.toml, which names the build command, the component it \
 produces, the manifest and the files to watch. The host runs inside this process, accepts local \
 connections only, and stores its data in the project's .oncue directory. The queues that the \
-manifest allows the handler to put to are created automatically. Put a message from another \
-terminal: oncue put QUEUE 'hello'.
+manifest lists by exact name in grants.put or output are created automatically. Put a message from \
+another terminal: oncue put QUEUE 'hello'.
 
 Each change starts a rebuild, one build at a time. If a build fails, the previous version keeps \
 serving. Press Ctrl-C to stop.";

@@ -158,7 +158,7 @@ fn unanswered(context: &Context, failure: &Failure) -> Verdict {
         if let Some(why) = hosts.unwrap_or_default()["database-error"].as_str() {
             let alarm = Alarm::DatabaseUnreachable.as_str();
             verdict.text = format!(
-                "no host owns the store, because the database is unreachable: {why} \
+                "the host cannot reach the database or an owner of the store: {why} \
                  [{alarm}]"
             );
         }

@@ -54,7 +54,7 @@ fn hosts(view: &HostsView, drained: &[String]) -> Table {
         if drained.contains(&host.name) {
             state = match tone {
                 Tone::Good => {
-                    "drained; this host becomes the store's owner only if no other host can take \
+                    "drained; this host remains the store's owner only if no other host can take \
                      over"
                         .to_owned()
                 }

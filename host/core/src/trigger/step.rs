@@ -116,7 +116,7 @@ impl Step {
             Self::StartTask => "Complete the trigger message and start the task.",
             Self::DecrementPending => "Decrement the pending trigger counter.",
             Self::ClearIndicator => {
-                "Record that the task start has finished, release the resources and evaluate the \
+                "Record that the task has ended, release its resources and evaluate the \
                  trigger rule again."
             }
         }

@@ -309,8 +309,8 @@ fn judge_syncs(syncs: &Syncs) -> Line {
     const NAME: &str = "sync";
     let (usual, fact) = (syncs.usual, syncs.fact.clone());
     if usual > SLOW_SYNC {
-        let cure = "Every put waits for a sync of the disk. Use a faster disk (an SSD with power \
-                    loss protection), or put several messages in one unit of work.";
+        let cure = "Every persistent put waits for a disk sync. Use a faster disk (an SSD with \
+                    power loss protection), or put several messages in one unit of work.";
         Line::warn(NAME, fact, cure)
     } else if usual < IMPLAUSIBLE_SYNC {
         let cure = "The measured sync time is too short for a real disk, so the data directory is \

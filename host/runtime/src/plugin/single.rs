@@ -205,7 +205,10 @@ impl Files {
                 (Some(component_of(&manifest)?), Some(manifest))
             }
             _ => {
-                let text = format!("\"{shown}\" is not a plugin; specify a .wasm or .toml file");
+                let text = format!(
+                    "\"{shown}\" is not a plugin; specify a .wasm or .toml file (with --manifest, \
+                     only a .wasm file)"
+                );
                 return Err(SingleFault::Refused(vec![format!(
                     "{text} [{}]",
                     Code::PluginRefused
