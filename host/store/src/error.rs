@@ -72,7 +72,7 @@ pub enum CommitError {
         key: String,
     },
     /// Another commit has changed a state value that the unit read, or has used the idempotency key
-    /// of a handler's put.
+    /// of a handler's put. A put that reuses a message id also fails with this error.
     #[error(
         "state \"{0}\" was changed by another unit of work, so this unit of work was not \
          committed; retry this unit of work [state-conflict]"

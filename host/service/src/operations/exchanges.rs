@@ -161,7 +161,8 @@ impl Exchanges<'_> {
     /// rights for that change.
     ///
     /// Only durable changes and permission errors are audited, because clients repeat their
-    /// declarations on every connection and create transient objects all the time.
+    /// declarations on every connection and create transient objects all the time. An HTTP request
+    /// is the exception: it is audited even if its change is transient or has no effect.
     async fn change(
         self,
         operation: Operation,

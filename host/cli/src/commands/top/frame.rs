@@ -169,7 +169,8 @@ struct TopRow<'a> {
     rates: Option<Rates>,
 }
 
-/// Renders one screen of `oncue top`, at most `height` lines tall.
+/// Renders one screen of `oncue top`. The lists of alarms and queues are shortened to fit `height`
+/// lines, but the result can still be taller on a small terminal.
 pub(super) fn draw(
     snapshot: &TopSnapshot,
     before: Option<&TopSnapshot>,
