@@ -78,9 +78,13 @@ pub(crate) fn is_plain_name(text: &str) -> bool {
     is_short && text != "." && text != ".." && text.bytes().all(is_name_byte)
 }
 
-/// Validates a name that has one of two special forms. `QUEUE@MANAGER` is allowed only for queues.
-/// An encoded AMQP name is allowed for queues, and also for targets, because a queue's default
-/// target is named after the queue.
+/// Validates a name that is not a plain name. `kind` is the type of object being named.
+///
+/// Two such forms are accepted:
+///
+/// - `orders@paris`, a queue on another queue manager, if `kind` is `"queue"`.
+/// - An escaped AMQP name such as `celery~40host`, if `kind` is `"queue"` or `"target"`. A target
+///   (the service that a queue's handler calls) has its queue's name by default.
 #[cold]
 fn check_queue_name(kind: &'static str, text: &str) -> Result<(), NameError> {
     if matches!(kind, "queue" | "target") && amqp::is_encoded(text) {

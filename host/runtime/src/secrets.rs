@@ -46,9 +46,9 @@ pub struct Secrets {
 pub struct HostFiles {
     /// Each file, with the name of the setting that refers to it.
     pub named: Vec<(&'static str, PathBuf)>,
-    /// The file named by the setting `handler-client-certs`, which lists client certificates and
-    /// their key files. It is read again whenever a secret might be one of those keys, because the
-    /// list can change.
+    /// The path of the list of TLS client certificates and their key files (the setting
+    /// `handler-client-certs`). Handlers must not read those keys, so each secret that contains a
+    /// private key is checked against the list. The list can change, so every check rereads it.
     pub client_certs: Option<PathBuf>,
 }
 

@@ -33,7 +33,8 @@ struct Entry {
     /// The fields that never change.
     view: ConnectionView,
     counters: ConnectionCounters,
-    /// The connection as the owner of its exclusive queues.
+    /// The handle that tracks this connection's exclusive queues, which no other connection may
+    /// use.
     owner: Connection,
     closing: watch::Sender<Option<Disconnect>>,
 }

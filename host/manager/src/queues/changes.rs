@@ -108,9 +108,10 @@ impl ManagerState {
     }
 }
 
-/// Returns whether `delta` changes the number of messages that are leased, delayed, parked or
-/// otherwise waiting. Such a change can affect the queue's trigger or timers. The caller handles
-/// changes in ready messages separately.
+/// Returns whether a change in a queue's message counts may affect its timers or its trigger.
+///
+/// This is the case if `delta` adds or removes messages that cannot be delivered yet, such as
+/// leased, delayed or parked ones. The caller checks messages that are ready for delivery.
 fn moves_time(delta: &Counts) -> bool {
     // Destructured so that a new field cannot be forgotten here.
     let Counts {

@@ -196,7 +196,8 @@ impl Wakeups {
     }
 }
 
-/// Methods for tasks.
+/// The methods that a running task calls to report whether it will check the queue again. While a
+/// task is sure to check, a new message does not need to wake the scheduler.
 impl Wakeups {
     pub(crate) fn ready(&self) -> i64 {
         self.ready.load(SeqCst)

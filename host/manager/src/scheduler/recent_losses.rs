@@ -75,7 +75,9 @@ impl RecentLosses {
         }
     }
 
-    /// Forgets a queue's expired messages, after a message has succeeded or the queue was deleted.
+    /// Clears the record that messages recently expired on `queue`, so that a restart does not
+    /// raise the alarm for them again. Called when the queue handles a message successfully or is
+    /// deleted.
     pub(super) fn forget_expiries(&mut self, queue: &QueueName) {
         self.expiries.remove(queue);
     }

@@ -40,7 +40,8 @@ pub struct CheckReport {
     pub style: Option<String>,
     /// A description of the export from which the handler style was detected.
     pub why: Option<String>,
-    /// The name of the style's WIT world.
+    /// The name of the WIT world (the set of WebAssembly imports and exports) for the kind of
+    /// handler given in `style`.
     pub world: Option<String>,
     /// The SHA-256 digest of the component.
     pub digest: Option<String>,

@@ -45,11 +45,13 @@ pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(VIA)
 }
 
-/// Adapts a message for the response to a request that another queue manager forwarded. The
-/// `reply-to` name is rewritten so that it is valid on that manager.
+/// Prepares a message for a client whose request was forwarded by another queue manager.
 ///
-/// The rights of that manager's client are unknown here. The message's dead-letter record therefore
-/// hides the names of all exchanges, and of all queues except the one that the message came from.
+/// The client will reply through that manager, so `reply-to` is rewritten to a name that is valid
+/// there.
+///
+/// This host cannot check which names the client may see. If the message is a dead letter, all
+/// exchange and queue names in its failure record are redacted, except the queue where it failed.
 pub(crate) fn adapt_message(session: &Session, request: &HeaderMap, message: &mut Message) {
     name_reply_for(session, request, &mut message.header);
     if let Some(record) = &mut message.dead_letter

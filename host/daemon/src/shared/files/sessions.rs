@@ -26,8 +26,11 @@ fn now(member: &Member) -> u64 {
     member.database_now().unwrap_or_default().0
 }
 
-/// Replaces the sessions stored in the database with `body` and returns the previous ones. Returns
-/// an empty vector if this host is not the owner.
+/// Writes `body`, the web console's serialized login sessions, to the database and returns the
+/// sessions that it replaced.
+///
+/// Returns an empty vector if nothing was written, because `body` is already stored or because this
+/// host is not the shared store's owner (its single writer).
 pub(super) fn swap(files: &mut Files, member: &Member, body: &[u8]) -> io::Result<Vec<u8>> {
     let (revision, before) = files.read(NAME, "")?.unwrap_or_default();
     let new = Document {

@@ -86,9 +86,10 @@ impl VersionTracker {
         self.update(is_on_disk, |it| advance(&mut it.plugins, version, seen));
     }
 
-    /// Records that this host has supplied a restored store with its tokens and plugins, so that
-    /// hosts with older files may now join too. Does nothing if the store was not waiting for this
-    /// host's files. Call this once all tokens and plugin files have been uploaded.
+    /// Opens a restored store to all hosts. Call this after uploading all tokens and plugin files.
+    ///
+    /// Backups lack those files, so the first host to join uploads its own ("seeds" the store).
+    /// Until then, hosts with outdated files are refused. Does nothing unless this host is seeding.
     pub(super) fn finish_seeding(&self, files: &mut Files) -> io::Result<()> {
         let is_seeding = self.state.lock().is_seeding;
         if is_seeding {

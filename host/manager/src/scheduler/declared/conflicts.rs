@@ -40,8 +40,10 @@ pub(crate) fn adoption_fault(shared: &ManagerState, queue: &QueueName) -> Option
     Some(Fault { message, ..fault })
 }
 
-/// Sets `default-expiry` in `definition` back to the `x-message-ttl` with which a client declared
-/// the queue. This applies only if `patch` resets that attribute and no manifest sets it.
+/// Keeps an AMQP client's `x-message-ttl` in effect when an operator resets `default-expiry`.
+///
+/// If `patch` resets that attribute and no manifest sets it, `definition` gets the TTL with which
+/// the client declared the queue, instead of the built-in default.
 pub(crate) fn restore_declared_expiry(
     shared: &ManagerState,
     queue: &QueueName,

@@ -64,8 +64,9 @@ pub(crate) struct Update {
     /// Whether this update only reports that a new version is being loaded and tested. The active
     /// version is unchanged.
     pub(crate) is_interim: bool,
-    /// The record of the rollback or rollout that keeps an older version running, to be saved in
-    /// the store. [`super::Catalog::with_record`] sets this field.
+    /// Set while a rollback or gradual rollout keeps an older plugin version running instead of the
+    /// deployed one. It is saved in the store so that this choice survives a restart.
+    /// [`super::Catalog::with_record`] sets this field.
     pub(crate) pin: Option<Pin>,
 }
 

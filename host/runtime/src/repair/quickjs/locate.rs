@@ -20,8 +20,10 @@ const XORSHIFT_MULTIPLIER: i64 = 0x2545_f491_4f6c_dd1d;
 /// random bits into a float.
 const DOUBLE_ONE: i64 = 0x3ff0_0000_0000_0000;
 
-/// The maximum number of callers that a QuickJS function may have and still be considered specific
-/// to promises. General-purpose helper functions have a dozen or more callers.
+/// The threshold for telling QuickJS's promise helpers from its general-purpose helpers.
+///
+/// The compiled functions have no names, so they are told apart by how many functions call them. A
+/// promise helper has at most this many callers, and a general-purpose one has a dozen or more.
 const MAX_HELPER_CALLERS: usize = 8;
 
 /// The imports and functions of the QuickJS runtime module.

@@ -58,8 +58,10 @@ fn is_simple(put: &Put) -> bool {
     put.header.persistent && put.body.len() <= ENCODED_BYTES_MAX
 }
 
-/// Returns the total size of the encoded rows. This memory is in addition to the original bodies,
-/// which the clients may still hold.
+/// Returns the bytes of memory used by message bodies that have been encoded for storage.
+///
+/// Encoding copies a body, and the client may still hold the original. A pending commit's memory
+/// use therefore includes this amount as well as the original bodies.
 pub(crate) fn weight(encoded: &[Option<EncodedBody>]) -> u64 {
     let rows = encoded.iter().flatten();
     rows.map(|encoded| encoded.row.len() as u64).sum()
