@@ -110,7 +110,7 @@ fn inspect_says_what_a_component_is_and_costs() {
         "message-handler",
         "oncue:handler/on-message@0.1.0",
         "oncue:handler/queues@0.1.0",
-        "instantiated  in ",
+        "\ninstantiated ",
         "empty call",
     ] {
         assert!(said.contains(word), "no {word:?} in {said}");
