@@ -259,7 +259,7 @@ mod tests {
         let path = folder.path().join("certs.toml");
         for (rest, words) in [
             ("processes = []\norigins = ['https://a.b']", "is empty"),
-            ("processes = ['p']", "add origins or socket-hosts"),
+            ("processes = ['p']", "origins or socket-hosts"),
             ("processes = ['p']\norigins = ['http://a.b']", "use https"),
             (
                 "processes = ['p']\nsocket-hosts = ['a.b:1']",

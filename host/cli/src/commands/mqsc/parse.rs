@@ -443,7 +443,7 @@ mod tests {
         check("DEFINE QLOCAL(A) (B)", "where a keyword is expected");
         check("DEFINE QLOCAL(A) GET(ENABLED) GET(DISABLED)", "given twice");
         check("DEFINE QALIAS(A)", "only local queues");
-        check("DEFINE CHANNEL(A)", "only CHLTYPE(SDR)");
+        check("DEFINE CHANNEL(A)", "CHLTYPE(SDR)");
         check("START LISTENER(A)", "only the object types");
         check("START QLOCAL(A)", "with CHANNEL only");
         check("CLEAR QLOCAL(A)", "oncue queue clear");
