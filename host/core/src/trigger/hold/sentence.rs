@@ -47,6 +47,12 @@ fn fmt_consumer(f: &mut fmt::Formatter<'_>, waiting: u32, leases: u64) -> fmt::R
     )
 }
 
+fn fmt_max_tasks(f: &mut fmt::Formatter<'_>, running: u32, max: u32) -> fmt::Result {
+    let are = if running == 1 { "is" } else { "are" };
+    let tasks = number_of(u64::from(running), "task");
+    write!(f, "{tasks} {are} running, and max-tasks allows only {max}")
+}
+
 fn fmt_no_worker(f: &mut fmt::Formatter<'_>, why: &str) -> fmt::Result {
     write!(
         f,
@@ -268,11 +274,7 @@ impl fmt::Display for HoldReason {
             Self::Paused(by) => write!(f, "the {} is paused; resume it", by.as_str()),
             Self::GetDisabled => f.write_str("get is disabled; enable it"),
             Self::ConsumerOpen { waiting, leases } => fmt_consumer(f, *waiting, *leases),
-            Self::AtMaxTasks { running, max } => {
-                let are = if *running == 1 { "is" } else { "are" };
-                let tasks = number_of(u64::from(*running), "task");
-                write!(f, "{tasks} {are} running, and max-tasks allows only {max}")
-            }
+            Self::AtMaxTasks { running, max } => fmt_max_tasks(f, *running, *max),
             Self::BackingOff { failures } => fmt_backoff(f, *failures),
             Self::WaitingForDepth { counted, depth } => {
                 let messages = messages(*counted);
