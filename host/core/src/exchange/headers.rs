@@ -8,6 +8,8 @@ use crate::message::Header;
 pub struct MessageHeaders<'a> {
     properties: &'a [(String, String)],
     publication: Option<&'a Publication>,
+    group: Option<&'a str>,
+    group_sequence: Option<u32>,
 }
 
 impl<'a> MessageHeaders<'a> {
@@ -17,6 +19,18 @@ impl<'a> MessageHeaders<'a> {
         Self {
             properties,
             publication,
+            group: None,
+            group_sequence: None,
+        }
+    }
+
+    /// Adds the headers that show a message's group to AMQP consumers.
+    #[must_use]
+    pub fn with_group(self, group: Option<&'a str>, group_sequence: Option<u32>) -> Self {
+        Self {
+            group,
+            group_sequence,
+            ..self
         }
     }
 
@@ -32,7 +46,13 @@ impl Headers for MessageHeaders<'_> {
         if let Some(value) = self.publication.and_then(|it| it.header(name)) {
             return argument.accepts(&Argument::of_field(value));
         }
-        let mut properties = self.properties.iter();
-        properties.any(|(key, value)| key == name && argument.accepts_text(value))
+        match (name, self.group, self.group_sequence) {
+            ("oncue-group", Some(group), _) => argument.accepts_text(group),
+            ("oncue-group-sequence", _, Some(number)) => argument.accepts_text(&number.to_string()),
+            _ => {
+                let mut properties = self.properties.iter();
+                properties.any(|(key, value)| key == name && argument.accepts_text(value))
+            }
+        }
     }
 }

@@ -75,7 +75,8 @@ pub(super) fn resolve_publish<'a>(
     let more_keys = publication.and_then(|it| copy_keys(it).ok());
     let keys = more_keys.iter().flatten().chain([&publish.key]);
     let keys = Vec::from_iter(keys.map(String::as_str));
-    let headers = MessageHeaders::new(&options.properties, options.amqp.as_ref());
+    let headers = MessageHeaders::new(&options.properties, options.amqp.as_ref())
+        .with_group(options.group.as_deref(), options.group_sequence);
     resolve_live(table, &publish.exchange, &keys, &headers, is_live, trace)
 }
 

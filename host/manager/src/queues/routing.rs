@@ -69,7 +69,8 @@ impl ManagerState {
             options,
             ..
         } = &publish;
-        let headers = MessageHeaders::new(&options.properties, options.amqp.as_ref());
+        let headers = MessageHeaders::new(&options.properties, options.amqp.as_ref())
+            .with_group(options.group.as_deref(), options.group_sequence);
         let table = self.exchanges.read();
         let has_alternate = check_accepts_publishes(&table, exchange)?
             .alternate

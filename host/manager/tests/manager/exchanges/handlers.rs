@@ -161,3 +161,19 @@ fn a_handlers_lost_publish_counts_only_if_it_commits() {
         assert_eq!(rig.alarm("messages-dropped").is_some(), is_committed);
     }
 }
+
+#[test]
+fn a_headers_binding_matches_the_group_of_a_publish() {
+    let rig = &mut Rig::new();
+    rig.define("q", &[("trigger", "none")]);
+    let mut bound = binding("amq.headers", "q", "");
+    let arguments = r#"{"oncue-group": {"text": "g"}, "oncue-group-sequence": {"integer": 2}}"#;
+    bound.arguments = serde_json::from_str(arguments).unwrap();
+    assert_eq!(change(rig, RoutingChange::Bind(bound)), Ok(true));
+    for (group, number, copies) in [("g", 2, 1), ("g", 3, 0), ("h", 2, 0)] {
+        let mut sent = message("amq.headers", "", "m");
+        sent.options.group = Some(group.to_owned());
+        sent.options.group_sequence = Some(number);
+        assert_eq!(super::publish(rig, sent).unwrap(), copies);
+    }
+}
