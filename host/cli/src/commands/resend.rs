@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 use oncue_api_types::client::{MessageJson, Resent};
+use oncue_core::amqp::Publication;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
@@ -62,7 +63,8 @@ fn check_unset(fields: &Map<String, Value>, unset: &[String]) -> Result<(), Fail
     Err(Failure::new(Exit::Usage, message))
 }
 
-/// Returns the names given to `--unset` that are not properties of the message being resent.
+/// Returns the names given to `--unset` that are neither properties nor AMQP headers of the
+/// message being resent.
 ///
 /// Returns an empty list if that message cannot be read, and leaves error reporting to the resend
 /// request.
@@ -73,8 +75,17 @@ fn unknown_properties<'a>(context: &Context, args: &'a ResendArgs) -> Vec<&'a St
     let Some(original) = read_original(context, args) else {
         return Vec::new();
     };
-    let is_unknown = |name: &&String| !original.properties.contains_key(name.as_str());
+    let is_unknown = |name: &&String| {
+        !original.properties.contains_key(name.as_str())
+            && !has_header(original.amqp.as_deref(), name)
+    };
     args.unset.iter().filter(is_unknown).collect()
+}
+
+/// Returns whether a publication in its text form has an AMQP header of any type with this name.
+fn has_header(publication: Option<&str>, name: &str) -> bool {
+    let publication = publication.and_then(|text| Publication::from_text(text).ok());
+    publication.is_some_and(|it| it.header(name).is_some())
 }
 
 fn read_original(context: &Context, args: &ResendArgs) -> Option<MessageJson> {
@@ -169,7 +180,7 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
         .ask(request.json(&edit).when_unknown(unknown))?;
     for name in unmatched {
         context.screen.say(&format!(
-            "warning: --unset \"{name}\" matches no text property of the original message, so \
+            "warning: --unset \"{name}\" matches no property of the original message, so \
              the copy may still have the property that you meant. Names are case-sensitive; \
              check the copy's properties"
         ));
@@ -198,6 +209,15 @@ mod tests {
     use oncue_terminal::fields::FieldArgs;
 
     use super::*;
+
+    #[test]
+    fn a_header_without_a_text_form_is_known() {
+        let array = oncue_core::amqp::FieldValue::Array(Vec::new());
+        let publication = Publication::routed("", "q").expect("short names");
+        let text = publication.with_headers(&[("a", Some(array))]).to_text();
+        assert!(has_header(Some(&text), "a"));
+        assert!(!has_header(Some(&text), "A"));
+    }
 
     #[test]
     fn a_property_cannot_be_both_set_and_unset() {
