@@ -11,7 +11,7 @@ use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 use super::handle::{Messages, stopping};
 use super::import::IMPORTED_FROM;
 use super::messages::{ClaimedMessages, in_use, is_in_flight};
-use crate::contract::amqp::resent;
+use crate::contract::amqp::{priority_of_copy, resent};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
@@ -57,6 +57,7 @@ pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a Queu
 /// Returns the put options of a resent copy. The original's expiry and delay are not inherited.
 fn edited(original: Header, mut options: PutOptions, unset: &[String]) -> PutOptions {
     scope_to_original(&mut options, original.id);
+    let priority = priority_of_copy(&original);
     let amqp = original.amqp.map(|it| resent(&it, &options, unset));
     let mut properties = original.properties;
     properties.retain(|(name, _)| {
@@ -71,7 +72,7 @@ fn edited(original: Header, mut options: PutOptions, unset: &[String]) -> PutOpt
         reply_to: options.reply_to.or(original.reply_to),
         group: options.group.or(original.group),
         group_sequence: options.group_sequence.or(original.group_sequence),
-        priority: options.priority.or(Some(original.priority)),
+        priority: options.priority.or(Some(priority)),
         persistent: options.persistent.or(Some(original.persistent)),
         content_type: options.content_type.or(original.content_type),
         properties,
@@ -124,6 +125,11 @@ impl Messages<'_> {
         options.priority = priority
             .or_else(|| self.declared_priority(&to, &original.header))
             .or(options.priority);
+        if let Some(publication) = &mut options.amqp
+            && let Ok(route) = self.shared.route(&to)
+        {
+            route.readdress_copy(publication);
+        }
         Ok(PutRequest {
             queue: to,
             body: edit.body.map_or_else(|| self.body(&original.body), Ok)?,

@@ -163,6 +163,16 @@ pub(crate) fn forwarded(original: &Publication) -> Publication {
     copy.without_bcc()
 }
 
+/// Returns the priority of a forwarded or resent copy on a defined queue. The AMQP priority is
+/// preferred, because a declared queue has scaled the stored priority or set it to 0.
+pub(crate) fn priority_of_copy(original: &Header) -> u8 {
+    let published = original
+        .amqp
+        .as_ref()
+        .and_then(|it| it.properties().priority);
+    published.map_or(original.priority, |it| it.min(MAX_PRIORITY))
+}
+
 /// Restores the AMQP metadata of an imported message from its export. The export also lists that
 /// metadata as text properties, so those duplicates are removed from `options`.
 pub fn restore(options: &mut PutOptions, exported: &Publication) {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use arc_swap::Guard;
+use oncue_core::amqp::{BCC, CC, Publication};
 use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::definition::{QueueAttributes, Usage, nearest};
@@ -82,6 +83,26 @@ impl Route {
         {
             let lifetime = self.attributes.default_expiry;
             options.expiry = lifetime.map(|it| it.max(1).saturating_add(delay));
+        }
+    }
+
+    /// Gives a forwarded or resent copy the name of its new queue as its only routing key, if the
+    /// original came through the default exchange. There a key is the address of a queue, which
+    /// dead-lettering and clients' retries use again. On a named exchange it describes the message.
+    #[cold]
+    pub(crate) fn readdress_copy(&self, publication: &mut Publication) {
+        // With its own name as the key, such a queue would drop the dead letter as a cycle.
+        let returns_to_sender = self.queue.declaration().is_some_and(|it| {
+            it.arguments.dead_letter_exchange.as_deref() == Some("")
+                && it.arguments.dead_letter_routing_key.is_none()
+        });
+        if publication.exchange().is_empty()
+            && publication.has_properties()
+            && !returns_to_sender
+            && let Ok(copy) = publication.with_route("", &self.target().local().to_amqp())
+            && copy.routing_key() != publication.routing_key()
+        {
+            *publication = copy.with_headers(&[(CC, None), (BCC, None)]);
         }
     }
 

@@ -21,8 +21,7 @@ use super::reads::CallReads;
 use super::request_marks;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
-use crate::queues::ManagerState;
-use crate::queues::state_expiry;
+use crate::queues::{ManagerState, QueueState, state_expiry};
 
 /// A message that the unit of work has taken.
 #[derive(Clone, Debug)]
@@ -62,7 +61,8 @@ pub(crate) struct OpenUnit {
     pub(crate) owner: OwnerId,
     pub(crate) taken: Vec<TakenMessage>,
     pub(crate) puts: Vec<Put>,
-    /// The results of the handler's publishes, which are counted after the commit.
+    /// The results of the handler's publishes, which are counted after the commit, and the
+    /// destinations that are checked before it.
     pub(super) publishes: Option<Box<PublishCounts>>,
     /// The puts that forward a message and inherit its expiry. Each entry has the put's id and the
     /// inherited expiry time, beyond which the copy must not live.
@@ -203,6 +203,23 @@ impl OpenUnit {
         }
         self.output_bytes += put.body.len() as u64 + put.header.property_bytes();
         self.puts.push(put);
+    }
+
+    /// Notes that a put depends on the bindings or the declaration of `queue`.
+    #[cold]
+    pub(super) fn note_destination(&mut self, queue: &Arc<QueueState>) {
+        self.publishes
+            .get_or_insert_default()
+            .note_destination(queue);
+    }
+
+    /// Returns a noted destination that was deleted after the handler put to it. The unit must not
+    /// commit then, because the store would give the message to any new queue of the same name.
+    #[inline]
+    pub(super) fn deleted_destination(&self) -> Option<&QueueName> {
+        let noted = self.publishes.as_ref()?;
+        let mut queues = self.puts.iter().map(|put| &put.queue);
+        queues.find(|queue| noted.was_deleted(queue))
     }
 
     /// Makes the delays and expiries of the puts count from the commit, as the handler contract

@@ -69,6 +69,7 @@ impl Task {
                 Ok(route) => {
                     let mut copy = copy_for(queue, &routed.publish);
                     route.extend_expiry_of_copy(&mut copy.options);
+                    self.unit.lock().note_destination(&route.queue);
                     self.add_put(&route, copy, next_id)
                 }
                 // Without an earlier copy, skipping the queue could bypass an alternate exchange.

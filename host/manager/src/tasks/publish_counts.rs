@@ -1,13 +1,15 @@
 //! Keeps the statistics and losses of a handler's publishes until their unit of work commits, so
-//! that an attempt which is rolled back neither counts nor raises an alarm.
+//! that an attempt which is rolled back neither counts nor raises an alarm. Also remembers the
+//! queues whose bindings or declarations the unit's puts depend on.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 use oncue_core::exchange::ExchangeName;
 use oncue_core::names::QueueName;
 
-use crate::queues::ManagerState;
 use crate::queues::declared::Loss;
+use crate::queues::{ManagerState, QueueState};
 
 /// One result of a publish.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,11 +33,26 @@ pub(super) enum PublishEvent {
 /// Counting equal results keeps memory use small. A list could grow without bound, because
 /// `max-puts` does not limit publishes that reach no queue.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PublishCounts(BTreeMap<PublishEvent, u64>);
+pub(super) struct PublishCounts {
+    events: BTreeMap<PublishEvent, u64>,
+    /// The bound or declared queues that the unit puts to, as they were at its first put to each.
+    destinations: BTreeMap<QueueName, Weak<QueueState>>,
+}
 
 impl PublishCounts {
     pub(super) fn note(&mut self, event: PublishEvent) {
-        *self.0.entry(event).or_default() += 1;
+        *self.events.entry(event).or_default() += 1;
+    }
+
+    pub(super) fn note_destination(&mut self, queue: &Arc<QueueState>) {
+        let entry = self.destinations.entry(queue.name.clone());
+        entry.or_insert_with(|| Arc::downgrade(queue));
+    }
+
+    /// Returns whether a noted destination was deleted, even if a new queue has its name.
+    pub(super) fn was_deleted(&self, queue: &QueueName) -> bool {
+        let noted = self.destinations.get(queue);
+        noted.is_some_and(|it| it.upgrade().is_none_or(|state| state.is_gone()))
     }
 
     /// Adds the counted publishes to the manager's statistics, and raises alarms for lost messages.
@@ -44,7 +61,7 @@ impl PublishCounts {
     /// commit is in doubt: that unit may still be committed later, and its lost messages must not
     /// go unreported.
     pub(super) fn apply(&self, shared: &ManagerState) {
-        for (event, count) in &self.0 {
+        for (event, count) in &self.events {
             for _ in 0..*count {
                 match event {
                     PublishEvent::Accepted {

@@ -192,6 +192,7 @@ impl Task {
         if queue_state.declared.is_some() {
             let admitted = (self.shared).admit_unreserved(queue_state, &mut put, &unit.puts);
             admitted.map_err(beyond_declared_limit)?;
+            unit.note_destination(queue_state);
         }
         let id = put.header.id;
         if let Some(trace) = &mut unit.trace {
@@ -224,6 +225,9 @@ impl Task {
         let id = next_id();
         if request.options.correlation_id.is_some() || request.options.reply_to.is_some() {
             self.link_to_request(unit, route, &mut request, tagger.map(|it| it.tag(id)));
+        }
+        if let Some(publication) = &mut request.options.amqp {
+            route.readdress_copy(publication);
         }
         let hop = match request.options.restarts_hops {
             true => 0,
@@ -420,7 +424,7 @@ impl Task {
             reply_to: header.reply_to.clone(),
             group: header.group.clone(),
             group_sequence: header.group_sequence,
-            priority: Some(header.priority),
+            priority: Some(crate::contract::amqp::priority_of_copy(header)),
             persistent: Some(header.persistent),
             content_type: header.content_type.clone(),
             properties,

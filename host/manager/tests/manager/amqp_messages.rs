@@ -432,3 +432,59 @@ fn an_imported_message_gets_its_priority_on_the_scale_of_its_source_queue() {
     rig.ask(import).expect("an import");
     assert_eq!(only_header(&rig, "oncue.dead-letter").priority, 1);
 }
+
+/// Returns the priority and publication of a message's resent and forwarded copies, which must
+/// agree. They go from a plain declared queue to the queue `next`.
+fn copy_to_next(rig: &mut Rig, sent: Publication) -> (u8, Publication) {
+    crate::declared::declare(rig, "rpc", &[]);
+    rig.trigger_plugin("p", &[("grants.put", "next")], &[("in", &[])]);
+    rig.define("rpc", &[("process", "p"), ("trigger", "first")]);
+    let stored = PutOptions {
+        priority: Some(0),
+        ..options_of(sent).unwrap()
+    };
+    rig.put_with("rpc", "m", stored);
+    let edit = Edit {
+        to: Some(name("next")),
+        ..Edit::default()
+    };
+    let original = rig.browse("rpc").remove(0).message;
+    let resent = rig.handle.messages().copy_of(&name("rpc"), &original, edit);
+    let resent = resent.unwrap().options;
+    handle(rig, |task, message| task.forward(message, &name("next"))).unwrap();
+    let copy = only_header(rig, "next");
+    assert_eq!(
+        (resent.priority, &resent.amqp),
+        (Some(copy.priority), &copy.amqp)
+    );
+    (copy.priority, copy.amqp.unwrap())
+}
+
+#[test]
+fn a_copy_on_a_defined_queue_gets_the_priority_that_was_published() {
+    for (priority, wanted) in [(5, 5), (200, 9)] {
+        let rig = &mut Rig::new();
+        rig.define("next", &[]);
+        let properties = Properties {
+            priority: Some(priority),
+            ..Properties::default()
+        };
+        let sent = Publication::new("", "rpc", &properties.encode()).unwrap();
+        assert_eq!(copy_to_next(rig, sent).0, wanted);
+    }
+}
+
+#[test]
+fn a_copy_from_the_default_exchange_is_addressed_to_its_new_queue() {
+    for (exchange, dead_letters, key) in [("", "x", "next"), ("", "", "rpc"), ("shop", "x", "rpc")]
+    {
+        let rig = &mut Rig::new();
+        let argument = ("x-dead-letter-exchange", ArgumentValue::Text(dead_letters));
+        crate::declared::declare(rig, "next", &[argument]);
+        let more_keys = ("CC", Some(FieldValue::Array(vec!["audit".into()])));
+        let sent = Publication::routed(exchange, "rpc").unwrap();
+        let (_, copy) = copy_to_next(rig, sent.with_headers(&[more_keys]));
+        assert_eq!((copy.exchange(), copy.routing_key()), (exchange, key));
+        assert_eq!(copy.header("CC").is_some(), key == "rpc");
+    }
+}

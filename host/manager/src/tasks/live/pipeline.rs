@@ -223,9 +223,11 @@ impl Pipeline {
     ) {
         let (owner, chain) = self.owner_and_chain();
         let mut done = std::mem::replace(&mut *task.unit.lock(), OpenUnit::new(owner));
+        let mut deleted = None;
         // The puts of a committed database transaction must stay identical to their inbox rows.
         if doubts.is_none() {
             done.start_timers(&task.shared);
+            deleted = done.deleted_destination().cloned();
         }
         let puts = count_puts(&done.puts);
         let put = done.puts.len() as u64;
@@ -257,6 +259,8 @@ impl Pipeline {
                 commit: 0,
                 puts: Vec::new(),
             }))
+        } else if let Some(queue) = deleted {
+            refuse(&unit, queue)
         } else {
             task.shared.store.commit(unit)
         };
@@ -539,6 +543,15 @@ impl Pipeline {
         *self.exclusive.lock() = None;
         task.release(unit.owner, &unit.taken);
     }
+}
+
+/// Refuses a unit of work and the rest of its chain, as the store does if a queue is missing.
+#[cold]
+fn refuse(unit: &Unit, deleted: QueueName) -> Commit {
+    if let Some(chain) = &unit.chain {
+        chain.cut();
+    }
+    Commit::done(Err(CommitError::UnknownQueue(deleted)))
 }
 
 /// Returns the task's record if the task has a failure that is not stored yet, and `None`

@@ -1,13 +1,16 @@
 //! Handlers that use a declared queue, and declared queues that no handler serves.
 
 use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::exchange::ExchangeName;
 use oncue_core::outcome::{CallEnd, Failure};
-use oncue_manager::contract::declared::Connection;
+use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
+use oncue_manager::contract::routing::Publish;
 use oncue_store::CommitError;
 
 use super::{
-    TO_DEFAULT, create, dead_letters_to, declare, discarded, exclusive, get_from, new_queue,
+    TO_DEFAULT, bind_to_fanout, create, dead_letters_to, declare, delete, discarded, exclusive,
+    get_from, new_queue,
 };
 use crate::rig::Rig;
 use crate::values::{name, request, retry};
@@ -144,4 +147,34 @@ fn a_failed_message_does_not_count_as_dead_lettered_if_its_commit_is_refused() {
     rig.end(&task, retry());
     let arrived = rig.bodies("dead").len() as u64;
     assert_eq!(discarded(&mut rig, "q"), (arrived, 0));
+}
+
+#[test]
+fn a_unit_of_work_is_released_if_its_destination_is_replaced_before_the_commit() {
+    for is_published in [false, true] {
+        let rig = &mut Rig::new();
+        declare(rig, "q", &[("x-message-ttl", Integer(1_000))]);
+        bind_to_fanout(rig, "q");
+        let grants = [("grants.put", "q"), ("grants.publish", "amq.fanout")];
+        rig.trigger_plugin("p", &grants, &[("in", &[])]);
+        rig.put("in", "x");
+        let task = rig.task_of("in");
+        rig.got(&task);
+        if is_published {
+            let publish = Publish {
+                exchange: ExchangeName::new("amq.fanout").unwrap(),
+                key: String::new(),
+                body: "m".into(),
+                options: PutOptions::default(),
+            };
+            assert_eq!(rig.drive(task.publish(publish)), Ok(1));
+        } else {
+            task.put(request("q", "m", PutOptions::default())).unwrap();
+        }
+        assert_eq!(delete(rig, "q", DeleteIf::default()), Ok(0));
+        declare(rig, "q", &[]);
+        rig.end(&task, CallEnd::Ok);
+        assert_eq!([rig.depth("in"), rig.depth("q")], [1, 0]);
+        assert_eq!(rig.browse("in")[0].message.attempts.backout_count, 0);
+    }
 }

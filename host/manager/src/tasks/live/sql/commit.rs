@@ -153,6 +153,9 @@ impl LiveSession {
             Some(database) => Some(self.prepare_commit(sql, state, &database).await?),
             None => None,
         };
+        if self.unit.lock().deleted_destination().is_some() {
+            return Err(sql.interrupted("a destination queue was deleted before the commit"));
+        }
         while let Some(open) = state.transactions.at_least_once.pop() {
             let database = open.database.clone();
             let committed = self.commit_one(open, Completion::default()).await;
