@@ -17,11 +17,12 @@ use crate::ExchangeView;
 const MAX_SUBSCRIBERS: usize = 100;
 
 /// The arguments of a declaration whose values are strings.
-const TEXT_ARGUMENTS: [&str; 4] = [
+const TEXT_ARGUMENTS: [&str; 5] = [
     "x-queue-type",
     "x-overflow",
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",
+    "x-dead-letter-strategy",
 ];
 
 type Parsed<T> = Result<T, Vec<Fault>>;

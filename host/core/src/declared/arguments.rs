@@ -121,6 +121,9 @@ pub struct Arguments {
     pub dead_letter_exchange: Option<String>,
     /// The routing key of dead letters. Without one, they keep their own.
     pub dead_letter_routing_key: Option<String>,
+    /// Whether a dead letter that no destination accepts must be kept (`x-dead-letter-strategy`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub at_least_once: bool,
     /// The declared limit. [`super::Declaration::delivery_limit`] returns the effective one.
     pub delivery_limit: Option<i64>,
 }
@@ -251,8 +254,10 @@ impl Arguments {
                 ArgumentValue::Integer(limit) => self.delivery_limit = Some(limit),
                 _ => return Err(it.refuse("an integer")),
             },
-            // A dead letter moves atomically, which satisfies both strategies.
-            "x-dead-letter-strategy" => it.keyword(&["at-most-once", "at-least-once"])?,
+            "x-dead-letter-strategy" => {
+                it.keyword(&["at-most-once", "at-least-once"])?;
+                self.at_least_once = it.1 == ArgumentValue::Text("at-least-once");
+            }
             // These tune RabbitMQ's storage and placement, which no client can observe.
             "x-queue-mode" => it.keyword(&["default", "lazy"])?,
             "x-queue-leader-locator" => {
@@ -284,18 +289,25 @@ impl Arguments {
         self.overflow.is_some_and(|it| it != Overflow::DropHead)
     }
 
+    /// Returns whether waiting messages expire or are pushed out by newer ones.
+    pub(super) fn discards_waiting_messages(&self) -> bool {
+        self.message_ttl.is_some() || (self.is_limited() && !self.rejects_publishes())
+    }
+
     /// Returns each argument under its AMQP name, with its value if it has one.
     #[must_use]
-    pub fn shown(&self) -> [(&'static str, Option<String>); 11] {
+    pub fn shown(&self) -> [(&'static str, Option<String>); 12] {
         let number = |value: Option<u64>| value.map(|it| it.to_string());
         let single_active = self.single_active_consumer.then(|| true.to_string());
         let routing_key = self.dead_letter_routing_key.clone();
+        let strategy = self.at_least_once.then(|| "at-least-once".to_owned());
         [
             ("x-queue-type", Some(self.kind.as_str().to_owned())),
             ("x-expires", number(self.expires)),
             ("x-message-ttl", number(self.message_ttl)),
             ("x-dead-letter-exchange", self.dead_letter_exchange.clone()),
             ("x-dead-letter-routing-key", routing_key),
+            ("x-dead-letter-strategy", strategy),
             ("x-max-length", number(self.max_length)),
             ("x-max-length-bytes", number(self.max_length_bytes)),
             ("x-max-priority", number(self.max_priority.map(u64::from))),

@@ -144,6 +144,13 @@ impl Declaration {
         !self.durable || self.auto_delete || self.arguments.expires.is_some()
     }
 
+    /// Returns whether a message stays on the queue until a client takes it. A backout queue must
+    /// guarantee this.
+    #[must_use]
+    pub fn retains_messages(&self) -> bool {
+        !self.is_temporary() && !self.arguments.discards_waiting_messages()
+    }
+
     /// Returns how often a message may be returned to the queue before it becomes a dead letter.
     #[must_use]
     pub fn delivery_limit(&self) -> Option<u32> {
@@ -188,8 +195,7 @@ impl Declaration {
         let arguments = &self.arguments;
         let is_fifo = arguments.max_priority.unwrap_or(0) == 0;
         // On such a queue, messages are meant to wait until they expire or are pushed out.
-        let may_wait = arguments.message_ttl.is_some()
-            || (arguments.is_limited() && !arguments.rejects_publishes());
+        let may_wait = arguments.discards_waiting_messages();
         QueuePatch {
             max_depth: Some(Change::Set(self.max_depth())),
             delivery: is_fifo.then_some(Change::Set(Delivery::Fifo)),

@@ -18,6 +18,8 @@ use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::put::IMPORT_KEY_PREFIX;
 use crate::contract::status::VisibleQueues;
+use crate::queues::QueueState;
+use crate::queues::declared::RedriveRoom;
 
 /// The property that holds the id under which a dead letter was exported.
 pub(super) const IMPORTED_FROM: &str = "oncue-imported-from";
@@ -74,7 +76,7 @@ impl DeadLetters<'_> {
         putter: Option<String>,
         browsable: &VisibleQueues,
     ) -> Result<Imported, ApiError> {
-        self.handle.queue_state(queue)?;
+        let state = self.handle.queue_state(queue)?;
         // A key contains the body's digest, so a caller who may not browse gets keys of its own.
         let label = match &putter {
             Some(putter) if !browsable.has(queue) => &format!("{label}:by:{putter}"),
@@ -84,6 +86,7 @@ impl DeadLetters<'_> {
         let (mut puts, mut new) = (Vec::new(), Vec::new());
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
+            check_retention(&state, &letter)?;
             check_expiry_mark(queue, &letter)?;
             check_resent_mark(queue, &letter)?;
             if letter.expires.is_some_and(|end| end <= self.shared.wall()) {
@@ -104,6 +107,7 @@ impl DeadLetters<'_> {
             }
             self.handle.give_way().await?;
         }
+        self.check_import_room(&state, &new, label)?;
         let mut new = new.into_iter();
         let restore = |put: &mut Put, _: &mut Unit| {
             if let Some(letter) = new.next() {
@@ -115,6 +119,40 @@ impl DeadLetters<'_> {
         counts.repeated += repeated;
         counts.imported = answers.len() as u64 - repeated;
         Ok(counts)
+    }
+
+    /// Checks that importing `letters` would push no message out of a `drop-head` queue. If only
+    /// some of them fit, the error is `unit-too-large`, so that the client sends smaller batches.
+    fn check_import_room(
+        self,
+        queue: &QueueState,
+        letters: &[ExportedLetter],
+        label: &str,
+    ) -> Result<(), ApiError> {
+        if !queue
+            .declaration()
+            .is_some_and(|it| it.arguments.is_limited())
+        {
+            return Ok(());
+        }
+        let (name, now, mut room) = (&queue.name, self.shared.now(), RedriveRoom::default());
+        for (accepted, letter) in letters.iter().enumerate() {
+            let earlier = self.shared.store.key(name, &letter.key(label), now)?;
+            if earlier.is_some() || room.reserve(self.shared, queue, letter.body.len() as u64) {
+                continue;
+            }
+            let (code, fix) = match accepted {
+                0 => (Code::QueueFull, "drain the queue, then import again"),
+                _ => (Code::UnitTooLarge, "import fewer dead letters at a time"),
+            };
+            let text = format!(
+                "dead letter {id} would exceed the length limit that queue \"{name}\" was declared \
+                 with; {fix}",
+                id = letter.id
+            );
+            return Err(ApiError::new(code, text));
+        }
+        Ok(())
     }
 
     /// Checks that `queue` may hold dead letters whose source queue is `origin`. On an unrelated
@@ -211,6 +249,20 @@ impl DeadLetters<'_> {
             ..letter.record
         }));
     }
+}
+
+/// Checks that a dead letter is not imported to a backout queue that would delete it.
+fn check_retention(queue: &QueueState, letter: &ExportedLetter) -> Result<(), ApiError> {
+    if queue.name == letter.record.queue || queue.keeps_dead_letters() {
+        return Ok(());
+    }
+    let text = format!(
+        "queue \"{queue}\" cannot hold dead letters, because a client declared it with options \
+         that delete messages; import them to \"{dead_letter_queue}\"",
+        queue = queue.name,
+        dead_letter_queue = QueueName::dead_letter()
+    );
+    Err(ApiError::new(Code::InvalidParameter, text))
 }
 
 /// Checks that a dead letter marked as expired is imported only to the dead-letter queue. Such a

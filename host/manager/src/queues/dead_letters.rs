@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use oncue_core::backout::Room;
+use oncue_core::declared::Declaration;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
 use parking_lot::Mutex;
 
-use super::ManagerState;
+use super::{ManagerState, QueueState};
 
 /// Numbers of new dead letters, by the queue that holds them and the queue that they came from.
 type Arrivals = BTreeMap<(QueueName, QueueName), u64>;
@@ -29,6 +30,14 @@ impl NewDeadLetters {
     }
 }
 
+impl QueueState {
+    /// Returns whether the queue can serve as a backout queue. It cannot if a client declared it
+    /// with rules that remove waiting messages, or if it is being deleted.
+    pub(crate) fn keeps_dead_letters(&self) -> bool {
+        self.declaration().is_none_or(Declaration::retains_messages) && !self.is_deleting()
+    }
+}
+
 /// Returns whether the queue's backout queue and the dead-letter queue can accept a message. The
 /// dead-letter queue has no depth limit.
 #[must_use]
@@ -36,7 +45,7 @@ pub fn room(shared: &ManagerState, attributes: &QueueAttributes) -> Room {
     let takes = |name: &QueueName| {
         shared.queue_state(name).is_some_and(|queue_state| {
             let target = queue_state.attributes.load();
-            target.put && queue_state.depth() < target.max_depth
+            target.put && queue_state.depth() < target.max_depth && queue_state.keeps_dead_letters()
         })
     };
     Room {

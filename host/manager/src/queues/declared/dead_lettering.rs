@@ -82,6 +82,13 @@ impl ManagerState {
             reservations.tallies.truncate(counted);
             let kept = self.keep_discarded(&queue.name, message, reason, reservations);
             unit.puts.push(kept);
+        } else if letters.is_empty() && arguments.at_least_once {
+            reservations.tallies.truncate(counted);
+            reservations.note_discard(&queue.name, reason, true);
+            reservations.tallies.push(Tally::Undeliverable);
+            reservations.has_lost_copy = true;
+            unit.puts
+                .push(self.keep_unrouted(&queue.name, message, reason));
         }
         unit.puts.extend(letters);
         Ok(())
@@ -121,10 +128,17 @@ impl ManagerState {
             } else {
                 loss = Some(Loss::TooManyCopies);
             }
+            reservations.has_lost_copy |= !full.is_empty();
+            // A message that the source queue itself refused (`hops > 0`) was never promised.
+            if hops == 0 && source.1.declaration.arguments.at_least_once {
+                for queue in std::mem::take(&mut full) {
+                    puts.push(self.keep_refused(&queue, (&header, body)));
+                    reservations.tallies.push(Tally::Undeliverable);
+                }
+            }
         } else {
             loss = Some(Loss::NoExchange);
         }
-        reservations.has_lost_copy |= !full.is_empty();
         if reservations.switching.is_none() {
             // If no queue took a copy, the loss is reported for the source queue instead.
             if !puts.is_empty() {

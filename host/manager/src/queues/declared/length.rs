@@ -228,7 +228,8 @@ pub(crate) struct Reservations {
     pub(super) switching: Option<QueueName>,
     /// The counts that wait for [`ManagerState::count_committed`].
     pub(super) tallies: Vec<Tally>,
-    /// Whether a queue at its `reject-publish` limit has refused a dead letter.
+    /// Whether a queue at its `reject-publish` limit has refused a dead letter, or an at-least-once
+    /// dead letter has reached no queue.
     pub(crate) has_lost_copy: bool,
 }
 

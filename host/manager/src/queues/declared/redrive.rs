@@ -30,6 +30,15 @@ impl RedriveRoom {
         queue: &QueueState,
         header: &Header,
     ) -> bool {
+        let fits = self.reserve(shared, queue, header.size);
+        if fits {
+            watch_for_drop(queue, header);
+        }
+        fits
+    }
+
+    /// Works like [`Self::admit`] for a message of `size` bytes that has no id yet.
+    pub(crate) fn reserve(&mut self, shared: &ManagerState, queue: &QueueState, size: u64) -> bool {
         let (Some(declared), Some(ready)) = (&queue.declared, shared.droppable(queue)) else {
             return true;
         };
@@ -37,12 +46,8 @@ impl RedriveRoom {
         // Publishers may have added messages since the redrive began.
         length.messages = length.messages.max(ready.messages);
         length.bytes = length.bytes.max(ready.bytes);
-        *length = length.with(header.size);
-        let fits = declared.declaration.arguments.excess(*length, 0) == 0;
-        if fits {
-            watch_for_drop(queue, header);
-        }
-        fits
+        *length = length.with(size);
+        declared.declaration.arguments.excess(*length, 0) == 0
     }
 }
 

@@ -1,13 +1,15 @@
-//! Keeps a dead letter whose destination exists but cannot be reached, so that an operator can
-//! redrive it.
+//! Keeps a dead letter that cannot reach its destination, so that an operator can redrive it.
 
 use bytes::Bytes;
+use oncue_core::channel::envelope;
+use oncue_core::declared::DeathReason;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Put;
 
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
+use crate::queues::route::Route;
 
 impl ManagerState {
     /// Returns a put to the manager's dead-letter queue, to replace a put to `queue` that failed
@@ -29,9 +31,62 @@ impl ManagerState {
              message",
             code = error.code
         );
+        Some(self.keep_for(queue, (header, body), detail))
+    }
+
+    /// Returns a put that keeps an at-least-once dead letter which the full `queue` has refused.
+    #[cold]
+    pub(super) fn keep_refused(&self, queue: &QueueName, letter: (&Header, &Bytes)) -> Put {
+        let detail = format!(
+            "a dead-letter exchange routed the message to queue \"{queue}\", which is at its \
+             length limit; drain that queue, then redrive the message"
+        );
+        self.keep_for(queue, letter, detail)
+    }
+
+    /// Returns a put that keeps a message of an at-least-once `queue` whose dead-letter exchange
+    /// delivered it nowhere. A redrive returns the message to `queue`.
+    #[cold]
+    pub(super) fn keep_unrouted(
+        &self,
+        queue: &QueueName,
+        (header, body): (&Header, &Bytes),
+        reason: DeathReason,
+    ) -> Put {
+        let detail = format!(
+            "the message left queue \"{queue}\" (reason: {cause}), but the dead-letter exchange \
+             delivered it to no queue; check the exchange and its bindings, then redrive the \
+             message",
+            cause = reason.as_str()
+        );
+        let mut header = header.clone();
+        envelope::keep_correlation(&mut header);
+        let mut kept = self.keep_for(queue, (&header, body), detail);
+        // The copy has a new id, under which a database could commit a restored message again.
+        let mut doubtful = Put {
+            queue: queue.clone(),
+            ..kept.clone()
+        };
+        let route = self.queue_state(queue).map(Route::onto);
+        if route.is_some_and(|it| self.divert_restored(header.id, &it, &mut doubtful)) {
+            kept = doubtful;
+        }
+        if let Some(record) = &mut kept.dead_letter {
+            record.expired = reason == DeathReason::Expired;
+        }
+        kept
+    }
+
+    /// Returns a put to the manager's dead-letter queue, from where a redrive leads to `queue`.
+    fn keep_for(
+        &self,
+        queue: &QueueName,
+        (header, body): (&Header, &Bytes),
+        detail: String,
+    ) -> Put {
         let reason = DeadLetterReason::Undeliverable;
         let record = DeadLetter::of_channel(reason, queue.clone(), detail, self.now());
-        Some(Put {
+        Put {
             queue: QueueName::dead_letter(),
             header: Header {
                 id: self.store.next_id(),
@@ -44,6 +99,6 @@ impl ManagerState {
             dead_letter: Some(record),
             key: None,
             max_depth: None,
-        })
+        }
     }
 }

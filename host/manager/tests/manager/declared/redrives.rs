@@ -1,17 +1,19 @@
 //! Redrives of dead letters to a declared queue.
 
 use oncue_core::amqp::{Properties, Publication};
-use oncue_core::declared::ArgumentValue::Integer;
+use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
 use oncue_manager::api::{DeadLetterFilter, ExportedLetter};
 use oncue_manager::contract::amqp::options_of;
+use oncue_manager::contract::declared::DeleteIf;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::status::VisibleQueues;
 
-use super::{TO_DEFAULT, dead_letters_to, declare, discarded, loss};
+use super::{TO_DEFAULT, dead_letters_to, declare, delete, discarded, loss};
 use crate::rig::Rig;
-use crate::values::name;
+use crate::values::{name, retry};
 
 /// Makes dead letters that are meant for the existing queue `to`.
 fn make_undeliverable(rig: &mut Rig, to: &str, bodies: &[&str]) {
@@ -142,4 +144,106 @@ fn a_redriven_message_with_a_new_id_raises_an_alarm_when_it_is_pushed_out() {
     };
     rig.put_with("q", "b", lowest);
     assert!(loss(&mut rig).expect("an alarm").contains("redriven"));
+}
+
+/// Imports dead letters of queue `q`, and returns how many were new.
+fn import_to(rig: &mut Rig, queue: &str, bodies: &[&'static str]) -> Result<u64, Code> {
+    let reason = DeadLetterReason::Rejected;
+    let letters = bodies.iter().map(|body| ExportedLetter {
+        id: "1".repeat(24).parse().expect("an id"),
+        body: (*body).into(),
+        options: PutOptions::default(),
+        put_time: None,
+        expires: None,
+        hop_count: 0,
+        record: *DeadLetter::of_channel(reason, name("q"), String::new(), Timestamp(0)),
+    });
+    let (handle, queue, all) = (rig.handle.clone(), name(queue), VisibleQueues::default());
+    let import = handle
+        .dead_letters()
+        .import(&queue, letters.collect(), "", None, &all);
+    rig.ask(import).map(|it| it.imported).map_err(|it| it.code)
+}
+
+#[test]
+fn an_import_pushes_no_message_out_of_a_full_queue() {
+    let rig = &mut Rig::new();
+    declare(rig, "q", &[("x-max-length", Integer(2))]);
+    rig.put("q", "live");
+    assert_eq!(import_to(rig, "q", &["a", "b"]), Err(Code::UnitTooLarge));
+    assert_eq!(import_to(rig, "q", &["a"]), Ok(1));
+    assert_eq!(import_to(rig, "q", &["a"]), Ok(0));
+    assert_eq!(import_to(rig, "q", &["b"]), Err(Code::QueueFull));
+    assert_eq!(rig.bodies("q"), ["live", "a"]);
+}
+
+#[test]
+fn a_backout_queue_that_deletes_messages_gets_no_dead_letters() {
+    for (argument, holder, imported) in [
+        (
+            "x-max-length",
+            "oncue.dead-letter",
+            Err(Code::InvalidParameter),
+        ),
+        (
+            "x-expires",
+            "oncue.dead-letter",
+            Err(Code::InvalidParameter),
+        ),
+        (
+            "x-message-ttl",
+            "oncue.dead-letter",
+            Err(Code::InvalidParameter),
+        ),
+        ("x-max-priority", "failed", Ok(1)),
+    ] {
+        let rig = &mut Rig::new();
+        declare(rig, "failed", &[(argument, Integer(200))]);
+        let attributes = [("backout-queue", "failed"), ("backout-threshold", "1")];
+        rig.trigger_plugin("p", &[], &[("q", &attributes)]);
+        rig.put("q", "a");
+        let task = rig.task_of("q");
+        rig.got(&task);
+        rig.end(&task, retry());
+        assert_eq!(rig.bodies(holder), ["a"], "{argument}");
+        assert_eq!(import_to(rig, "failed", &["b"]), imported, "{argument}");
+    }
+}
+
+#[test]
+fn an_at_least_once_dead_letter_outlasts_a_full_or_missing_destination() {
+    for (is_full, redriven_to) in [(true, "dead"), (false, "q")] {
+        let rig = &mut Rig::new();
+        let rejects = ("x-overflow", Text("reject-publish"));
+        if is_full {
+            declare(rig, "dead", &[("x-max-length", Integer(0)), rejects]);
+        }
+        let arguments = [
+            ("x-queue-type", Text("quorum")),
+            ("x-dead-letter-strategy", Text("at-least-once")),
+            ("x-message-ttl", Integer(100)),
+            rejects,
+            TO_DEFAULT,
+            dead_letters_to("dead"),
+        ];
+        declare(rig, "q", &arguments);
+        rig.put("q", "a");
+        rig.advance(100);
+        assert_eq!((discarded(rig, "q"), loss(rig)), ((1, 0), None));
+        let kept = rig.browse("oncue.dead-letter").remove(0).message;
+        assert_eq!(kept.dead_letter.expect("a record").queue, name(redriven_to));
+        if is_full {
+            assert_eq!(delete(rig, "dead", DeleteIf::default()), Ok(0));
+        }
+        declare(rig, "dead", &[]);
+        let filter = DeadLetterFilter {
+            include_expired: !is_full,
+            ..DeadLetterFilter::default()
+        };
+        let (handle, holder) = (rig.handle.clone(), name("oncue.dead-letter"));
+        rig.ask(handle.dead_letters().redrive(&holder, &filter))
+            .expect("a redrive");
+        rig.advance(100);
+        assert_eq!(rig.bodies("dead"), ["a"]);
+    }
 }
