@@ -182,6 +182,10 @@ pub struct Precautions {
     /// Whether the operator allows the plugin to reuse old state that still exists at the
     /// destination queue manager.
     pub reuses_state: bool,
+    /// Whether a client declared the queue at the source, so that rejected messages are already
+    /// discarded there.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_declared: bool,
 }
 
 impl Precautions {

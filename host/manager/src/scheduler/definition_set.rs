@@ -207,7 +207,10 @@ fn check_plan(
         found.extend(find_cycle(name, next));
         found.extend(cron_fault(&cx.catalog, name, definition));
         found.extend(home_fault(cx, name, definition));
-        found.extend(declared::home_fault(&cx.shared, name, definition));
+        found.extend(match plan.declarations.queues.get(name) {
+            Some(new) => declared::home_fault_of(&cx.shared, new, definition),
+            None => declared::home_fault(&cx.shared, name, definition),
+        });
         found.extend(declared::conflicts::limit_faults(
             &cx.shared, name, definition,
         ));

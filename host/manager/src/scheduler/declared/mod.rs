@@ -77,11 +77,15 @@ pub(super) fn row_tombstone(queue: &QueueName) -> RecordChange {
 /// does not transfer the declaration's options, so only a durable queue without other options or
 /// arguments may move.
 pub(super) fn pinned_because(shared: &ManagerState, queue: &QueueName) -> Option<&'static str> {
+    why_pinned(shared.queue_state(queue)?.declaration()?)
+}
+
+fn why_pinned(declaration: &Declaration) -> Option<&'static str> {
     let plain = Declaration {
         durable: true,
         ..Declaration::default()
     };
-    let has_rules = *shared.queue_state(queue)?.declaration()? != plain;
+    let has_rules = *declaration != plain;
     has_rules.then_some(
         "a client declared the queue with options (such as exclusive, auto-delete or \
              x-arguments) that cannot be transferred to another queue manager",
@@ -95,7 +99,20 @@ pub(super) fn home_fault(
     queue: &QueueName,
     definition: &QueueDefinition,
 ) -> Option<Fault> {
-    let reason = pinned_because(shared, queue)?;
+    home_fault_of(
+        shared,
+        shared.queue_state(queue)?.declaration()?,
+        definition,
+    )
+}
+
+/// Works like [`home_fault`] for a queue that need not exist yet.
+pub(super) fn home_fault_of(
+    shared: &ManagerState,
+    declaration: &Declaration,
+    definition: &QueueDefinition,
+) -> Option<Fault> {
+    let reason = why_pinned(declaration)?;
     definition.resolve().home_elsewhere(&shared.name)?;
     let message = format!("cannot be set for this queue, because {reason}; remove it");
     Some(Fault::new("home", message))

@@ -8,7 +8,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 
 use super::holds::users_of;
-use super::safeguards::unmet_precautions;
+use super::safeguards::{unmet_precautions, would_discard};
 use super::{HomeTable, MAX_MOVES, MoveRow};
 use crate::contract::error::ApiError;
 use crate::contract::home::{HomeAnswer, MoveStep};
@@ -58,6 +58,11 @@ impl HomeTable {
             (
                 entry.counts.depth() > 0,
                 "the queue already has messages (remove them)",
+            ),
+            (
+                would_discard(&catalog.shared, queue, needs.precautions.as_ref()),
+                "a client declared the queue at the destination, so it would discard messages that \
+                 the source keeps, such as rejected ones (delete it there, then define it)",
             ),
             (
                 catalog.host.store_stopped,

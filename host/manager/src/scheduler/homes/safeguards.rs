@@ -27,6 +27,7 @@ use crate::queues::channel::blocked_groups::{any_blocker, any_outgoing_blocker};
 use crate::queues::databases::unsettled;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
+use crate::scheduler::declared::pinned_because;
 use crate::scheduler::targets::Targets;
 use crate::tasks::request_marks;
 
@@ -194,7 +195,23 @@ pub(super) fn precautions_of(
         safeguards: safeguards_of(catalog, targets, entry),
         version: held_version(catalog, entry),
         reuses_state: order.reuse_state,
+        is_declared: is_declared(&catalog.shared, queue),
     })
+}
+
+fn is_declared(shared: &ManagerState, queue: &QueueName) -> bool {
+    shared.look_up(queue, |it| it.declared.is_some()) == Some(true)
+}
+
+/// Returns whether a client's declaration on this manager would discard messages that the source of
+/// a move keeps.
+pub(super) fn would_discard(
+    shared: &ManagerState,
+    queue: &QueueName,
+    source: Option<&Precautions>,
+) -> bool {
+    pinned_because(shared, queue).is_some()
+        || (is_declared(shared, queue) && !source.is_some_and(|it| it.is_declared))
 }
 
 /// Fails if a dead letter blocks one of the queue's message groups. Dead letters stay behind when a

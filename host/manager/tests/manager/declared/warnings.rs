@@ -79,3 +79,20 @@ fn a_manifest_cannot_take_over_a_queue_that_a_restart_deletes() {
     let accepted = rig.update(update("p", ready("p", "1"), &[], &[("kept", &[])]));
     assert_eq!(accepted, Ok(()));
 }
+
+#[test]
+fn one_file_cannot_declare_a_queue_with_arguments_and_give_it_another_home() {
+    let mut rig = Rig::new();
+    let mut set = DefinitionSet {
+        queues: vec![(name("q"), queue_patch(&[("home", "berlin")]))],
+        ..DefinitionSet::default()
+    };
+    let limited = super::durable(&[("x-max-length", Integer(2))]);
+    set.topology.declared.insert(name("q"), limited);
+    let handle = rig.handle.clone();
+    let planned = rig.ask(handle.look_at_definitions(set));
+    assert_eq!(
+        planned.expect_err("a refusal").code,
+        Code::InvalidDefinition
+    );
+}

@@ -257,3 +257,17 @@ fn a_queue_does_not_move_with_a_message_that_may_have_been_in_doubt() {
     store.commit(unit).wait().unwrap();
     refused(net.order(A, to(B)), "last in-doubt dead letter");
 }
+
+#[test]
+fn only_a_declared_queue_moves_onto_a_declared_queue() {
+    let mut net = Net::new();
+    for (site, expected) in [(B, Some(Code::MoveRefused)), (A, None)] {
+        let rig = &mut net.at[site];
+        let handle = rig.handle.clone();
+        rig.ask(handle.queues().delete(name("q"), false))
+            .expect("a deletion");
+        crate::declared::declare(rig, "q", &[]);
+        rig.define("q", &[("home", "a")]);
+        assert_eq!(net.order(A, to(B)).err().map(|it| it.code), expected);
+    }
+}
