@@ -97,6 +97,7 @@ fn each_use_of_an_exchange_needs_its_own_grant() {
         [
             "shop exchange-define done",
             "root binding-add done",
+            "reader publish not-permitted",
             "reader binding-add not-permitted",
             "reader binding-add not-permitted",
             "operator exchange-delete not-permitted",

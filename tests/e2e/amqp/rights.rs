@@ -68,6 +68,31 @@ fn a_token_reaches_only_what_it_is_granted() {
 }
 
 #[test]
+fn a_denied_publish_is_audited_once() {
+    let dirs = Dirs::new();
+    let admin = token(&dirs, &["ops", "--role", "admin"]);
+    let shop = token(&dirs, &["shop", "--role", "application"]);
+    let (_host, address) = start(&dirs, &[]);
+    let mut admin = Client::login(&address, "", &admin).unwrap();
+    admin.declare("billing", Kind::Durable).unwrap();
+    let mut shop = Client::login(&address, "", &shop).unwrap();
+    shop.put("billing", "forbidden");
+    assert_refused(shop.tx_select());
+    shop.tx_select().unwrap();
+    shop.publish("amq.fanout", "", &Properties::default(), "forbidden");
+    assert_refused(shop.commit());
+
+    let log = std::fs::read_to_string(dirs.data().join("audit/audit.jsonl")).unwrap();
+    let denied: Vec<_> = log
+        .lines()
+        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap())
+        .filter(|it| it["result"] == "not-permitted")
+        .map(|it| [it["action"].clone(), it["object"].clone()])
+        .collect();
+    assert_eq!(denied, [["publish", "billing"], ["publish", "amq.fanout"]]);
+}
+
+#[test]
 fn a_token_that_can_only_look_up_a_direct_reply_address_cannot_reply() {
     let dirs = Dirs::new();
     let tokens = [

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use oncue_access::identity::{ExchangeRight, Right};
 use oncue_core::amqp::names::DIRECT_REPLY;
+use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::port::PutRequest;
@@ -14,6 +15,8 @@ use oncue_manager::contract::routing::{Publish, Published, Routed};
 
 use super::Exchanges;
 use crate::error::{Result, internal};
+use crate::journal::{Record, is_refusal};
+use crate::need::printable;
 use crate::operation::Operation::PublishMessage;
 use crate::session::Session;
 use crate::session::Subject::OnHost;
@@ -21,7 +24,9 @@ use crate::session::Subject::OnHost;
 impl Exchanges<'_> {
     /// Publishes one message to all its queues atomically. The result is `Routed` or `Unroutable`.
     pub async fn publish(self, publish: Publish) -> Result<Published> {
-        self.check_publish(&publish)?;
+        // A refusal is audited when the request ends.
+        let admitted = self.admit_publish(publish.clone(), |_, _, _| {});
+        admitted.map_err(|error| self.redact(error))?;
         let (handle, putter) = (self.handle(), self.putter());
         let results = handle
             .exchanges()
@@ -31,8 +36,9 @@ impl Exchanges<'_> {
     }
 
     /// Checks that a message is valid and that the caller may publish it, without publishing it.
+    /// A denied publish is written to the audit log.
     pub fn check_publish(self, publish: &Publish) -> Result<()> {
-        let admitted = self.admit_publish(publish.clone());
+        let admitted = self.admit_publish(publish.clone(), Session::audit_publish);
         admitted.map(drop).map_err(|error| self.redact(error))
     }
 
@@ -53,15 +59,22 @@ impl Exchanges<'_> {
 }
 
 impl Session {
-    /// Routes a message and checks the caller's rights.
-    fn admit_publish(&self, publish: Publish) -> Result<Routed> {
+    /// Routes a message and checks the caller's rights. If a check fails, `failed` is called with
+    /// the name of the exchange or queue.
+    fn admit_publish(
+        &self,
+        publish: Publish,
+        failed: impl Fn(&Self, &str, Code),
+    ) -> Result<Routed> {
         self.authorize(PublishMessage, OnHost)?;
         let is_default = publish.exchange.is_default();
         if !is_default {
-            self.require_on_exchange(ExchangeRight::Publish, &publish.exchange)?;
+            self.require_on_exchange(ExchangeRight::Publish, &publish.exchange)
+                .inspect_err(|it| failed(self, publish.exchange.as_str(), it.code))?;
         }
         if let Some(address) = &publish.options.reply_to {
-            self.check_reply_to(address)?;
+            self.check_reply_to(address)
+                .inspect_err(|it| failed(self, destination(&publish), it.code))?;
         }
         let routed = self.handle().exchanges().route(publish)?;
         let is_reply = |it: &QueueName| {
@@ -69,12 +82,22 @@ impl Session {
         };
         let named = routed.queues().iter();
         for queue in named.filter(|it| is_default && !is_reply(it)) {
-            self.require(Right::Put, queue)?;
+            self.require(Right::Put, queue)
+                .inspect_err(|it| failed(self, queue.as_str(), it.code))?;
         }
         if let Some(key) = &routed.publish().options.idempotency_key {
-            self.check_key_reuse_of_copies(&routed, key)?;
+            self.check_key_reuse_of_copies(&routed, key)
+                .inspect_err(|it| failed(self, destination(routed.publish()), it.code))?;
         }
         Ok(routed)
+    }
+
+    /// Writes a failed publish to the audit log if the caller was denied access.
+    #[cold]
+    fn audit_publish(&self, object: &str, code: Code) {
+        if is_refusal(code) {
+            self.write(Record::new("publish", &printable(object), Some(code)));
+        }
     }
 
     /// Returns whether a direct reply address can be trusted to have a random name. Knowing such a
@@ -104,6 +127,14 @@ impl Session {
     }
 }
 
+/// Returns the name of a message's exchange, or of its queue if it uses the default exchange.
+fn destination(publish: &Publish) -> &str {
+    match publish.exchange.is_default() {
+        true => &publish.key,
+        false => publish.exchange.as_str(),
+    }
+}
+
 /// Publishes one caller's messages in order, many in each commit.
 ///
 /// A full or busy store delays the results instead of failing them. A queue that refuses one
@@ -120,7 +151,7 @@ impl Publisher {
     /// `not-permitted`, `unknown-exchange`, `internal-exchange`, `invalid-message` or
     /// `fan-out-too-large`. The message is not added then.
     pub fn push(&mut self, publish: Publish) -> Result<()> {
-        match self.session.admit_publish(publish) {
+        match self.session.admit_publish(publish, Session::audit_publish) {
             Ok(routed) => self.inner.push(routed),
             Err(error) => return Err(self.session.redact(error)),
         }
