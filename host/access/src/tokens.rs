@@ -13,6 +13,7 @@ pub mod shared;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -27,6 +28,9 @@ use super::identity::{HOST, Identity, LOCAL, PLUGINS_DIRECTORY};
 
 /// The name of the tokens file within the data directory.
 pub const FILE: &str = "tokens.toml";
+
+/// The interval at which a host checks its token and certificate files for changes.
+pub const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The prefix of every token, which makes a leaked token recognisable.
 pub const PREFIX: &str = "oncue_";

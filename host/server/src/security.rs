@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use oncue_access::Access;
 use oncue_access::audit::Audit;
+use oncue_access::tokens::RELOAD_INTERVAL;
 use oncue_net::Tls;
 use oncue_service::Service;
 use tokio::sync::Notify;
-
-/// The interval at which the token and certificate files are checked for changes.
-const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The interval at which audit entries that no request has waited for are synced.
 const AUDIT_INTERVAL: Duration = Duration::from_millis(500);

@@ -219,6 +219,11 @@ fn as_json(token: &Token) -> Value {
 
 fn revoke(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     let left = tokens::revoke(path, name).map_err(|error| failed(&error))?;
+    let data = path.parent().unwrap_or(Path::new("."));
+    if Owner::of(data).is_ok_and(|owner| owner.has_served) {
+        // Open connections and waiting requests keep their rights until the host reloads the file.
+        std::thread::sleep(tokens::RELOAD_INTERVAL * 2);
+    }
     if context.screen.is_json() {
         return context
             .screen
