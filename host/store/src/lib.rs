@@ -193,7 +193,8 @@ pub trait Store: Send + Sync + 'static {
     /// Fails if the store cannot be read.
     fn has_message(&self, sequence: Sequence) -> Result<bool, StoreError>;
 
-    /// Reads up to `length` bytes of a message body, starting at `offset`.
+    /// Reads up to `length` bytes of a message body, starting at `offset`. If the body of a message
+    /// in flight is damaged, [`Store::take`] skips that message after it is released.
     ///
     /// # Errors
     /// Returns [`StoreError::Gone`] if the message has been removed, or a read error.

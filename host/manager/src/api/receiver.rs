@@ -159,8 +159,15 @@ impl Receiver {
             events.push(match mail {
                 Mail::Message(held, message) => {
                     let auto_ack = held.consumer.as_ref().is_some_and(|it| it.auto_ack);
-                    let delivery = self.deliver(held, message, auto_ack, &mut verdicts);
-                    delivery.map_or_else(ConsumerEvent::Failed, ConsumerEvent::Delivery)
+                    match self.deliver(held, message, auto_ack, &mut verdicts) {
+                        Ok(delivery) => ConsumerEvent::Delivery(delivery),
+                        // The store skips the message from now on, and the queue has an alarm.
+                        Err(error) if error.code == Code::StoreCorrupt => {
+                            tracing::warn!(%error, "a consumer skipped a damaged message");
+                            continue;
+                        }
+                        Err(error) => ConsumerEvent::Failed(error),
+                    }
                 }
                 Mail::Event(event) => {
                     if let ConsumerEvent::Cancelled { consumer, .. } = *event {

@@ -248,7 +248,15 @@ impl Store for EmbeddedStore {
         let engine = self.shared.engine.read();
         let engine = engine.as_ref().ok_or_else(closed)?;
         let view = engine.view();
-        read_parts(engine, &view, sequence, offset, length)
+        let read = read_parts(engine, &view, sequence, offset, length);
+        if matches!(read, Err(StoreError::Corrupt(_))) {
+            // A take does not read a large body, so it could not find this damage.
+            let mut index = self.shared.index.lock();
+            if let Some(queue) = index.held.get(&sequence).map(|held| held.info.queue) {
+                index.damaged.skip(queue, sequence);
+            }
+        }
+        read
     }
 
     fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp> {
