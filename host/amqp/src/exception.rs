@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::codec::{DecodeError, MethodId, ShortStr, truncated};
+use crate::link::End;
 
 /// The reply codes of AMQP 0-9-1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +69,8 @@ pub struct Exception {
     pub detail: String,
     /// The method that caused the error, or [`MethodId::NONE`].
     pub method: MethodId,
+    /// How the channels that this exception closes must treat their consumers and deliveries.
+    pub(crate) end: End,
 }
 
 impl Exception {
@@ -77,7 +80,17 @@ impl Exception {
             code,
             detail: detail.to_string(),
             method: MethodId::NONE,
+            end: match code {
+                ReplyCode::ConnectionForced | ReplyCode::InternalError => End::Interrupted,
+                _ => End::Closed,
+            },
         }
+    }
+
+    /// Attributes the error to the host, for a reply code that a client's mistake can also cause.
+    pub(crate) fn caused_by_host(mut self) -> Self {
+        self.end = End::Interrupted;
+        self
     }
 
     /// Names the method that caused the error, unless one is already named.

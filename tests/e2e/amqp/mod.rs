@@ -8,6 +8,7 @@ mod declared;
 mod exchange_rights;
 mod failover;
 mod frames;
+mod interruptions;
 mod limits;
 mod operating;
 mod publishing;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::task::Poll;
+use std::task::{self, Poll};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -180,7 +180,7 @@ impl Consuming {
     pub(super) async fn close(mut self, end: End) {
         self.receiver.close(match end {
             End::Closed => Ending::Orderly,
-            End::HostStopping => Ending::Interrupted,
+            End::Interrupted => Ending::Interrupted,
             End::Lost => Ending::Lost,
         });
         poll_fn(|cx| self.receiver.poll_flushed(cx)).await;
@@ -197,7 +197,7 @@ impl Consuming {
     pub(super) async fn deliver_next(&mut self) -> Result {
         let room = self.context.outbox.room().await;
         let mut events = Vec::new();
-        poll_fn(|cx| self.receiver.poll_events(cx, room, &mut events)).await;
+        poll_fn(|cx| self.poll_events(cx, room, &mut events)).await;
         self.report(events)
     }
 
@@ -211,9 +211,22 @@ impl Consuming {
 
     async fn deliver_assigned(&mut self, max_bytes: usize) -> Result {
         let mut events = Vec::new();
-        let _ =
-            poll_fn(|cx| Poll::Ready(self.receiver.poll_events(cx, max_bytes, &mut events))).await;
+        let _ = poll_fn(|cx| Poll::Ready(self.poll_events(cx, max_bytes, &mut events))).await;
         self.report(events)
+    }
+
+    fn poll_events(
+        &mut self,
+        cx: &mut task::Context<'_>,
+        max_bytes: usize,
+        events: &mut Vec<ConsumerEvent>,
+    ) -> Poll<()> {
+        let poll = || self.receiver.poll_events(cx, max_bytes, events);
+        // If the connection is ending, the inbox wakes the channel.
+        self.context
+            .client
+            .unless_ending(poll)
+            .unwrap_or(Poll::Pending)
     }
 
     fn report(&mut self, events: Vec<ConsumerEvent>) -> Result {
@@ -226,7 +239,7 @@ impl Consuming {
                 ConsumerEvent::Failed(error) => Err(refusal::exception(&error)),
             });
         }
-        reported
+        reported.map_err(Exception::caused_by_host)
     }
 
     /// Sends a message to the client, as `basic.deliver` for a consumer or as `basic.get-ok` for a
@@ -294,7 +307,10 @@ impl Consuming {
         if !wait_for_room(&self.context).await {
             return Ok(());
         }
-        let got = self.receiver.get(&queue, no_ack);
+        let get = || self.receiver.get(&queue, no_ack);
+        let Some(got) = self.context.client.unless_ending(get) else {
+            return Ok(());
+        };
         match got.map_err(|error| queues::refuse(&self.context, &queue, &error))? {
             Some((delivery, remaining)) => self.send(&delivery, remaining)?,
             None => self.context.outbox.send(Method::BasicGetEmpty),

@@ -78,12 +78,9 @@ pub async fn run(link: Link, shared: Arc<Shared>) -> Result {
         context,
     };
     let served = channel.serve(&mut inbox).await;
-    let end = match (&served, channel.context.client.end.get()) {
-        (Ok(end), _) => *end,
-        // A wait for the store fails when the connection ends, which the client did not choose.
-        (Err(_), Some(End::HostStopping)) => End::HostStopping,
-        // An exception closes the channel with a handshake, so its deliveries do not count as lost.
-        (Err(_), _) => End::Closed,
+    let end = match &served {
+        Ok(end) => *end,
+        Err(error) => channel.context.client.end_after(error),
     };
     let closed = channel.close(end).await;
     served.and(closed)

@@ -48,7 +48,12 @@ impl Context {
 
 /// Returns an exception with the error's own message.
 pub(super) fn exception(error: &ApiError) -> Exception {
-    Exception::new(reply_code(error.code), &error.message)
+    let exception = Exception::new(reply_code(error.code), &error.message);
+    match error.code {
+        Code::TooManyRequests | Code::RateLimited => exception,
+        code if matches!(code.class(), Class::Unavailable) => exception.caused_by_host(),
+        _ => exception,
+    }
 }
 
 pub(super) fn precondition_failed(detail: impl fmt::Display) -> Exception {

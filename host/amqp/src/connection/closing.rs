@@ -27,6 +27,8 @@ pub(super) enum Ending {
     Requested(End),
     /// The server closes the connection.
     Forced(Exception, End),
+    /// The server closes all of its connections, which is not logged for each one.
+    HostStopping(Exception),
     /// The client missed two heartbeats.
     Silent,
     Lost(io::Error),
@@ -45,7 +47,7 @@ impl Ending {
         Self::Requested(if reply_code == CLIENT_LOST {
             End::Lost
         } else if reply_code == ReplyCode::ConnectionForced as u16 {
-            End::HostStopping
+            End::Interrupted
         } else {
             End::Closed
         })
@@ -54,33 +56,34 @@ impl Ending {
 
 impl From<Exception> for Ending {
     fn from(exception: Exception) -> Self {
-        Self::Forced(exception, End::Closed)
+        let end = exception.end;
+        Self::Forced(exception, end)
     }
 }
 
 impl From<Disconnect> for Ending {
     fn from(reason: Disconnect) -> Self {
-        let (detail, end) = match reason {
-            Disconnect::Operator => ("an operator closed the connection", End::Closed),
-            Disconnect::Credentials => (
+        let forced = |detail| Exception::new(ReplyCode::ConnectionForced, detail);
+        match reason {
+            Disconnect::Operator => {
+                Self::Forced(forced("an operator closed the connection"), End::Closed)
+            }
+            Disconnect::Credentials => Self::from(forced(
                 "this connection's access token was changed, was revoked or has expired, or the \
                  host now requires a token; connect again with a valid token",
-                End::Closed,
-            ),
-            Disconnect::HostStopping => (
+            )),
+            Disconnect::HostStopping => Self::HostStopping(forced(
                 "the host is stopping, or is no longer the active host for the queues; connect \
                  again",
-                End::HostStopping,
-            ),
-        };
-        Self::Forced(Exception::new(ReplyCode::ConnectionForced, detail), end)
+            )),
+        }
     }
 }
 
 impl Connection<'_> {
     pub(super) async fn close(self, ending: Ending) {
         let end = self.log_ending(&ending);
-        self.client.end.get_or_init(|| end);
+        *self.client.end.write() = Some(end);
         let (server, address, output) = (self.server, self.address, self.output);
         let (channels, client, mut socket) = (self.channels, self.client, self.socket);
         let (registration, memory) = (self.registration, self.memory);
@@ -103,7 +106,7 @@ impl Connection<'_> {
                 _ = self.disconnected => None,
                 () = server.stopping() => None,
             },
-            Ending::Forced(exception, _) => tokio::select! {
+            Ending::Forced(exception, _) | Ending::HostStopping(exception) => tokio::select! {
                 ended = timeout(FINISH_TIME, &mut released) => {
                     outcome = ended.ok();
                     Some(close_frame(&exception))
@@ -138,7 +141,7 @@ impl Connection<'_> {
                 tracing::debug!(%address, "AMQP connection closed by the client");
                 *end
             }
-            Ending::Forced(_, End::HostStopping) => End::HostStopping,
+            Ending::HostStopping(_) => End::Interrupted,
             Ending::Forced(exception, end) => {
                 self.server.report(address, "closed", exception);
                 *end
@@ -154,12 +157,12 @@ impl Connection<'_> {
             }
             Ending::FollowerLost(error) => {
                 tracing::debug!(%address, %error, "AMQP connection lost with its follower");
-                End::HostStopping
+                End::Interrupted
             }
             Ending::FollowerSilent => {
                 let reason = "the host that relays the connection has stopped responding";
                 self.server.report(address, "closed", &reason);
-                End::HostStopping
+                End::Interrupted
             }
         }
     }

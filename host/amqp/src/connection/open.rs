@@ -5,12 +5,13 @@
 
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use oncue_service::{ClientInfo, Disconnect, Login, Registration};
+use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
@@ -87,7 +88,7 @@ impl<'a> Connection<'a> {
             virtual_host: server.virtual_host().to_owned(),
             accepts_cancel: properties.accepts_cancel,
             is_gone: watch::Sender::new(false),
-            end: OnceLock::new(),
+            end: RwLock::new(None),
         });
         tracing::debug!(%address, id = client.id, user = client.user, "AMQP connection opened");
         Self {
@@ -121,8 +122,7 @@ impl<'a> Connection<'a> {
                     && error.code == ReplyCode::ResourceError
                     && self.liveness.is_quiet() =>
             {
-                self.server.report(self.address, "closed", &error);
-                Ending::Forced(error, End::HostStopping)
+                Ending::Forced(error, End::Interrupted)
             }
             Err(Ending::Lost(error)) if is_relayed => Ending::FollowerLost(error),
             Err(ending) => ending,

@@ -32,13 +32,14 @@ pub struct Publish {
 /// Why a channel ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The channel or its connection was closed with a handshake, by either side.
+    /// The channel or its connection was closed by the client, by an operator, or because of the
+    /// client's mistake.
     Closed,
     /// The client disconnected or went silent without closing the connection.
     Lost,
-    /// This host is stopping or no longer owns the store, or the follower that relays the
-    /// connection has stopped or failed. None of these is the client's fault.
-    HostStopping,
+    /// The client is not the cause, and is expected to reconnect. This host, its store or the
+    /// follower that relays the connection has stopped or failed, or the token has changed.
+    Interrupted,
 }
 
 /// The queue of events for one channel.

@@ -8,13 +8,15 @@
 mod inbox;
 mod outbox;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use oncue_service::Session;
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 pub use self::inbox::{Backlog, End, Event, Held, Inbox, Publish};
 pub use self::outbox::{Blocked, Outbox, Output};
+use crate::Exception;
 
 /// One channel's side of its connection.
 pub struct Link {
@@ -41,11 +43,36 @@ pub struct Client {
     /// Becomes true when the connection can no longer send to the client.
     pub is_gone: watch::Sender<bool>,
     /// The reason why the connection is ending. Channels normally receive the reason through their
-    /// inboxes. This copy is for a channel that fails before it gets that far.
-    pub end: OnceLock<End>,
+    /// inboxes. This copy is for a channel that fails before it gets that far, and it stops the
+    /// deliveries on all channels at once.
+    pub end: RwLock<Option<End>>,
 }
 
 impl Client {
+    /// Calls `take` to take messages for the client, unless the connection is ending.
+    ///
+    /// The channels of a connection end one by one. If a channel could take the messages that
+    /// another has just returned, they would be counted twice, or be lost with `no-ack`. The lock
+    /// is held during the call, so that the connection cannot begin to end after the check.
+    pub(crate) fn unless_ending<T>(&self, take: impl FnOnce() -> T) -> Option<T> {
+        let end = self.end.read();
+        end.is_none().then(take)
+    }
+
+    /// Returns how a channel that has failed must end. If the error closes the whole connection,
+    /// this also stops the deliveries on the other channels.
+    pub(crate) fn end_after(&self, error: &Exception) -> End {
+        let mut end = self.end.write();
+        if error.code.closes_connection() {
+            end.get_or_insert(error.end);
+        }
+        match *end {
+            // A wait for the store fails when the connection ends, which the client did not choose.
+            Some(End::Interrupted) => End::Interrupted,
+            _ => error.end,
+        }
+    }
+
     /// Resolves when the connection is lost or the server has closed it. A channel that waits
     /// without reading its inbox, such as for room on a queue, must also wait for this.
     pub async fn gone(&self) {

@@ -121,8 +121,8 @@ pub enum Ending {
     Orderly,
     /// The client disappeared. One of its unacknowledged messages may have crashed it.
     Lost,
-    /// The host is stopping or has lost the store, and the client is expected to reconnect. Nothing
-    /// is counted against its messages, and its auto-delete queues are kept.
+    /// The host ended it for its own reasons, and the client is expected to reconnect. Nothing is
+    /// counted against its messages, and its auto-delete queues are kept.
     Interrupted,
 }
 
