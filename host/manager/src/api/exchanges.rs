@@ -164,6 +164,7 @@ impl Exchanges<'_> {
             }
         });
         drop(table);
+        self.shared.remove_aliases(&mut queues);
         let is_seen = |queue: &QueueName| is_visible(&Destination::Queue(queue.clone()));
         // Counting a hidden queue that the caller named would reveal that it exists.
         queues.retain(|it| !exchange.is_default() || is_seen(it));

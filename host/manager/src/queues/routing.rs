@@ -3,6 +3,7 @@
 //! Only the scheduler changes the table of exchanges, after it has made the change durable. This
 //! module builds no puts and checks no rights.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use oncue_core::amqp::{BCC, CC, FieldValue, Publication};
@@ -44,7 +45,29 @@ impl ManagerState {
         if !queues.iter().all(is_live) {
             queues = resolve_live(&table, exchange, keys, headers, &is_live, &mut |_| {});
         }
+        self.remove_aliases(&mut queues);
         Ok(queues)
+    }
+
+    /// Removes each `QUEUE@MANAGER` whose queue is also listed under its local name, so that the
+    /// queue gets one copy.
+    #[inline]
+    pub(crate) fn remove_aliases(&self, queues: &mut Vec<QueueName>) {
+        if queues.len() > 1 && queues.iter().any(QueueName::is_remote) {
+            self.remove_remote_aliases(queues);
+        }
+    }
+
+    #[cold]
+    fn remove_remote_aliases(&self, queues: &mut Vec<QueueName>) {
+        let listed = BTreeSet::from_iter(queues.iter().cloned());
+        queues.retain(|queue| {
+            let local = queue.local();
+            let manager = queue.manager().filter(|_| listed.contains(&local));
+            manager.is_none_or(|it| {
+                it.as_str() != self.name && self.home_elsewhere(&local) != Some(it)
+            })
+        });
     }
 
     /// Returns whether a queue is defined here, or belongs to another manager.
@@ -96,8 +119,9 @@ impl ManagerState {
         Ok(routed)
     }
 
-    /// Applies the fan-out limits to a message's queues.
+    /// Limits a message to one copy for each queue, and applies the fan-out limits.
     pub(super) fn limit_fan_out(&self, routed: &mut Routed) -> Result<(), ApiError> {
+        self.remove_aliases(&mut routed.queues);
         let count = routed.queues.len();
         if count > 1
             && (count > MAX_FAN_OUT || routed.bytes() > MAX_FAN_OUT_BYTES)

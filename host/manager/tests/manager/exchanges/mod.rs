@@ -41,7 +41,7 @@ fn declare(rig: &mut Rig, text: &str, definition: ExchangeDefinition) {
     );
 }
 
-fn bind(rig: &mut Rig, source: &str, queue: &str, key: &str) {
+pub(crate) fn bind(rig: &mut Rig, source: &str, queue: &str, key: &str) {
     assert_eq!(
         change(rig, RoutingChange::Bind(binding(source, queue, key))),
         Ok(true)
@@ -54,7 +54,7 @@ fn subscribe(rig: &mut Rig, queue: &str, key: &str) {
     bind(rig, "amq.topic", queue, key);
 }
 
-fn message(to: &str, key: &str, body: &str) -> Publish {
+pub(crate) fn message(to: &str, key: &str, body: &str) -> Publish {
     Publish {
         exchange: exchange(to),
         key: key.to_owned(),
@@ -64,7 +64,7 @@ fn message(to: &str, key: &str, body: &str) -> Publish {
 }
 
 /// Publishes a message in a unit of work of its own, and returns the number of its copies.
-fn publish(rig: &mut Rig, message: Publish) -> Result<u32, ApiError> {
+pub(crate) fn publish(rig: &mut Rig, message: Publish) -> Result<u32, ApiError> {
     let handle = rig.handle.clone();
     let results = rig.ask(handle.exchanges().commit_publishing(
         Unit::default(),

@@ -6,6 +6,7 @@ use oncue_manager::contract::port::PutOptions;
 
 use super::{A, B, C, Net, keyed, refused, to};
 use crate::channels::DEAD;
+use crate::exchanges::{bind, message, publish};
 use crate::values::{name, plain, ready, retry, update};
 
 #[test]
@@ -196,4 +197,18 @@ fn a_lease_holds_back_only_its_group_after_a_force_and_is_settled_where_it_was_g
     net.at[A].ask(handle.leases().ack(token)).unwrap();
     net.run(5);
     assert_eq!(net.at[B].bodies("q"), ["free", "behind it"]);
+}
+
+#[test]
+fn a_queue_that_is_bound_under_both_of_its_names_gets_one_copy() {
+    let mut net = Net::new();
+    net.define("own", &[]);
+    let rig = &mut net.at[B];
+    // Without a home, "own" and "own@a" are different queues.
+    for queue in ["q", "q@a", "own", "own@a"] {
+        bind(rig, "amq.fanout", queue, "");
+    }
+    assert_eq!(publish(rig, message("amq.fanout", "", "m")).ok(), Some(3));
+    net.run(2);
+    assert_eq!((net.at[A].depth("q"), net.at[A].depth("own")), (1, 1));
 }
