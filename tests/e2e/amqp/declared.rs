@@ -1,7 +1,7 @@
 //! The lifetime, limits and rights of queues that clients declare.
 
 use super::client::{Client, Event, Kind};
-use super::frames::Field;
+use super::frames::{Field, Properties};
 use super::start;
 use crate::auth::token;
 use crate::host::{Dirs, Host};
@@ -249,4 +249,68 @@ fn a_token_declares_what_its_grants_allow_and_only_lasting_queues_are_audited() 
     let done = declarations.filter(|line| !line.contains("not-permitted"));
     assert_eq!(done.count(), 1, "{audit}");
     assert!(!audit.contains("app.t"), "{audit}");
+}
+
+#[test]
+fn small_priorities_stay_distinct_in_a_wide_range_and_a_quorum_queue_has_two_levels() {
+    let dirs = Dirs::new();
+    let (_host, address) = start(&dirs, &[]);
+    let client = &mut Client::connect(&address);
+    for (queue, argument, order) in [
+        ("a", ("x-max-priority", Field::Int(100)), "10 9 5 4 1"),
+        ("b", ("x-max-priority", Field::Int(255)), "10 9 5 4 1"),
+        ("c", ("x-queue-type", "quorum".into()), "5 9 1 10 4"),
+    ] {
+        client
+            .declare_with(queue, Kind::Durable, &[argument])
+            .expect("a queue");
+        for priority in [1, 4, 5, 9, 10] {
+            let properties = Properties {
+                priority: Some(priority),
+                ..Properties::persistent()
+            };
+            client.publish("", queue, &properties, &priority.to_string());
+        }
+        assert_eq!(client.drain(queue).join(" "), order);
+    }
+}
+
+#[test]
+fn a_consumer_that_was_not_reading_gets_its_large_messages_before_its_cancellation() {
+    let dirs = Dirs::new();
+    let (_host, address) = start(&dirs, &[]);
+    let (mut busy, mut sender) = (Client::connect(&address), Client::connect(&address));
+    let limit = [("x-max-length", Field::Int(1))];
+    busy.declare_with("q", Kind::Durable, &limit)
+        .expect("a queue");
+    busy.consume("q", "c", [false, false]).expect("a consumer");
+    for _ in 0..10 {
+        sender.put("q", &"x".repeat(2_000_000));
+    }
+    assert_eq!(sender.ready("q"), 0);
+    busy.cancel("c");
+    assert_eq!(busy.sync().expect("an open channel").len(), 10);
+}
+
+#[test]
+fn the_right_to_get_purges_neither_delayed_messages_nor_a_paused_queue() {
+    let dirs = Dirs::new();
+    let admin = token(&dirs, &["admin", "--role", "admin"]);
+    let reader = token(&dirs, &["reader", "--role", "application", "--get", "q"]);
+    let (host, address) = start(&dirs, &[]);
+    let bearer = format!("Bearer {admin}");
+    let admin = &mut Client::login(&address, "admin", &admin).expect("a login");
+    let reader = &mut Client::login(&address, "reader", &reader).expect("a login");
+    admin.declare("q", Kind::Durable).expect("a queue");
+    let headers = [("authorization", bearer.as_str()), ("oncue-delay", "1h")];
+    let delayed = host.request("POST", "/v1/queues/q/messages", &headers, b"delayed");
+    delayed.expect("the host answers").expect(201);
+    admin.put("q", "ready");
+    assert_eq!(admin.ready("q"), 1);
+    assert_eq!(reader.purge("q"), Ok(1));
+
+    let paused = host.request("POST", "/v1/queues/q/pause", &headers[..1], b"");
+    paused.expect("the host answers").expect(200);
+    assert_eq!(reader.purge("q").expect_err("a pause").code, 406);
+    assert_eq!(admin.purge("q"), Ok(1));
 }

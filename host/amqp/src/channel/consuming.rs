@@ -135,8 +135,14 @@ impl Consuming {
                 return Ok(());
             }
             self.receiver.cancel(id);
-            // No delivery may follow the response. The manager bounds what it has assigned.
-            self.deliver_assigned(usize::MAX).await?;
+            // No delivery may follow the response.
+            while self.receiver.has_assigned(id) {
+                let is_ending = self.context.client.unless_ending(|| ()).is_none();
+                if is_ending || !wait_for_room(&self.context).await {
+                    return Ok(());
+                }
+                self.deliver_ready().await?;
+            }
             if let Some(consumer) = self.forget(id) {
                 self.context
                     .client

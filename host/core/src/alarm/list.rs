@@ -246,9 +246,10 @@ alarms! {
     MessagesDropped = "messages-dropped",
         "if queue {name} is at its length limit or has used up its share of the store, drain the \
          queue. If the queue is private (exclusive and server-named), find the private queues that \
-         were declared with the same token, and drain or unbind those queues. If neither case \
-         applies, fix the queue's dead-letter exchange and that exchange's bindings. This alarm \
-         clears an hour after the last dropped message";
+         were declared with the same token, and drain or unbind those queues. If a consumer is \
+         not reading, find it with oncue consumer list. Otherwise fix the queue's dead-letter \
+         exchange and that exchange's bindings. This alarm clears an hour after the last dropped \
+         message";
     /// A schedule puts no messages, because of a pause or because its queue was deleted while a
     /// manifest still declares it.
     ScheduleStopped = "schedule-stopped",

@@ -27,6 +27,12 @@ pub const SERVER_PREFIX: &str = "amq.";
 /// The number of times that a quorum queue redelivers a message, unless it is declared otherwise.
 const DEFAULT_DELIVERY_LIMIT: u32 = 20;
 
+/// The lowest priority that a quorum queue treats as high. All high priorities are stored as this.
+const QUORUM_HIGH_PRIORITY: u8 = 5;
+
+/// The highest `x-max-priority` whose range is divided evenly among the store's priorities.
+const MAX_EVEN_PRIORITY: u8 = 20;
+
 /// The flags and arguments with which a client declared a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
@@ -163,16 +169,34 @@ impl Declaration {
     }
 
     /// Converts the priority of an AMQP message to the range from 0 to [`MAX_PRIORITY`], preserving
-    /// order. Scaling rounds up, so that a message with a non-zero priority still overtakes
+    /// order. On a queue with `x-max-priority`, a message with a non-zero priority always overtakes
     /// messages that have none.
     #[must_use]
     pub fn priority(&self, published: u8) -> u8 {
+        if self.arguments.kind == QueueKind::Quorum {
+            return match published {
+                QUORUM_HIGH_PRIORITY.. => QUORUM_HIGH_PRIORITY,
+                _ => 0,
+            };
+        }
         let max = self.arguments.max_priority.unwrap_or(0);
         let priority = published.min(max);
         if max <= MAX_PRIORITY {
             return priority;
         }
-        let scaled = (u32::from(priority) * u32::from(MAX_PRIORITY)).div_ceil(u32::from(max));
+        if max <= MAX_EVEN_PRIORITY {
+            return (priority * MAX_PRIORITY).div_ceil(max);
+        }
+        // Applications often declare a wide range but use small numbers, so the priorities below 10
+        // get five of the ten levels.
+        let scaled = match u32::from(priority) {
+            0 => 0,
+            1 => 1,
+            2..=4 => 2,
+            5..=7 => 3,
+            8..=9 => 4,
+            high => 5 + (high - 10) * 5 / (u32::from(max) - 9),
+        };
         u8::try_from(scaled).unwrap_or(MAX_PRIORITY)
     }
 
@@ -193,7 +217,8 @@ impl Declaration {
     #[must_use]
     pub fn attributes(&self) -> QueuePatch {
         let arguments = &self.arguments;
-        let is_fifo = arguments.max_priority.unwrap_or(0) == 0;
+        let is_fifo =
+            arguments.kind == QueueKind::Classic && arguments.max_priority.unwrap_or(0) == 0;
         // On such a queue, messages are meant to wait until they expire or are pushed out.
         let may_wait = arguments.discards_waiting_messages();
         QueuePatch {

@@ -10,7 +10,7 @@ use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, Put, Settle};
-use oncue_store::{Browsed, Page, Select, StoreError, Take};
+use oncue_store::{Browsed, MessageState, Page, Select, StoreError, Take};
 
 use super::handle::{Handle, Messages};
 use super::messages::{ClaimedMessages, is_in_flight};
@@ -107,12 +107,22 @@ impl Messages<'_> {
     /// `unknown-queue`, `draining`, or a failed write. Messages removed before the error stay
     /// removed, and the error reports how many.
     pub async fn clear(self, queue: &QueueName) -> Result<u64, ApiError> {
+        self.clear_messages(queue, false).await
+    }
+
+    /// Works like [`Self::clear`]. With `ready_only`, keeps the messages that no get could take.
+    pub(super) async fn clear_messages(
+        self,
+        queue: &QueueName,
+        ready_only: bool,
+    ) -> Result<u64, ApiError> {
         let _mark = ClearMark::on(self.handle.queue_state(queue)?);
         let mut clear = Clear {
             handle: self.handle,
             queue,
             end: self.shared.store.next_id().sequence,
             began: self.shared.now(),
+            ready_only,
             removed: 0,
             damaged: 0,
         };
@@ -213,6 +223,7 @@ struct Clear<'a> {
     end: Sequence,
     /// The start time of the clear. Messages that became dead letters later are kept.
     began: Timestamp,
+    ready_only: bool,
     removed: u64,
     /// The number of damaged messages that the latest scan skipped.
     damaged: u64,
@@ -267,7 +278,8 @@ impl Clear<'_> {
         Ok(removed)
     }
 
-    /// Scans the queue once and removes messages in any state. Returns the number removed.
+    /// Scans the queue once and removes messages in any state, unless `ready_only` is set. Returns
+    /// the number removed.
     async fn remove_browsed(&mut self) -> Result<u64, ApiError> {
         let (before, end) = (self.removed, self.end);
         self.damaged = 0;
@@ -276,8 +288,9 @@ impl Clear<'_> {
             let mut page = self.handle.bulk_page(self.queue, cursor)?;
             self.damaged += page.damaged;
             let meanwhile = self.handle.wall_period_since(self.began);
-            page.messages.retain(|Browsed { message, .. }| {
+            page.messages.retain(|Browsed { message, state, .. }| {
                 message.header.id.sequence < end
+                    && (!self.ready_only || *state == MessageState::Ready)
                     && !meanwhile.covers(message.dead_letter.as_deref())
             });
             let removals = page.messages.iter().map(|it| (it, Disposition::Remove));

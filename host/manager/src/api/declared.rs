@@ -301,19 +301,22 @@ impl Declared<'_> {
         }
     }
 
-    /// Checks that a queue, if it exists, allows gets.
+    /// Removes only the messages that the client could get now, and returns their number.
     ///
     /// # Errors
-    /// `get-disabled`.
-    pub fn check_gets_enabled(self, name: &QueueName) -> Result<(), ApiError> {
-        if self.find(name).is_none_or(|it| it.attributes.load().get) {
-            return Ok(());
+    /// Those of [`Self::purge`], or `get-disabled` if an operator has stopped deliveries.
+    pub async fn purge_ready(self, name: &QueueName, by: &Connection) -> Result<u64, ApiError> {
+        self.inspect(name, by)?;
+        let consumers = &self.shared.consumers;
+        let subscribers = self.find(name).and_then(|it| consumers.of(&it));
+        if subscribers.is_some_and(|it| it.is_held_by_operator(consumers)) {
+            let text = format!(
+                "queue \"{name}\" is paused or has get disabled, so purging it needs the right \
+                 \"operate\"; resume deliveries, or use a token with that right"
+            );
+            return Err(ApiError::new(Code::GetDisabled, text));
         }
-        let text = format!(
-            "get is disabled for queue \"{name}\", so purging it needs the right \"operate\"; set \
-             the queue's attribute get=enabled, or use a token with that right"
-        );
-        Err(ApiError::new(Code::GetDisabled, text))
+        self.handle.messages().clear_messages(name, true).await
     }
 
     /// Removes a queue's messages, except those that are in flight. Returns their number.

@@ -107,6 +107,12 @@ impl Receiver {
         }
     }
 
+    /// Returns whether [`Self::poll_events`] has yet to report a message for the consumer.
+    #[must_use]
+    pub fn has_assigned(&self, id: ConsumerId) -> bool {
+        self.mailbox.has_mail_for(id)
+    }
+
     /// Raises the prefetch limit of each running subscription that has a lower one. The value 0
     /// removes the limits.
     pub fn raise_prefetch(&mut self, prefetch: u32) {
@@ -157,7 +163,7 @@ impl Receiver {
         events.reserve(mail.len());
         for mail in mail {
             events.push(match mail {
-                Mail::Message(held, message) => {
+                Mail::Message(held, message, _) => {
                     let auto_ack = held.consumer.as_ref().is_some_and(|it| it.auto_ack);
                     match self.deliver(held, message, auto_ack, &mut verdicts) {
                         Ok(delivery) => ConsumerEvent::Delivery(delivery),
@@ -166,6 +172,8 @@ impl Receiver {
                             tracing::warn!(%error, "a consumer skipped a damaged message");
                             continue;
                         }
+                        // The body was deleted with its queue while the message was waiting.
+                        Err(error) if error.code == Code::UnknownMessage => continue,
                         Err(error) => ConsumerEvent::Failed(error),
                     }
                 }

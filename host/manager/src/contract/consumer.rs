@@ -210,6 +210,8 @@ pub struct ConsumerUsage {
     pub consumers: u32,
     /// The number of messages that the consumers would take now.
     pub credit: u64,
+    /// Whether the prefetch limits allow more messages than `credit`.
+    pub is_limited_by_memory: bool,
     pub unacked: u64,
     /// The total size of the unacknowledged messages' bodies.
     pub unacked_bytes: u64,

@@ -136,4 +136,6 @@ pub(crate) enum Loss {
     Full,
     /// `drop-head` pushed out a dead letter that an operator had redriven.
     Redriven,
+    /// The message expired or was pushed out although a consumer had prefetch credit for it.
+    Unsent,
 }

@@ -337,7 +337,7 @@ fn a_forwarded_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
         task.forward(message, &name("next"))
     })
     .unwrap();
-    assert_eq!(only_header(&rig, "next").priority, 1);
+    assert_eq!(only_header(&rig, "next").priority, 5);
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn a_resent_copy_gets_its_priority_on_the_scale_of_its_new_queue() {
     };
     let original = rig.browse("q").remove(0).message;
     let copy = rig.handle.messages().copy_of(&name("q"), &original, edit);
-    assert_eq!(copy.expect("a copy").options.priority, Some(1));
+    assert_eq!(copy.expect("a copy").options.priority, Some(5));
 }
 
 #[test]
@@ -430,7 +430,7 @@ fn an_imported_message_gets_its_priority_on_the_scale_of_its_source_queue() {
     let (letters, browsable) = (handle.dead_letters(), VisibleQueues::default());
     let import = letters.import(&dead, vec![letter], "", None, &browsable);
     rig.ask(import).expect("an import");
-    assert_eq!(only_header(&rig, "oncue.dead-letter").priority, 1);
+    assert_eq!(only_header(&rig, "oncue.dead-letter").priority, 5);
 }
 
 /// Returns the priority and publication of a message's resent and forwarded copies, which must

@@ -183,6 +183,48 @@ fn a_consumer_that_never_reads_keeps_little_from_the_others() {
     assert_eq!((totals.consumers, totals.unacked, totals.bytes), (0, 0, 0));
 }
 
+const PERISHING: [(&str, ArgumentValue<'_>); 2] = [
+    ("x-max-length", ArgumentValue::Integer(2)),
+    ("x-message-ttl", ArgumentValue::Integer(1_000)),
+];
+
+/// Puts `count` messages of `size` bytes, lets the dispatcher run after each, and then advances the
+/// clock past their expiry and the next check of the alarms.
+fn put_and_age(rig: &mut Rig, count: usize, size: usize) {
+    for _ in 0..count {
+        put(rig, &"x".repeat(size));
+        rig.ask(tokio::task::yield_now());
+    }
+    rig.advance(2_000);
+    rig.advance(2_000);
+}
+
+#[test]
+fn a_busy_consumer_gets_its_whole_prefetch_despite_a_length_limit_or_a_time_to_live() {
+    for limit in PERISHING {
+        let mut rig = declared(&[limit]);
+        let mut busy = subscribed(&mut rig, request(20));
+        put_and_age(&mut rig, 30, 100_000);
+        assert_eq!(deliveries(&mut rig, &mut busy).len(), 20);
+        assert!(rig.alarm("messages-dropped").is_none());
+    }
+}
+
+#[test]
+fn the_reserves_of_consumers_that_never_read_are_bounded_and_further_drops_raise_an_alarm() {
+    for limit in PERISHING {
+        for (consumers, size, kept) in [(1, 1 << 20, 33), (3, 1 << 20, 64), (1, 64 << 10, 260)] {
+            let mut rig = declared(&[limit]);
+            let stalled = Vec::from_iter((0..consumers).map(|_| subscribed(&mut rig, request(0))));
+            put_and_age(&mut rig, kept + 5, size);
+            assert_eq!(rig.handle.consumers().totals().unacked, kept as u64);
+            assert!(rig.alarm("messages-dropped").is_some());
+            drop(stalled);
+            assert_eq!(rig.handle.consumers().totals().bytes, 0);
+        }
+    }
+}
+
 #[test]
 fn returns_keep_the_place_count_no_attempt_and_raise_an_alarm() {
     let mut rig = defined(&[]);

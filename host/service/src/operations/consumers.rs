@@ -107,6 +107,11 @@ impl Receiver {
         self.inner.cancel(id);
     }
 
+    /// Returns whether [`Self::poll_events`] has yet to report a message for the consumer.
+    pub fn has_assigned(&self, id: ConsumerId) -> bool {
+        self.inner.has_assigned(id)
+    }
+
     /// Raises the prefetch limit of the running subscriptions.
     pub fn raise_prefetch(&mut self, prefetch: u32) {
         self.inner.raise_prefetch(prefetch);

@@ -237,16 +237,16 @@ impl Declared<'_> {
     }
 
     /// Removes the messages that no consumer holds, and returns their number. The right `get` is
-    /// enough for a declared queue, as in RabbitMQ, unless its gets are disabled. Any other queue
-    /// needs `operate`.
+    /// enough for a declared queue, as in RabbitMQ, but removes only the messages that the caller
+    /// could get. Any other queue needs `operate`.
     pub async fn purge(self, queue: &QueueName, owner: &QueueOwner) -> Result<u64> {
         let declared = self.handle().declared();
         let may_operate = self.identity().may_on(Right::Operate, queue);
         let work = async {
-            if !may_operate {
-                declared.check_gets_enabled(queue)?;
+            match may_operate {
+                true => declared.purge(queue, owner.connection()).await,
+                false => declared.purge_ready(queue, owner.connection()).await,
             }
-            declared.purge(queue, owner.connection()).await
         };
         if !declared.is_lasting(queue) {
             let purged = match self.authorize(PurgeQueue, OnQueue(queue)) {

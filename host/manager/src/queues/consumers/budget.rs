@@ -50,6 +50,14 @@ impl Account {
         self.used.load(Ordering::Relaxed) < free
     }
 
+    /// Returns how many more bytes the token may use for mailbox reserves. Reserves stop at half of
+    /// the token's share, so that its stalled clients leave memory for its other clients.
+    pub(super) fn spare_bytes(&self) -> u64 {
+        let free = TOTAL_BYTES.saturating_sub(self.used_by_all.load(Ordering::Relaxed));
+        let used = self.used.load(Ordering::Relaxed);
+        ((free + used) / 4).saturating_sub(used)
+    }
+
     pub(super) fn charge(&self, bytes: u64) {
         self.used.fetch_add(bytes, Ordering::Relaxed);
         self.used_by_all.fetch_add(bytes, Ordering::Relaxed);

@@ -30,6 +30,10 @@ const MAX_TAKE: u64 = 64;
 /// clients.
 const MAX_TAKES: usize = 16;
 
+/// The number of high-priority messages that a quorum queue delivers for each message that it takes
+/// in order of arrival. As on RabbitMQ, this keeps messages of normal priority from starving.
+const HIGH_PRIORITY_WEIGHT: u8 = 2;
+
 impl Subscribers {
     /// Distributes messages whenever some become ready, until the queue has no consumer.
     pub(super) async fn run_dispatcher(self: Arc<Self>, shared: Arc<ManagerState>) {
@@ -79,7 +83,7 @@ impl Subscribers {
             if wanted == 0 {
                 return false;
             }
-            match self.take(shared, wanted, now) {
+            match self.take(shared, &mut state, wanted, now) {
                 Ok(messages) if messages.is_empty() => return false,
                 Ok(messages) => self.distribute(shared, &mut state, messages, now),
                 Err(error) => {
@@ -119,6 +123,7 @@ impl Subscribers {
     fn take(
         &self,
         shared: &ManagerState,
+        state: &mut State,
         max: usize,
         now: Timestamp,
     ) -> Result<Vec<Message>, StoreError> {
@@ -126,12 +131,13 @@ impl Subscribers {
             true => Select::Next,
             false => Select::NextOfIdleGroups,
         };
+        let owed = usize::from(state.high_priority_run / HIGH_PRIORITY_WEIGHT);
         let messages = shared.store.take(&Take {
             queue: self.queue.name.clone(),
             owner: shared.consumers_owner(),
             select,
-            max,
-            fifo: self.queue.attributes.load().delivery == Delivery::Fifo,
+            max: if owed > 0 { max.min(owed) } else { max },
+            fifo: owed > 0 || self.queue.attributes.load().delivery == Delivery::Fifo,
             skip_suspects: false,
             now,
         })?;
@@ -139,6 +145,16 @@ impl Subscribers {
         if shared.check_no_move(&self.queue.name).is_err() {
             self.release(shared, sequences(&messages));
             return Ok(Vec::new());
+        }
+        if self.queue.is_quorum() {
+            let run = &mut state.high_priority_run;
+            for message in &messages {
+                *run = match (owed, message.header.priority) {
+                    (0, 0) => 0,
+                    (0, _) => run.saturating_add(1),
+                    _ => run.saturating_sub(HIGH_PRIORITY_WEIGHT),
+                };
+            }
         }
         Ok(messages)
     }
@@ -156,6 +172,8 @@ impl Subscribers {
         while let Some(message) = messages.front() {
             let past = state.redeliveries.of(message.header.id.sequence);
             state.is_suspect_next = past.is_some_and(|past| past.losses > 0);
+            state.is_perishable = (self.queue.declaration())
+                .is_some_and(|it| it.arguments.is_limited() || message.header.expires.is_some());
             let size = size_of(message);
             largest = largest.max(size);
             let Some(consumer) = state.active.pop_front() else {
@@ -195,7 +213,7 @@ impl Subscribers {
         if self.is_held_by_operator(&shared.consumers) {
             return Ok(None);
         }
-        let Some(message) = self.take(shared, 1, shared.now())?.pop() else {
+        let Some(message) = self.take(shared, &mut state, 1, shared.now())?.pop() else {
             return Ok(None);
         };
         state.is_suspect_next = false;

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use oncue_core::canary::canary;
+use oncue_core::declared::Length;
 use oncue_core::message::Message;
 use oncue_core::message_limits::metadata_bytes;
 use oncue_core::time::{Millis, Timestamp};
@@ -15,12 +16,20 @@ use parking_lot::Mutex;
 use super::budget::Account;
 use super::held::{HELD_BYTES, Held};
 use super::subscribers::Consumer;
-use crate::contract::consumer::{Client, ConsumerEvent, ConsumerState, Spawner};
+use crate::contract::consumer::{Client, ConsumerEvent, ConsumerId, ConsumerState, Spawner};
 
-/// A mailbox accepts no further message while it buffers this many bytes. If a client stops
+/// A mailbox accepts only perishable messages while it buffers this many bytes. If a client stops
 /// reading, this limits how much it can withhold from other consumers, apart from the messages that
 /// were already sent to it.
 const BUFFER_BYTES: u64 = 256 << 10;
+
+/// The size of a mailbox's reserve, which takes perishable messages while the buffer is full. The
+/// two are counted separately, so that perishable messages do not starve the client's other queues.
+const RESERVE_BYTES: u64 = 32 << 20;
+
+/// The maximum number of messages in the reserve. Without it, thousands of small messages would
+/// escape their queue's limits while a client without a prefetch limit is not reading.
+const RESERVE_MESSAGES: u64 = 256;
 
 /// The number of messages that a receiver may hold even if its token has used up its memory budget.
 /// Without this minimum, stalled clients could block healthy clients that use the same token.
@@ -43,8 +52,14 @@ const MAX_DOUBLINGS: u8 = 9;
     reason = "nearly every entry is a message, which a box would make slower"
 )]
 pub(crate) enum Mail {
-    Message(Held, Message),
+    Message(Held, Message, Space),
     Event(Box<ConsumerEvent>),
+}
+
+/// The limit that a message in a mailbox counts against.
+pub(crate) enum Space {
+    Buffer,
+    Reserve,
 }
 
 pub(crate) struct Mailbox {
@@ -59,8 +74,10 @@ pub(crate) struct Mailbox {
 #[derive(Default)]
 struct State {
     mail: VecDeque<Mail>,
-    /// The size of the messages in `mail`.
+    /// The size of the messages in `mail`, except those in the reserve.
     buffered_bytes: u64,
+    /// The number and size of the messages in `mail` that are in the reserve.
+    reserve: Length,
     /// The number of messages that are assigned, unacknowledged or being settled.
     held: u64,
     /// The prefetch limit that the receiver's consumers share, or 0 for no limit.
@@ -90,6 +107,8 @@ pub(super) struct Offer {
     pub(super) size: u64,
     /// The current time, if the message was lost with an earlier connection.
     pub(super) suspect_at: Option<Timestamp>,
+    /// Whether a declared queue's length limit or a time to live applies to the messages.
+    pub(super) is_perishable: bool,
 }
 
 /// Returns the memory that a message occupies while it waits in a mailbox.
@@ -98,16 +117,34 @@ pub(super) fn size_of(message: &Message) -> u64 {
 }
 
 impl State {
-    fn room(&self, account: &Account, to: &Consumer, offer: Offer) -> Result<u64, ConsumerState> {
-        let mut room = to.credit().ok_or(ConsumerState::AtPrefetch)?;
+    fn prefetch_credit(&self, to: &Consumer) -> u64 {
+        let mut room = to.credit().unwrap_or(0);
         if self.shared_prefetch > 0 && !to.auto_ack && !canary("shared-prefetch-ignored") {
             let credit = self.shared_prefetch.saturating_sub(self.unacked);
             room = room.min(credit.into());
         }
+        room
+    }
+
+    /// Returns how many messages of `size` bytes the reserve would take.
+    fn reserve_room(&self, account: &Account, size: u64) -> u64 {
+        let bytes = RESERVE_BYTES.saturating_sub(self.reserve.bytes);
+        let messages = bytes.min(account.spare_bytes()).div_ceil(size);
+        messages.min(RESERVE_MESSAGES - self.reserve.messages)
+    }
+
+    fn room(&self, account: &Account, to: &Consumer, offer: Offer) -> Result<u64, ConsumerState> {
+        let room = self.prefetch_credit(to);
         if room == 0 {
             return Err(ConsumerState::AtPrefetch);
         }
-        if self.buffered_bytes >= BUFFER_BYTES {
+        let mut fitting = BUFFER_BYTES
+            .saturating_sub(self.buffered_bytes)
+            .div_ceil(offer.size);
+        if offer.is_perishable {
+            fitting += self.reserve_room(account, offer.size);
+        }
+        if fitting == 0 {
             return Err(ConsumerState::NotReading);
         }
         if self.suspects > 0
@@ -121,7 +158,7 @@ impl State {
             let is_guaranteed = self.buffered_bytes == 0 && self.held < GUARANTEED_MESSAGES;
             return is_guaranteed.then_some(1).ok_or(ConsumerState::AtShare);
         }
-        Ok(room.min((BUFFER_BYTES - self.buffered_bytes).div_ceil(offer.size)))
+        Ok(room.min(fitting))
     }
 
     fn hold(&mut self, held: &Held, now: Timestamp) {
@@ -149,6 +186,12 @@ impl Mailbox {
         room
     }
 
+    /// Returns how many more messages the prefetch limits allow a consumer, regardless of memory.
+    pub(super) fn prefetch_credit(&self, to: &Consumer) -> u64 {
+        to.credit()
+            .map_or(0, |_| self.state.lock().prefetch_credit(to))
+    }
+
     /// Assigns a message to a consumer if the consumer has room, by calling `take` and adding the
     /// result to the mailbox. Returns whether the consumer had room. The caller must wake the waker
     /// that is added to `to_wake`.
@@ -165,9 +208,15 @@ impl Mailbox {
         }
         if let Some((held, message)) = take() {
             state.hold(&held, now);
-            state.buffered_bytes += offer.size;
+            let space = if state.buffered_bytes < BUFFER_BYTES {
+                state.buffered_bytes += offer.size;
+                Space::Buffer
+            } else {
+                state.reserve = state.reserve.with(offer.size);
+                Space::Reserve
+            };
             self.account.charge(HELD_BYTES + offer.size);
-            state.mail.push_back(Mail::Message(held, message));
+            state.mail.push_back(Mail::Message(held, message, space));
             to_wake.extend(state.reader.take());
         }
         true
@@ -217,14 +266,29 @@ impl Mailbox {
         while bytes < max_bytes.max(1)
             && let Some(mail) = state.mail.pop_front()
         {
-            if let Mail::Message(_, message) = &mail {
-                bytes += size_of(message);
+            if let Mail::Message(_, message, space) = &mail {
+                let size = size_of(message);
+                bytes += size;
+                match space {
+                    Space::Buffer => state.buffered_bytes -= size,
+                    Space::Reserve => {
+                        state.reserve.messages -= 1;
+                        state.reserve.bytes -= size;
+                    }
+                }
             }
             taken.push(mail);
         }
-        state.buffered_bytes -= bytes;
         self.account.refund(bytes);
         Poll::Ready(taken)
+    }
+
+    /// Returns whether a message for the consumer is waiting to be collected.
+    pub(crate) fn has_mail_for(&self, id: ConsumerId) -> bool {
+        self.state.lock().mail.iter().any(|mail| match mail {
+            Mail::Message(held, ..) => held.consumer.as_ref().is_some_and(|it| it.id == id),
+            Mail::Event(_) => false,
+        })
     }
 
     /// Refuses further events, and returns the messages that the client never received.
@@ -233,8 +297,10 @@ impl Mailbox {
         state.is_closed = true;
         self.account
             .refund(std::mem::take(&mut state.buffered_bytes));
+        self.account
+            .refund(std::mem::take(&mut state.reserve).bytes);
         let unsent = |mail| match mail {
-            Mail::Message(held, _) => Some(held),
+            Mail::Message(held, ..) => Some(held),
             Mail::Event(_) => None,
         };
         let mail = std::mem::take(&mut state.mail);

@@ -93,6 +93,11 @@ pub(super) struct State {
     /// Whether the queue's next message is suspected of crashing consumers (see
     /// [`Held::is_suspect`]) and no consumer could accept it.
     pub(super) is_suspect_next: bool,
+    /// [`Offer::is_perishable`] for the last message that was offered to the consumers.
+    pub(super) is_perishable: bool,
+    /// The number of high-priority messages that a quorum queue has delivered since its oldest
+    /// messages last had a turn.
+    pub(super) high_priority_run: u8,
     pub(super) has_dispatcher: bool,
     /// The time before which nothing is assigned, because the store has refused a settlement or
     /// the queue is about to be deleted.
@@ -117,6 +122,7 @@ impl State {
         Offer {
             size: self.message_size,
             suspect_at: self.is_suspect_next.then_some(now),
+            is_perishable: self.is_perishable,
         }
     }
 
@@ -187,6 +193,8 @@ impl Subscribers {
                 redeliveries: Redeliveries::new(first_sequence),
                 message_size: FIRST_SIZE,
                 is_suspect_next: false,
+                is_perishable: false,
+                high_priority_run: 0,
                 has_dispatcher: false,
                 resumes_at: Timestamp(0),
             }),
@@ -208,6 +216,11 @@ impl Subscribers {
         self.state.lock().held.len() as u64
     }
 
+    /// Returns whether a client may have received the message before.
+    pub(crate) fn was_delivered(&self, message: Sequence) -> bool {
+        self.state.lock().redeliveries.of(message).is_some()
+    }
+
     pub(crate) fn has(&self, id: ConsumerId) -> bool {
         self.state.lock().all.iter().any(|it| it.id == id)
     }
@@ -218,7 +231,7 @@ impl Subscribers {
     }
 
     /// Returns whether an operator has stopped deliveries to subscriptions and gets.
-    pub(super) fn is_held_by_operator(&self, table: &ConsumerTable) -> bool {
+    pub(crate) fn is_held_by_operator(&self, table: &ConsumerTable) -> bool {
         let is_paused =
             self.is_paused.load(Ordering::SeqCst) || table.is_host_paused.load(Ordering::SeqCst);
         (is_paused && !canary("pause-misses-consumers")) || !self.queue.attributes.load().get
@@ -409,15 +422,22 @@ impl Subscribers {
         let offer = Offer {
             size: super::held::HELD_BYTES,
             suspect_at: None,
+            is_perishable: state.is_perishable,
         };
-        let room = |it: &Arc<Consumer>| it.mailbox.room(it, offer).unwrap_or(0);
-        let credit = match self.is_held_by_operator(table) {
-            true => 0,
-            false => state.active.iter().chain(&state.blocked).map(room).sum(),
-        };
+        let (mut credit, mut is_limited_by_memory) = (0, false);
+        if !self.is_held_by_operator(table) {
+            for it in state.active.iter().chain(&state.blocked) {
+                // Read first, because a concurrent acknowledgement raises both numbers.
+                let allowed = it.mailbox.prefetch_credit(it);
+                let room = it.mailbox.room(it, offer).unwrap_or(0);
+                credit += room;
+                is_limited_by_memory |= room < allowed;
+            }
+        }
         ConsumerUsage {
             consumers: self.count(),
             credit,
+            is_limited_by_memory,
             unacked: state.held.len() as u64,
             unacked_bytes: state.held_bytes,
         }

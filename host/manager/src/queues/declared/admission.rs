@@ -23,7 +23,7 @@ const IMMEDIATE_TTL: Millis = 10;
 
 /// The time to live that replaces one of at most [`IMMEDIATE_TTL`] if a consumer is waiting for the
 /// message. The message would otherwise expire while it is being written.
-const DELIVERY_TTL: Millis = 250;
+pub(super) const DELIVERY_TTL: Millis = 250;
 
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;

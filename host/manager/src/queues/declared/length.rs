@@ -78,6 +78,7 @@ struct Gauge {
 struct Demand {
     unacked: Length,
     credit: u64,
+    is_limited_by_memory: bool,
 }
 
 fn unsigned(count: i64) -> u64 {
@@ -268,6 +269,7 @@ impl ManagerState {
                 bytes: usage.unacked_bytes,
             },
             credit: usage.credit,
+            is_limited_by_memory: usage.is_limited_by_memory,
         }
     }
 
@@ -300,7 +302,8 @@ impl ManagerState {
         pending: Length,
         size: u64,
     ) -> Option<MutexGuard<'a, Gauge>> {
-        let (Demand { unacked, credit }, now) = (self.demand(queue), self.now());
+        let (demand, now) = (self.demand(queue), self.now());
+        let (unacked, credit) = (demand.unacked, demand.credit);
         let mut gauge = limit.gauge.lock();
         let ready = gauge.at_most(unacked);
         if gauge.fits(arguments, (ready, credit, now), pending, size) {
@@ -472,7 +475,7 @@ impl ManagerState {
                 owner,
                 select: Select::Next,
                 max: usize::try_from(excess).map_or(CLAIM_STEP, |it| it.min(CLAIM_STEP)),
-                fifo: queue.attributes.load().delivery == Delivery::Fifo,
+                fifo: queue.is_quorum() || queue.attributes.load().delivery == Delivery::Fifo,
                 skip_suspects: true,
                 now,
             });
@@ -481,11 +484,11 @@ impl ManagerState {
                 break;
             };
             claimed = (taken.iter()).fold(claimed, |length, it| length.with(it.header.size));
-            if !redriven.is_empty() {
-                for message in &taken {
-                    if redriven.remove(&message.header.id.sequence) {
-                        self.declared.losses.note(&queue.name, Loss::Redriven, now);
-                    }
+            for message in &taken {
+                if redriven.remove(&message.header.id.sequence) {
+                    self.declared.losses.note(&queue.name, Loss::Redriven, now);
+                } else if demand.is_limited_by_memory && arguments.dead_letter_exchange.is_none() {
+                    self.declared.losses.note(&queue.name, Loss::Unsent, now);
                 }
             }
             let discards = taken.into_iter().map(|message| Discard {

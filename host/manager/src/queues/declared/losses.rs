@@ -41,6 +41,11 @@ impl Loss {
                 "a dead letter arrived while the queue was at its length limit; drain the queue, \
                  or declare it with a higher limit"
             }
+            Self::Unsent => {
+                "the message expired or exceeded the length limit before the host could send it to \
+                 a consumer that had prefetch credit; have the consumer read from its connection \
+                 sooner, or declare the queue with higher limits or a dead-letter exchange"
+            }
             Self::Redriven => {
                 "the queue was at its length limit, so a redriven dead letter was removed to make \
                  room for newer messages; stop the publishers before a redrive"

@@ -22,8 +22,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use oncue_core::declared::{DeathReason, Declaration};
-use oncue_core::message::{Body, Message, Sequence};
+use oncue_core::declared::{DeathReason, Declaration, QueueKind};
+use oncue_core::message::{Body, Header, Message, Sequence};
 use oncue_core::message_limits::metadata_bytes;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
@@ -176,11 +176,22 @@ impl QueueState {
         self.declared.as_ref().map(|it| &it.declaration)
     }
 
+    /// Returns whether a client declared the queue as a quorum queue.
+    #[inline]
+    pub(crate) fn is_quorum(&self) -> bool {
+        self.declaration()
+            .is_some_and(|it| it.arguments.kind == QueueKind::Quorum)
+    }
+
     /// Caps a message's stored priority at the queue's `x-max-priority`, so that a direct put
-    /// cannot overtake an AMQP publish of the highest priority.
+    /// cannot overtake an AMQP publish of the highest priority. A quorum queue has only two levels.
     #[inline]
     pub(crate) fn capped_priority(&self, priority: u8) -> u8 {
-        match self.declaration().and_then(|it| it.arguments.max_priority) {
+        let Some(declaration) = self.declaration() else {
+            return priority;
+        };
+        match declaration.arguments.max_priority {
+            None if self.is_quorum() => declaration.priority(priority),
             Some(max) if max > 0 => priority.min(max),
             _ => priority,
         }
@@ -390,6 +401,11 @@ impl ManagerState {
         let Some(queue) = queue.filter(|it| it.declared.is_some()) else {
             return Some(due);
         };
+        if self.is_lost_unsent(&queue, &due.message.header) {
+            self.declared
+                .losses
+                .note(&queue.name, Loss::Unsent, self.now());
+        }
         self.declared.add_to_backlog([Discard {
             queue,
             owner,
@@ -397,6 +413,24 @@ impl ManagerState {
             reason: DeathReason::Expired,
         }]);
         None
+    }
+
+    /// Returns whether an expired message is dropped although a consumer had prefetch credit.
+    fn is_lost_unsent(&self, queue: &QueueState, header: &Header) -> bool {
+        let is_dropped = |it: &Declaration| it.arguments.dead_letter_exchange.is_none();
+        let subscribers = self.consumers.get(&queue.name);
+        if !queue.declaration().is_some_and(is_dropped)
+            || subscribers.is_none_or(|it| it.was_delivered(header.id.sequence))
+        {
+            return false;
+        }
+        let usage = self.consumers.usage(&queue.name);
+        if usage.credit == 0 {
+            return usage.is_limited_by_memory;
+        }
+        // A short time to live can end while the message is being written.
+        let is_short = |time: Timestamp| time.since(header.put_time) <= admission::DELIVERY_TTL;
+        header.group.is_none() && header.expires.is_some_and(is_short)
     }
 
     /// Hides a declared queue from clients, and has the scheduler delete it with its messages.

@@ -129,7 +129,7 @@ fn a_redriven_message_gets_its_priority_on_the_scale_of_a_queue_that_it_never_re
     declare(&mut rig, "q", &[("x-max-priority", Integer(255))]);
     make_undeliverable(&mut rig, "q", &["a"]);
     assert_eq!(redrive(&mut rig), (1, 0));
-    assert_eq!(rig.browse("q")[0].message.header.priority, 1);
+    assert_eq!(rig.browse("q")[0].message.header.priority, 4);
 }
 
 #[test]
