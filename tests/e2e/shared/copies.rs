@@ -376,3 +376,56 @@ fn a_new_host_that_reads_ahead_gets_all_rows_of_base_and_log() {
     assert_eq!(member.report().trouble, None);
     hand_over(owner, follower).close();
 }
+
+/// Removes the log entries after number `end` and frees the lease, as a database restore would.
+fn rewind(database: &Database, end: u64) {
+    database.psql(&format!(
+        "DELETE FROM oncue.log WHERE number > {end};
+         UPDATE oncue.lease SET acknowledged = {end}, nonce = 0"
+    ));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn lost_commits_are_detected_after_the_log_was_pruned() {
+    let database = Database::start();
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let [a, b, c] = ["a", "b", "c"].map(|name| folder.path().join(name));
+    let owner = own(follow(&url, &a));
+    set(&owner, 1, true);
+    let end = owner.digest().unwrap().0.number;
+    set(&owner, 2, true);
+    let mut late = follow(&url, &c);
+    while late.step().unwrap() == Step::Busy {}
+    assert_eq!(late.digest().unwrap().0.number, end);
+    owner.flush_all().unwrap();
+    let rows = owner.digest().unwrap();
+    owner.close();
+    rewind(&database, end);
+    let owner = own(follow(&url, &b));
+    churn(&owner, 150);
+    // This copy ends just before the lost commit, so it is only outdated.
+    hand_over(owner, late).close();
+
+    let mut returned = follow(&url, &a);
+    assert!(matches!(returned.step(), Err(OpenError::Diverged { .. })));
+    assert_eq!(returned.digest().unwrap(), rows);
+    assert!(prepared(&url).connect().look().unwrap().loss.is_some());
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_killed_owner_detects_the_loss_of_its_last_commit() {
+    let database = Database::start();
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let copy = folder.path().join("a");
+    let owner = own(follow(&url, &copy));
+    let end = owner.digest().unwrap().0.number;
+    set(&owner, 1, true);
+    let at_kill = std::fs::read(copy.join("high-water")).unwrap();
+    owner.close();
+    std::fs::write(copy.join("high-water"), at_kill).unwrap();
+    rewind(&database, end);
+    let step = follow(&url, &copy).step();
+    assert!(matches!(step, Err(OpenError::Diverged { .. })), "{step:?}");
+}

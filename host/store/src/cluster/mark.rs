@@ -1,17 +1,21 @@
 //! The high-water mark of a local copy: the store that it belongs to, and the last entry known to
 //! be durable. It lets a host detect that the database has lost commits.
 //!
-//! The mark is stored twice, in separate disk blocks, so that one survives a power cut.
+//! The mark is stored twice, in separate disk blocks, so that one survives a power cut. A
+//! third slot is written after each log entry without a sync, so it is exact after a process crash.
 
 use std::io;
 use std::path::Path;
 
 use oncue_core::time::Timestamp;
 
-use crate::disk::{Directory, Disk};
+use crate::disk::{Directory, Disk, DiskFile};
 use crate::log::{HIGH_WATER_FILE, Position};
 
 const SLOTS: [u64; 2] = [0, 4096];
+
+/// The offset of the slot that is not synced. Older versions neither read nor write it.
+const UNSYNCED_SLOT: u64 = 8192;
 
 /// The size in bytes of a high-water mark on disk. The mark consists of the store's id, the number
 /// and checksum of the last durable log entry, and its own checksum.
@@ -46,9 +50,23 @@ pub fn origin_of_copy(path: &Path) -> Option<u32> {
 impl Mark {
     pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
         let file = disk.open(HIGH_WATER_FILE)?;
+        let Some(synced) = Self::read_first(file.as_ref(), &SLOTS)? else {
+            return Ok(None);
+        };
+        let newer = Self::read_first(file.as_ref(), &[UNSYNCED_SLOT])?.filter(|mark| {
+            mark.origin == synced.origin
+                && mark.loss_accepted >= synced.loss_accepted
+                && mark.position.number > synced.position.number
+        });
+        Ok(Some(newer.unwrap_or(synced)))
+    }
+
+    /// Returns the first intact mark in `slots`.
+    fn read_first(file: &dyn DiskFile, slots: &[u64]) -> io::Result<Option<Self>> {
         let size = file.size()?;
-        for slot in SLOTS
-            .into_iter()
+        for slot in slots
+            .iter()
+            .copied()
             .filter(|slot| slot + SLOT_BYTES as u64 <= size)
         {
             let mut bytes = [0; SLOT_BYTES];
@@ -67,11 +85,21 @@ impl Mark {
 
     pub(super) fn write(self, disk: &dyn Disk) -> io::Result<()> {
         let file = disk.open(HIGH_WATER_FILE)?;
-        let bytes = [&self.encode()[..], &encode_trailer(self.loss_accepted)].concat();
         SLOTS.into_iter().try_for_each(|slot| {
-            file.write_at(slot, &bytes)?;
+            self.write_slot(file.as_ref(), slot)?;
             file.sync()
         })
+    }
+
+    pub(super) fn write_unsynced(self, file: &dyn DiskFile) -> io::Result<()> {
+        self.write_slot(file, UNSYNCED_SLOT)
+    }
+
+    fn write_slot(self, file: &dyn DiskFile, slot: u64) -> io::Result<()> {
+        let mut bytes = [0; SLOT_BYTES + TRAILER_BYTES];
+        bytes[..SLOT_BYTES].copy_from_slice(&self.encode());
+        bytes[SLOT_BYTES..].copy_from_slice(&encode_trailer(self.loss_accepted));
+        file.write_at(slot, &bytes)
     }
 
     fn encode(self) -> [u8; SLOT_BYTES] {

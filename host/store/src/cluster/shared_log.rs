@@ -14,8 +14,8 @@ use super::member::Member;
 use super::refusal::Refusal;
 use super::roster::Reason;
 use super::term::Term;
-use crate::disk::Disk;
-use crate::log::{Appended, Findings, Frame, Log, Position, Visitor};
+use crate::disk::{Disk, DiskFile};
+use crate::log::{Appended, Findings, Frame, HIGH_WATER_FILE, Log, Position, Visitor};
 
 /// The number of log bytes fetched from the database at once.
 const READ_BYTES: u64 = 4 * 1024 * 1024;
@@ -40,7 +40,8 @@ impl From<Mismatch> for io::Error {
 
 /// The write-ahead log of a shared store, which is kept in a database.
 ///
-/// To avoid deadlocks, lock its fields in this order: `term`, `connection`, `written`, `mark`.
+/// To avoid deadlocks, lock its fields in this order: `term`, `connection`, `written`,
+/// `mark_file`, `mark`.
 pub(crate) struct SharedLog {
     pub(crate) member: Arc<Member>,
     pub(crate) connection: Mutex<Box<dyn Connection>>,
@@ -51,6 +52,8 @@ pub(crate) struct SharedLog {
     /// The high-water mark (the record of the last durable log entry) that was last written to
     /// disk.
     written: Mutex<Option<Mark>>,
+    /// The `high-water` file, which is kept open for the writes between checkpoints.
+    mark_file: Mutex<Box<dyn DiskFile>>,
     /// The number of the last entry that is known to be durable, and may therefore be applied.
     readable: AtomicU64,
     /// The entries prefetched since the last poll, which have not been verified or applied yet.
@@ -62,6 +65,7 @@ impl SharedLog {
         Ok(Self {
             connection: Mutex::new(member.database.connect()),
             mark: Mutex::new(Mark::read(disk.as_ref())?),
+            mark_file: Mutex::new(disk.open(HIGH_WATER_FILE)?),
             member,
             refusal: Refusal::default(),
             term: Mutex::default(),
@@ -79,7 +83,23 @@ impl SharedLog {
     /// Forgets which log entry this host last knew to be durable. This is done after an operator
     /// has agreed to continue although commits were lost.
     pub(crate) fn forget_mark(&self) {
+        self.written.lock().take();
         self.mark.lock().take();
+    }
+
+    /// Writes the high-water mark without a sync, so that it survives a crash of this process.
+    fn write_mark_unsynced(&self) -> io::Result<()> {
+        let file = self.mark_file.lock();
+        self.mark()
+            .map_or(Ok(()), |mark| mark.write_unsynced(file.as_ref()))
+    }
+
+    /// Saves the high-water mark after new log entries. The entries are durable even if this fails,
+    /// and the next checkpoint reports a failing disk.
+    fn save_progress(&self) {
+        if let Err(error) = self.write_mark_unsynced() {
+            tracing::debug!(%error, "could not write the high-water file");
+        }
     }
 
     /// Records in the database that commits were lost, so that hosts that cannot detect the loss
@@ -251,8 +271,12 @@ impl SharedLog {
     fn as_holder<R>(&self, act: impl FnOnce(&mut Term, &mut dyn Connection) -> R) -> Option<R> {
         let mut term = self.term.lock();
         let term = term.as_mut().filter(|term| !term.is_over())?;
+        let before = term.end();
         let done = act(term, self.connection.lock().as_mut());
         self.reach(term.end());
+        if term.end() != before {
+            self.save_progress();
+        }
         Some(done)
     }
 
@@ -305,6 +329,7 @@ impl Log for SharedLog {
                 end = entry.position;
                 self.reach(end);
             }
+            self.save_progress();
         }
         Ok(Findings {
             end,
@@ -346,6 +371,10 @@ impl Log for SharedLog {
         }
         let mut written = self.written.lock();
         if let Some(mark) = self.mark().filter(|mark| *written != Some(*mark)) {
+            if written.is_none() {
+                // The unsynced slot may still name an entry whose loss has been accepted.
+                self.write_mark_unsynced()?;
+            }
             mark.write(self.disk.as_ref())?;
             *written = Some(mark);
         }

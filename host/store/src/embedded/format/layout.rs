@@ -50,6 +50,8 @@ pub(crate) const PROGRESS_KEY: &[u8] = b"p";
 /// The key of the metadata row that records how far the log has been flushed. This row is never
 /// written to the log itself.
 pub(crate) const FLUSH_KEY: &[u8] = b"l";
+/// The key of the metadata row that lists the most recent owners of a shared store.
+pub(crate) const TERMS_KEY: &[u8] = b"t";
 
 /// The keyspaces whose lowest key in use is recorded in a metadata row; see [`bounds`].
 pub(crate) const BOUNDED: [Space; 4] = [Space::Due, Space::Expiry, Space::Dedup, Space::Tasks];

@@ -11,8 +11,9 @@ use std::time::Duration;
 use super::base_snapshot;
 use super::copy::{CopyState, Filling, LocalCopy};
 use super::salvaged_copy::flush_before_closing;
+use super::term_history::TermHistory;
 use crate::StoreError;
-use crate::cluster::{Candidate, Member, Mismatch, Reason, Role, SharedLog, State};
+use crate::cluster::{BaseSnapshot, Candidate, Member, Mismatch, Reason, Role, SharedLog, State};
 use crate::disk::{Disk, is_damage, is_shortage};
 use crate::embedded::EmbeddedStore;
 use crate::embedded::directory::DataDir;
@@ -296,10 +297,8 @@ impl Follower {
         Ok(state)
     }
 
-    /// Loads the next parts of the database's snapshot of the store into a local copy that is still
-    /// incomplete.
-    fn fill(&mut self, state: &State) -> Result<(), Fault> {
-        let base = state.base.unwrap_or_default();
+    /// Fails, and asks the owner for a new snapshot, if `base` was found to be damaged.
+    fn check_base(&self, base: &BaseSnapshot) -> Result<(), Fault> {
         if self.damaged_base == Some(base.id) {
             let next = base.position.number + 1;
             self.log
@@ -310,6 +309,39 @@ impl Follower {
                  store to write a new snapshot, or restore a backup",
             )));
         }
+        Ok(())
+    }
+
+    /// Discards a copy that can no longer catch up from the log. The copy is kept if it has commits
+    /// that the database has lost, or if `base` cannot be read.
+    fn discard_outdated(&mut self, base: &BaseSnapshot) -> Result<(), Fault> {
+        self.check_base(base)?;
+        let Some(shared) = TermHistory::of_base(&self.log, base).map_err(Fault::Database)? else {
+            self.damaged_base = Some(base.id);
+            return Ok(());
+        };
+        if let Some(engine) = self.copy.engine()
+            && let Some(own) = TermHistory::of_copy(engine).map_err(Fault::Disk)?
+            && own.contradicts(&shared, engine.end().number)
+        {
+            let what = format!(
+                "entry {} of the database's log was written by a different owner than the entry \
+                 that the database had earlier confirmed storing, so the confirmed entry was \
+                 replaced",
+                engine.end().number
+            );
+            return Err(Fault::Database(Mismatch::Lost(what).into()));
+        }
+        self.copy
+            .discard("the log entries that this host needs have been pruned or are damaged");
+        Ok(())
+    }
+
+    /// Loads the next parts of the database's snapshot of the store into a local copy that is still
+    /// incomplete.
+    fn fill(&mut self, state: &State) -> Result<(), Fault> {
+        let base = state.base.unwrap_or_default();
+        self.check_base(&base)?;
         let filling = match &mut self.copy.stage {
             CopyState::Filling(filling) if filling.base == base => filling,
             stage => {
@@ -344,9 +376,7 @@ impl Follower {
             Ok(findings) => Ok(findings.end.number >= self.log.readable()),
             Err(error) => match mismatch(&error) {
                 Some(Mismatch::Unreadable(number)) if in_base(*number) => {
-                    self.copy.discard(
-                        "the log entries that this host needs have been pruned or are damaged",
-                    );
+                    self.discard_outdated(&state.base.unwrap_or_default())?;
                     Ok(false)
                 }
                 Some(Mismatch::Unreadable(number)) => {

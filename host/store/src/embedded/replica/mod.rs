@@ -8,3 +8,4 @@ pub(super) mod copy;
 pub(super) mod follower;
 pub(super) mod owner;
 pub(super) mod salvaged_copy;
+mod term_history;

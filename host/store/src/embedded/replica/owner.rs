@@ -5,6 +5,7 @@ use oncue_core::unit_of_work::Unit;
 
 use super::copy::{CopyState, LocalCopy};
 use super::salvaged_copy::flush_before_closing;
+use super::term_history::TermHistory;
 use crate::cluster::{Reason, Role, SharedLog};
 use crate::disk::is_shortage;
 use crate::embedded::batch::Progress;
@@ -98,7 +99,8 @@ fn open(
     };
     let seen = engine.meta::<u32>(OPENING_KEY)?.saturating_add(lost);
     let opening = log.claim(seen).map_err(WriteFault::Write)?;
-    engine.write_unflushed([recovery::opening_row(opening)])?;
+    let terms = TermHistory::next_row(&engine, log.member.nonce())?;
+    engine.write_unflushed([recovery::opening_row(opening), terms])?;
     log.accept_loss().map_err(WriteFault::Write)?;
     Ok(Opened {
         engine,
