@@ -339,7 +339,7 @@ fn accept_loss(
     };
     let seen = seen.max(last_opening_with_messages(engine));
     let opening = claim(dir, engine, seen.saturating_add(lost_openings))?;
-    rebuild::rebuild(engine, &lost, &dir.archive).map_err(damaged)?;
+    rebuild::rebuild(engine, &lost, suspects, &dir.archive).map_err(damaged)?;
     engine.forget_damage();
     for space in Space::ALL {
         let end = engine.end().number;

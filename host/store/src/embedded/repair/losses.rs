@@ -20,10 +20,11 @@ const MESSAGE: &str = "lost-message";
 const DROPPED_KEY: &str = "dropped-key";
 const DOUBTFUL_KEY: &str = "doubtful-key";
 pub(crate) const DEFINITION: &str = "lost-definition";
+pub(super) const RECOVERED_STATE: &str = "recovered-state";
 
 /// The kinds of entries in a repair's list of lost data. Each pair holds the word that starts such
 /// an entry, and the description of that kind in the repair report.
-const KINDS: [(&str, &str); 4] = [
+const KINDS: [(&str, &str); 5] = [
     (MESSAGE, "messages known to be lost"),
     (
         DROPPED_KEY,
@@ -36,6 +37,10 @@ const KINDS: [(&str, &str); 4] = [
          (check each message, and resend it with a new key if it was lost)",
     ),
     (DEFINITION, "queues whose definitions are lost"),
+    (
+        RECOVERED_STATE,
+        "messages whose queue and state were recovered from the indexes",
+    ),
 ];
 
 /// The keyspaces whose tables may disagree with the log.
@@ -51,7 +56,7 @@ pub(crate) struct SuspectKeyspaces {
 }
 
 impl SuspectKeyspaces {
-    fn has(&self, space: Space) -> bool {
+    pub(super) fn has(&self, space: Space) -> bool {
         self.stale.contains(&space) || self.ahead.contains(&space)
     }
 }

@@ -3,4 +3,5 @@
 pub(super) mod losses;
 pub(super) mod rebuild;
 mod scan;
+mod states;
 pub(super) mod verify;

@@ -13,8 +13,8 @@ use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::unit_of_work::RecordKind;
 
-use super::losses::{self, Losses};
-use super::scan;
+use super::losses::{self, Losses, SuspectKeyspaces};
+use super::{scan, states};
 use crate::StoreError;
 use crate::embedded::batch::groups::GroupWork;
 use crate::embedded::batch::{Batch, Planned, Progress};
@@ -58,8 +58,16 @@ struct Rebuild<'a> {
 /// Removes the remaining rows of lost messages, and rebuilds all indexes and counts. Reports each
 /// queue whose depth differs from its stored count or whose definition is lost. After an error it
 /// can be called again.
-pub(crate) fn rebuild(engine: &Engine, lost: &Losses, archive: &Archive) -> Result<(), StoreError> {
+pub(crate) fn rebuild(
+    engine: &Engine,
+    lost: &Losses,
+    suspects: &SuspectKeyspaces,
+    archive: &Archive,
+) -> Result<(), StoreError> {
     remove_lost(engine, lost)?;
+    if suspects.stale.contains(&Space::Place) {
+        write_in_chunks(engine, &states::recover(engine, suspects, archive)?)?;
+    }
     engine.flush(Extent::All, u64::MAX)?;
     let view = engine.snapshot();
     let mut queues = scan::read_queues(engine, &view)?;

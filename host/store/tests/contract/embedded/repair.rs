@@ -3,16 +3,16 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use oncue_core::message::MessageId;
-use oncue_core::unit_of_work::{RecordKind, Unit};
-use oncue_store::Store;
+use oncue_core::message::{Attempts, MessageId};
+use oncue_core::unit_of_work::{Disposition, RecordKind, Unit, Wait};
 use oncue_store::embedded::{EmbeddedStore, OpenError, Verdict};
 use oncue_store::tables::{LsmTables, Space, Tables};
+use oncue_store::{MessageState, Store};
 
 use super::files::{MESSAGES, assert_sound, contents, fold, messages, tamper, try_open};
 use super::upgrade::open_elsewhere;
 use super::{At, Embedded, StoreDir, copy, new_home, open, options};
-use crate::rig::{END, NOW, Rig, queue, remove};
+use crate::rig::{END, NOW, Rig, lease, queue, remove, requeue};
 
 /// A closed and flushed store whose messages have idempotency keys. The message with the key
 /// "handled" was removed.
@@ -285,5 +285,59 @@ fn verify_names_a_message_without_a_body_and_one_without_an_index_entry() {
         tamper(&home, space, |_| Some(None));
         let is_it = |it: &String| it.contains(&ids[0].to_string()) && it.contains(fault);
         assert!(verify(&home).faults.iter().any(is_it));
+    }
+}
+
+#[test]
+fn lost_and_outdated_state_rows_are_recovered_from_the_indexes() {
+    for is_outdated in [false, true] {
+        let (mut rig, home) = Embedded::rig(options());
+        let (dead, q) = (rig.define("dead"), rig.define("q"));
+        rig.put(&q);
+        let moved = rig.take_and(&q, requeue());
+        rig.store().close();
+        fold(&home);
+        let (earlier, tree) = (new_home(), home.join("tables/place"));
+        copy(&tree, earlier.path());
+
+        let rig = Rig::new(At(home.to_path_buf(), options()));
+        let attempts = Attempts::default();
+        let away = || Disposition::Move {
+            to: dead.clone(),
+            record: None,
+            attempts,
+        };
+        rig.take_and(&q, away());
+        let delayed = MessageState::Waiting(Wait::Delay, END);
+        let mut expected = vec![
+            (&dead, moved, MessageState::Ready),
+            (&q, rig.draft(&q).due(END).send(), delayed),
+        ];
+        for (group, disposition, queue, state) in [
+            ("a", away(), &dead, MessageState::Ready),
+            ("a", away(), &dead, MessageState::Ready),
+            ("b", lease(1, END), &q, delayed),
+            ("c", Disposition::Park(attempts), &q, MessageState::Parked),
+        ] {
+            rig.draft(&q).group(group).send();
+            expected.push((queue, rig.take_and(&q, disposition), state));
+        }
+        rig.draft(&q).group("untouched").send();
+        rig.store().close();
+        fold(&home);
+        fs::remove_dir_all(&tree).unwrap();
+        if is_outdated {
+            copy(earlier.path(), &tree);
+        }
+
+        let store = try_open(&home, true).unwrap();
+        let list = read(&home, "lost.txt");
+        assert_eq!(list.lines().count(), expected.len(), "{list}");
+        for (queue, id, state) in expected {
+            assert_eq!(store.find(queue, id).unwrap().unwrap().state, state);
+            assert!(list.contains(&format!("recovered-state id={id} queue={queue}\n")));
+        }
+        store.close();
+        assert_eq!(verify(&home).faults, [""; 0]);
     }
 }
