@@ -236,9 +236,9 @@ impl StoreState {
 
     fn stop_as_missing(&self) {
         self.failure.get_or_init(|| {
-            let why = "the store's directory or its files were deleted, moved or replaced; first \
-                try oncue backup while the host is still running. Then stop the host, put the \
-                files back or restore a backup, and restart the host";
+            let why = "the store's directory or its files were truncated, deleted, moved or \
+                replaced; first try oncue backup while the host is still running. Then stop the \
+                host, put the files back or restore a backup, and restart the host";
             tracing::error!(store = %self.dir.path().display(), "the store has stopped writing: \
                 {why}");
             why.to_owned()

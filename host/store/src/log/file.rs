@@ -121,7 +121,7 @@ impl FileLog {
         // The periodic check covers only the active file, so this is the last chance to notice.
         if writer.is_displaced() {
             return Err(io::Error::other(
-                "the active log file (*.wal) was deleted, moved or replaced",
+                "the active log file (*.wal) was truncated, deleted, moved or replaced",
             ));
         }
         let first = writer.tail.end.number + 1;
@@ -222,9 +222,9 @@ impl Writer {
         })
     }
 
-    fn is_displaced(&self) -> bool {
-        let segment = self.segment.as_ref();
-        segment.is_some_and(|segment| segment.file.is_displaced())
+    fn is_displaced(&mut self) -> bool {
+        let segment = self.segment.as_mut();
+        segment.is_some_and(|segment| segment.file.is_displaced() || segment.was_truncated())
     }
 
     fn clear_partial_frame(&mut self) -> io::Result<()> {

@@ -94,8 +94,8 @@ pub trait Log: Send + Sync {
         Ok(())
     }
 
-    /// Returns whether the file to which batches are appended was deleted, moved or replaced, so
-    /// that the next start would not find them.
+    /// Returns whether the file to which batches are appended was truncated, deleted, moved or
+    /// replaced, so that the next start would not find them.
     fn is_displaced(&self) -> bool {
         false
     }

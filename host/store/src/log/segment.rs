@@ -59,6 +59,8 @@ pub(super) struct Segment {
     /// The offset at which the file's last durable frame ends.
     pub(super) end: u64,
     zeroed_until: u64,
+    /// The value of `end` when the file was last found not to be truncated.
+    checked_end: u64,
     /// Whether a failed write may have left part of a frame after `end`.
     pub(super) has_partial_frame: bool,
 }
@@ -69,6 +71,7 @@ impl Segment {
             file,
             end,
             zeroed_until: end,
+            checked_end: end,
             has_partial_frame: false,
         }
     }
@@ -100,6 +103,26 @@ impl Segment {
             tracing::debug!(%error, "could not append the next log file's name to the previous \
                 log file (this marker helps to detect a missing file); no commit is affected");
         }
+    }
+
+    /// Returns `true` if another process has certainly truncated the file.
+    ///
+    /// The file's size does not show this, because the next append extends the file again and
+    /// leaves zeros in the gap. However, no frame starts or ends with a zero.
+    pub(super) fn was_truncated(&mut self) -> bool {
+        let is_erased = |end: u64| {
+            let mut byte = [0];
+            match self.file.read_at(end.saturating_sub(1), &mut byte) {
+                Ok(()) => byte == [0],
+                Err(error) => error.kind() == io::ErrorKind::UnexpectedEof,
+            }
+        };
+        let has_grown = self.end > self.checked_end;
+        if self.end > 0 && (is_erased(self.end) || (has_grown && is_erased(self.checked_end))) {
+            return true;
+        }
+        self.checked_end = self.end;
+        false
     }
 
     /// Truncates the file after its last durable frame. The caller must then sync it.

@@ -27,6 +27,7 @@ mod files;
 mod flushing;
 mod log_damage;
 mod log_shortage;
+mod log_truncation;
 mod opening;
 mod repair;
 mod space;
