@@ -8,9 +8,11 @@ use oncue_store::embedded::{Follower, OpenError};
 
 use super::database::{Database, url_of};
 use super::hosts::{is_owner, join, owner};
+use super::plugins;
 use super::stepped::{Machine, catch_up, commit, units};
 use crate::auth::run;
 use crate::host::{Dirs, Host};
+use crate::plugins::{MANIFEST, serves, version};
 use crate::wait::until;
 
 /// No statement runs out of time.
@@ -169,6 +171,36 @@ fn accept_loss_keeps_only_a_copy_with_lost_commits_even_if_the_loss_was_not_yet_
     let (code, out, err) = run(&home, &backup, &[]);
     let text = format!("{out}{err}");
     assert!(code == 0 && text.contains("2 messages"), "{text}");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_host_warns_of_a_plugin_rollback_that_the_database_has_lost() {
+    let primary = Database::start();
+    let standby = primary.standby();
+    let home = Dirs::new();
+    let host = join(&home, &primary.url(), "a", &[]);
+    owner([&host]);
+    host.define_plain("echo.out");
+    home.write("p.toml", MANIFEST);
+    for number in [1, 2] {
+        home.write("p.wasm", version(number));
+        serves(&host, "p", &version(number));
+    }
+    // A clean stop uploads the version history.
+    assert_eq!(host.stop(), 0);
+    leave_behind(&primary, &standby);
+    let host = join(&home, &primary.url(), "a", &[]);
+    owner([&host]);
+    serves(&host, "p", &version(2));
+    plugins::run(&host, "plugin rollback p");
+    assert_eq!(host.stop(), 0);
+    fail_over(&primary, &standby);
+
+    let host = join(&home, &standby.url(), "a", &["--accept-loss"]);
+    until("the warning", || {
+        host.log().contains("oncue plugin rollback p")
+    });
 }
 
 fn hosts_page(host: &Host) -> String {

@@ -9,6 +9,7 @@ use std::path::Path;
 use oncue_core::names::PluginName;
 
 use super::contents::Contents;
+use crate::plugin::archive::Record;
 use crate::plugin::digest::Digest;
 use crate::plugin::signatures::SUFFIX;
 use crate::plugin::storage::{remove, replace};
@@ -19,10 +20,13 @@ fn component(path: &str) -> Option<Digest> {
     Digest::parse(path.strip_suffix(".wasm")?)
 }
 
+/// Returns the name of the plugin whose version history is stored at `path`.
+fn plugin_of(path: &str) -> Option<&str> {
+    path.strip_prefix(RECORDS)?.strip_suffix(".json")
+}
+
 pub(super) fn is_kept_path(path: &str) -> bool {
-    let record = path.strip_prefix(RECORDS);
-    let plugin = record.and_then(|name| name.strip_suffix(".json"));
-    plugin.is_some_and(|plugin| PluginName::new(plugin).is_ok())
+    plugin_of(path).is_some_and(|plugin| PluginName::new(plugin).is_ok())
         || component(path.strip_suffix(SUFFIX).unwrap_or(path)).is_some()
 }
 
@@ -59,11 +63,35 @@ pub(super) fn lay_out(
     let there = list(folder)?;
     for (path, digest) in wanted {
         if there.get(path) != Some(digest) && contents.has(digest) {
-            replace(&folder.join(path), &contents.read(digest)?, true)?;
+            let (file, bytes) = (folder.join(path), contents.read(digest)?);
+            let undone = plugin_of(path).and_then(|it| Some((it, undone_rollback(&file, &bytes)?)));
+            replace(&file, &bytes, true)?;
+            if let Some((plugin, version)) = undone {
+                tracing::warn!(
+                    "version {version} of plugin \"{plugin}\" was rolled back, but is the current \
+                     version in the database. Unless it was deployed again, the database has lost \
+                     the rollback; repeat it with: oncue plugin rollback {plugin}",
+                    version = version.short()
+                );
+            }
         }
     }
     let mut unwanted = there.keys().filter(|path| !wanted.contains_key(*path));
     unwanted.try_for_each(|path| remove(&folder.join(path)))
+}
+
+/// Returns the version that is rolled back in the history file `local`, if that version runs
+/// according to the history `shared`.
+fn undone_rollback(local: &Path, shared: &[u8]) -> Option<Digest> {
+    let local: Record = serde_json::from_slice(&fs::read(local).ok()?).ok()?;
+    let withdrawn = local.pin.filter(|pin| !pin.is_open_rollout())?.instead_of;
+    let shared: Record = serde_json::from_slice(shared).ok()?;
+    let newest = shared.versions.first()?;
+    let runs = match &shared.pin {
+        Some(pin) => pin.is_open_rollout() && pin.instead_of == withdrawn,
+        None => newest.component == withdrawn && !newest.rolled_back && !shared.removed,
+    };
+    runs.then_some(withdrawn)
 }
 
 pub(super) fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
