@@ -70,3 +70,26 @@ fn a_rollback_of_no_plugin_is_not_found() {
     assert_eq!(code, 3, "{error}");
     assert!(error.contains("\"nobody\""), "{error}");
 }
+
+#[test]
+fn a_version_stays_held_back_when_its_files_are_removed_and_deployed_again() {
+    for hold in ["plugin rollback p", "process alter p rollout.share=0"] {
+        let (home, host) = host_with_version_1();
+        let run = |line: &str| {
+            let (code, _, error) = oncue(&host, &Vec::from_iter(line.split(' ')));
+            assert_eq!(code, 0, "{line}: {error}");
+        };
+        run("process alter p rollout.share=50 rollout.time=never");
+        home.write("p.wasm", version(2));
+        run("plugin wait p");
+        run(hold);
+        for (deployed, serving) in [(2, 1), (3, 3)] {
+            home.remove("p.wasm");
+            home.remove("p.toml");
+            until("the removal", || plugin_view(&host, "p").is_null());
+            home.write("p.toml", MANIFEST);
+            home.write("p.wasm", version(deployed));
+            serves(&host, "p", &version(serving));
+        }
+    }
+}

@@ -92,6 +92,10 @@ pub(crate) struct Record {
     /// load, and no gradual rollout starts from an archived version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) removed: bool,
+    /// Whether all of the plugin's files were removed during a rollback or rollout, and no version
+    /// has been loaded since. If so, a different version ends the rollout instead of joining it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) uninstalled: bool,
 }
 
 /// The on-disk archive of good plugin versions.
@@ -421,6 +425,7 @@ mod tests {
             versions: vec![version],
             pin: Some(pin),
             removed: true,
+            uninstalled: true,
         };
         kept.write_record(&name(), &record).expect("written");
         fs::write(folder.path().join("records/bad.json"), "{").expect("a file");

@@ -129,12 +129,13 @@ pub(super) struct PluginEntry {
 
 impl PluginEntry {
     /// Creates the entry for a newly seen plugin from its stored history, if any. The plugin is
-    /// assumed to be bound to the same queues as before the restart.
+    /// assumed to be bound to the same queues as before the restart, unless it was uninstalled.
     pub(super) fn new(plugin: &PluginName, record: Option<Record>) -> Self {
         let record = record.unwrap_or_default();
         let last = record
             .versions
             .first()
+            .filter(|_| !record.uninstalled)
             .map(|version| Candidate::kept(plugin, version));
         Self {
             bound: last.map(|last| last.queues()).unwrap_or_default(),
@@ -229,6 +230,7 @@ impl PluginEntry {
                 });
                 self.may_restore = false;
                 self.record.removed = false;
+                self.record.uninstalled = false;
                 self.remember(version.component.clone());
             }
             ServingState::Quarantined {

@@ -54,7 +54,7 @@ pub(crate) struct Catalog {
     files: BTreeMap<String, FileState>,
     unsettled: BTreeSet<String>,
     entries: BTreeMap<PluginName, PluginEntry>,
-    /// The stored histories of plugins whose files have not been seen since start-up.
+    /// The stored histories of plugins whose files are absent or have not been read yet.
     records: BTreeMap<PluginName, Record>,
     /// The rollbacks and rollouts that were read from the store at start-up. Each waits here until
     /// its plugin's file has been read.
@@ -116,9 +116,7 @@ impl Catalog {
         match answer {
             _ if update.state == ServingState::Removed => {
                 // The files are gone even if the manager refused the update.
-                self.entries.remove(&plugin);
-                self.stored_pins.remove(&plugin);
-                actions.push(Action::Forget(plugin));
+                actions.push(self.uninstall(&plugin).unwrap_or(Action::Forget(plugin)));
                 actions.extend(answer.err().map(|why| Action::Warn(why.to_string())));
             }
             Ok(()) => {
@@ -182,7 +180,7 @@ impl Catalog {
                 }
                 Some(update) if update.state == ServingState::Removed => {
                     // The manager never knew this plugin, so its removal need not be published.
-                    self.entries.remove(plugin);
+                    actions.extend(self.uninstall(plugin));
                 }
                 _ => entry.prune(plugin),
             }

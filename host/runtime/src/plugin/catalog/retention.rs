@@ -3,11 +3,24 @@
 
 use std::collections::BTreeSet;
 
+use oncue_core::names::PluginName;
+
 use super::super::digest::Digest;
 use super::entry::{PluginEntry, VersionCheck};
 use super::{Action, Catalog, FileState};
 
 impl Catalog {
+    /// Removes the entry of a plugin whose files are gone. If it has a rollback or rollout, returns
+    /// the action that keeps its history, because a deployment may copy the same files back.
+    pub(super) fn uninstall(&mut self, plugin: &PluginName) -> Option<Action> {
+        let entry = self.entries.remove(plugin);
+        let mut record = entry.filter(|it| it.record.pin.is_some())?.record;
+        record.removed = true;
+        record.uninstalled = true;
+        self.records.insert(plugin.clone(), record.clone());
+        Some(Action::Remember(plugin.clone(), record))
+    }
+
     /// Records the removal of the plugins whose files were deleted while the host was down. Their
     /// histories and rollbacks are kept, because the same files may come back. Call this only after
     /// [`Self::decide`] has seen a complete listing of the plugins directory.
@@ -89,7 +102,7 @@ impl Catalog {
     /// if nothing can be removed.
     ///
     /// The first choice is the oldest version of the plugin that has the most versions. The second
-    /// is the whole history of a plugin whose files have not been seen since start-up.
+    /// is the whole history of a plugin that has no files.
     pub(crate) fn evict_oldest(&mut self) -> Option<Action> {
         let entries = self
             .entries

@@ -111,8 +111,9 @@ impl PluginEntry {
         Ok(())
     }
 
-    /// Ends the plugin's rollback if its component file has been removed, or replaced by a version
-    /// that passes its check. Also fails a requested rollback if the older version cannot run.
+    /// Ends the plugin's rollback if its component file has been replaced by a version that passes
+    /// its check. Also fails a requested rollback if the older version cannot run, or if the
+    /// plugin's files are gone.
     pub(super) fn settle_pin(&mut self, plugin: &PluginName) -> Vec<Action> {
         let mut actions = Vec::new();
         let Some(pin) = &self.record.pin else {
@@ -120,7 +121,10 @@ impl PluginEntry {
         };
         let file = self.wanted.as_ref().and_then(Candidate::digest);
         let replacement = file.filter(|file| **file != pin.instead_of);
-        if pin.is_open_rollout() && replacement.is_some_and(|file| *file != pin.component) {
+        if pin.is_open_rollout()
+            && !self.record.uninstalled
+            && replacement.is_some_and(|file| *file != pin.component)
+        {
             // The rollout stays open; `begin_rollout` gives it the next version that passes.
             return actions;
         }
@@ -132,8 +136,11 @@ impl PluginEntry {
             // The file may be an interrupted copy of the version that was rolled back.
             return actions;
         }
-        if replacement.is_some() || self.wanted.is_none() {
-            self.unpin();
+        if replacement.is_some() || (self.wanted.is_none() && self.waiting.is_some()) {
+            match &mut self.waiting {
+                Some(waiting) if self.wanted.is_none() => self.record.pin = waiting.before.take(),
+                _ => self.unpin(),
+            }
             let text = format!(
                 "plugin \"{plugin}\": the rollback was cancelled because the plugin's \
                  file changed; check the new version, and roll back again if needed"

@@ -43,9 +43,7 @@ impl Catalog {
     /// are added last, just before sending, so that a change in only these values does not trigger
     /// an update.
     pub(crate) fn with_record(&self, mut update: Update) -> Update {
-        if update.state != ServingState::Removed {
-            update.pin = self.pin_to_store(&update.plugin);
-        }
+        update.pin = self.pin_to_store(&update.plugin);
         let entry = self.entries.get(&update.plugin);
         if let Some(Next::Running(next)) = &mut update.next
             && let Some(kept) = entry.and_then(PluginEntry::rollout)
