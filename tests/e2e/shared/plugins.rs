@@ -179,3 +179,19 @@ fn logs_are_followed_through_a_handover() {
     logs.kill().unwrap();
     logs.wait().unwrap();
 }
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_replaced_component_adds_a_log_entry_so_that_its_loss_is_detected() {
+    let database = Database::start();
+    let ([home], [host]) = start(&database.url(), &STEADY);
+    home.write("p.toml", MANIFEST);
+    let [before, after] = [1, 2].map(|number| {
+        home.write("p.wasm", version(number));
+        until("the version to serve", || {
+            plugin_view(&host, "p")["digest"] == digest(&version(number))
+        });
+        database.psql("SELECT max(number) FROM oncue.log")
+    });
+    assert_ne!(before, after);
+}

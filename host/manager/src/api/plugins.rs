@@ -110,6 +110,11 @@ impl Plugins<'_> {
         self.shared.plugin_pins.set(plugin, pin);
     }
 
+    /// Makes the next [`Self::save_pins`] commit a plugin's record even if it has not changed.
+    pub fn touch_pin(self, plugin: &PluginName) {
+        self.shared.plugin_pins.touch(plugin);
+    }
+
     /// Commits the changed records of rollbacks and rollouts, if any.
     ///
     /// # Errors

@@ -45,6 +45,12 @@ impl PluginPins {
         }
     }
 
+    pub(crate) fn touch(&self, plugin: &PluginName) {
+        let mut pins = self.0.lock();
+        let stored = pins.stored.get(plugin).cloned();
+        pins.unsaved.entry(plugin.clone()).or_insert(stored);
+    }
+
     /// Returns the rows to commit.
     pub(crate) fn unsaved(&self) -> Vec<RecordChange> {
         let pins = self.0.lock();

@@ -5,7 +5,6 @@
 //! its events through one bounded channel, and never waits for a compilation.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
@@ -23,7 +22,7 @@ use tracing::{info, warn};
 use super::archive::{Pin, Source};
 use super::bounds::SLOW_FILE;
 use super::bridge;
-use super::catalog::{CheckError, CheckJob, Passed, Update};
+use super::catalog::{CheckError, CheckJob, Passed, ServingState, Update};
 use super::compile::Cancelled;
 use super::config::PluginDirectoryConfig;
 use super::reconciler::Reconciler;
@@ -101,7 +100,7 @@ impl Thread {
         handle: &Handle,
         inbox: mpsc::Sender<Event>,
     ) {
-        let publish = async |update: Update| publish(handle, &config.directory, update).await;
+        let publish = async |update: Update| publish(handle, &config, update).await;
         let unload = Box::new(move |digest: &super::Digest| {
             components.remove(digest.as_str());
         });
@@ -241,17 +240,28 @@ impl Thread {
 
 /// Saves the plugin's current rollback or rollout in the store, so that backups include it. Then
 /// passes the update to the manager.
-async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<(), Refusal> {
+async fn publish(
+    handle: &Handle,
+    config: &PluginDirectoryConfig,
+    update: Update,
+) -> Result<(), Refusal> {
     let pin = update.pin.as_ref();
     let pin = pin.map(|pin| serde_json::to_vec(pin).expect("a pin is plain data"));
     handle
         .plugins()
         .set_pin(&update.plugin, pin.map(Into::into));
-    if let Err(error) = handle.plugins().save_pins().await {
-        warn!(%error, "a rollback or rollout could not be saved in the store, so backups do not \
-            include it yet; retrying");
+    // Hosts detect lost commits only in the log, and shared plugin files are not in the log. A
+    // database that loses the files also loses this later entry.
+    if config.shared.is_some() && !update.is_interim && update.state != ServingState::Compiling {
+        handle.plugins().touch_pin(&update.plugin);
     }
-    let changed = handle.plugins().update(bridge::update(directory, &update));
+    if let Err(error) = handle.plugins().save_pins().await {
+        warn!(%error, "a plugin change could not be saved in the store, so backups may lack a \
+            rollback or rollout; retrying");
+    }
+    let changed = handle
+        .plugins()
+        .update(bridge::update(&config.directory, &update));
     changed.await.map_err(|refusal| match refusal.code {
         Some(_) => Refusal::verbatim(refusal.message),
         None => Refusal::from(refusal.message),
