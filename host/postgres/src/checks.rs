@@ -197,6 +197,13 @@ fn standby(row: &Row) -> Found {
 fn vacuum(row: &Row, usage: &Usage) -> Found {
     const END_SNAPSHOT: &str = "find the oldest xmin in pg_stat_activity or pg_replication_slots, \
         and end that session or drop that slot";
+    if !usage.is_tracked {
+        return (
+            "track_counts is off, so autovacuum does not run and oncue cannot detect bloat"
+                .to_owned(),
+            Some("turn it on in postgresql.conf"),
+        );
+    }
     if let Some(bloat) = usage.bloat().filter(|_| row.get("autovacuum")) {
         return (bloat, Some(END_SNAPSHOT));
     }

@@ -18,7 +18,8 @@ const BLOAT_BYTES: i64 = 64 << 20;
 /// each row count by the average row size, which is the table's file size divided by its number of
 /// rows. The average is capped at one page for an ordinary row, and at 2,000 bytes for a TOAST row.
 const USAGE: &str = "
-    SELECT coalesce(sum(dead * width), 0)::bigint, coalesce(sum(live * width), 0)::bigint
+    SELECT coalesce(sum(dead * width), 0)::bigint, coalesce(sum(live * width), 0)::bigint,
+        current_setting('track_counts')::bool
     FROM pg_class,
         LATERAL (VALUES (oid, 8160), (reltoastrelid, 2000)) AS part (relation, widest),
         pg_stat_get_dead_tuples(relation) AS dead, pg_stat_get_live_tuples(relation) AS live,
@@ -29,6 +30,8 @@ const USAGE: &str = "
 pub(crate) struct Usage {
     dead: i64,
     live: i64,
+    /// Whether the server counts rows (`track_counts`). If not, both sizes are meaningless.
+    pub(crate) is_tracked: bool,
 }
 
 impl Usage {
@@ -37,12 +40,13 @@ impl Usage {
         Ok(Self {
             dead: row.get(0),
             live: row.get(1),
+            is_tracked: row.get(2),
         })
     }
 
     /// Returns a warning if dead rows take up too much space.
     pub(crate) fn bloat(&self) -> Option<String> {
-        (self.dead > self.live.max(BLOAT_BYTES)).then(|| {
+        (self.is_tracked && self.dead > self.live.max(BLOAT_BYTES)).then(|| {
             format!(
                 "PostgreSQL's vacuum has not reclaimed about {deleted} MiB of deleted rows in the \
                  store's tables (live rows take {live} MiB)",
@@ -62,11 +66,11 @@ impl Vacuum {
         Self(database.long_timeout_session())
     }
 
-    /// Vacuums the tables if enough rows were deleted. Returns a description of any remaining
-    /// bloat.
+    /// Vacuums the tables if enough rows were deleted, or if their number is unknown. Returns a
+    /// description of any remaining bloat.
     pub fn run(&mut self) -> io::Result<Option<String>> {
         let before = Usage::read(&mut self.0)?;
-        if before.dead < VACUUM_BYTES {
+        if before.is_tracked && before.dead < VACUUM_BYTES {
             return Ok(None);
         }
         // Truncating would take a lock that blocks appends.

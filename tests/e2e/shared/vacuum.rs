@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use oncue_postgres::Postgres;
+use oncue_postgres::{Postgres, Vacuum};
 
 use super::database::Database;
 use super::hosts;
@@ -47,4 +47,20 @@ fn the_owner_vacuums_and_raises_an_alarm_while_a_snapshot_prevents_that() {
     until("the alarm and the warning", || is_raised() && is_warned());
     drop(snapshot);
     until("their end", || !is_raised() && !is_warned());
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn without_track_counts_space_is_still_reused_and_the_check_warns() {
+    let database = Database::start_with(&["track_counts = off"]);
+    let postgres = Postgres::new(&database.url(), Duration::from_secs(600)).unwrap();
+    postgres.prepare().unwrap();
+    for _ in 0..2 {
+        database.psql(CHURN);
+        assert_eq!(Vacuum::new(&postgres).run().unwrap(), None);
+    }
+    let size = database.psql("SELECT pg_total_relation_size('oncue.base_parts') >> 20");
+    assert!(size.parse::<u32>().unwrap() < 120, "{size} MiB");
+    let mut checks = postgres.checks().unwrap().into_iter();
+    assert!(checks.any(|check| check.name == "database vacuum" && check.cure.is_some()));
 }
