@@ -127,7 +127,9 @@ impl Address {
         let text = text.trim();
         let mut parameters = Parameters::parse(text)?;
         let applied = environment::apply(&mut parameters, &variable);
-        let home = variable("HOME").map(PathBuf::from);
+        // Like libpq, fall back to the user's passwd entry, because a service often has no HOME.
+        let home = variable("HOME").filter(|home| !home.is_empty());
+        let home = home.map(PathBuf::from).or_else(std::env::home_dir);
         let address = Self::of_parameters(text, parameters, home)
             .map_err(|error| environment::name_in(error, &applied))?;
         environment::refuse_unsupported(&address, &variable)?;

@@ -40,7 +40,7 @@ pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
         unsupported(format!(
             "{text}; the server needs a certificate for the host name in the URL (X.509 version 3, \
              not a CA certificate), and ?sslrootcert=FILE must name the CA that signed the \
-             certificate"
+             certificate; the CA's own certificate must be unexpired and have CA:TRUE"
         ))
     } else if text.contains("does not support TLS") {
         unsupported(

@@ -1,6 +1,7 @@
 //! The TLS and authentication requirements for database connections. The parameters have the same
 //! meaning as in libpq.
 
+mod authority;
 mod connector;
 mod required_auth;
 mod verifier;

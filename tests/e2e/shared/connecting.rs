@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use oncue_postgres::Postgres;
+use rcgen::KeyUsagePurpose::{CrlSign, KeyCertSign};
 
 use super::database::{Database, url_of};
 
@@ -125,6 +126,41 @@ fn tls_proves_as_much_as_sslmode_asks_for() {
     let by_name = url("verify-full").replace("127.0.0.1", "localhost");
     assert_refused(&by_name, "sslrootcert");
     assert!(fact(&(by_name + &root)).contains("verified server"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_root_certificate_must_be_a_currently_valid_authority() {
+    let database = Database::start();
+    let [root_key, key] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
+    let mut root = rcgen::CertificateParams::default();
+    root.distinguished_name
+        .push(rcgen::DnType::CommonName, "root");
+    let server = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    let server = server.signed_by(&key, &rcgen::Issuer::from_params(&root, &root_key));
+    database.write("server.crt", &server.unwrap().pem());
+    database.write("server.key", &key.serialize_pem());
+    database.set("ssl", "on");
+    let file = database.data().join("root.crt").display().to_string();
+    let url = format!("{}?sslmode=verify-full&sslrootcert={file}", database.url());
+    let authority = || rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    for (years, is_ca, usages, is_accepted) in [
+        ([1999, 3000], authority(), vec![], true),
+        ([2020, 3000], authority(), vec![KeyCertSign], true),
+        ([1999, 2020], authority(), vec![], false),
+        ([2999, 3000], authority(), vec![], false),
+        ([1999, 3000], authority(), vec![CrlSign], false),
+        ([1999, 3000], rcgen::IsCa::ExplicitNoCa, vec![], false),
+        ([1999, 3000], rcgen::IsCa::NoCa, vec![], false),
+    ] {
+        [root.not_before, root.not_after] = years.map(|year| rcgen::date_time_ymd(year, 1, 1));
+        (root.is_ca, root.key_usages) = (is_ca, usages);
+        database.write("root.crt", &root.self_signed(&root_key).unwrap().pem());
+        match is_accepted {
+            true => assert_eq!(tls_version(&url), "TLSv1.3"),
+            false => assert_refused(&url, "CA:TRUE"),
+        }
+    }
 }
 
 /// Returns the version of TLS on a connection, or an empty text without TLS.

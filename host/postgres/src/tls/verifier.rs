@@ -12,8 +12,10 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
+use super::authority::may_issue;
+
 /// The DER tag of a certificate's version field, which X.509 version 1 omits.
-const VERSION_TAG: u8 = 0xa0;
+pub(super) const VERSION_TAG: u8 = 0xa0;
 
 /// The number of certificate fields before the public key: serial number, signature algorithm,
 /// issuer, validity and subject.
@@ -39,7 +41,11 @@ impl ServerCertVerifier for Verifier {
         if let Some(roots) = &self.roots {
             let parsed = ParsedCertificate::try_from(certificate)?;
             let mut store = RootCertStore::empty();
-            store.add_parsable_certificates(roots.iter().cloned());
+            // A self-signed server certificate can be its own root without being an authority.
+            let usable = roots
+                .iter()
+                .filter(|root| root.as_ref() == certificate.as_ref() || may_issue(root, now));
+            store.add_parsable_certificates(usable.cloned());
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
@@ -126,7 +132,7 @@ fn split_key(info: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Returns the contents of the first DER element, and the bytes that follow that element.
-fn split_element(der: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(super) fn split_element(der: &[u8]) -> Option<(&[u8], &[u8])> {
     match der {
         [_, length @ 0..=0x7f, rest @ ..] | [_, 0x81, length, rest @ ..] => {
             rest.split_at_checked(usize::from(*length))
