@@ -44,6 +44,8 @@ struct ScheduleEntry {
     position: Position,
     /// The time of the next check, or `None` while a put is being committed.
     look: Option<Timestamp>,
+    /// The time since which every run has been skipped.
+    skipped_since: Option<Timestamp>,
 }
 
 /// Every schedule, ordered by when it must be checked next.
@@ -140,6 +142,7 @@ impl Schedules {
             timetable,
             position,
             look: None,
+            skipped_since: None,
         };
         self.entries.insert(queue.clone(), entry);
         self.look_at(queue, first);

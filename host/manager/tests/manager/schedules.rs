@@ -347,3 +347,37 @@ fn a_malformed_cron_expression_is_refused_unless_the_queue_already_has_it() {
     let refusal = rig.try_define("q", &[("schedule", "0 0 1W15 * *")]);
     assert_eq!(refusal.unwrap_err().code, Code::InvalidDefinition);
 }
+
+fn hourly_without_overlap() -> Rig {
+    let mut rig = hourly(&[]);
+    let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "overlap": "skip"}});
+    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    rig.ask(handle.queues().alter(name("q"), patch)).unwrap();
+    rig
+}
+
+#[test]
+fn a_time_is_skipped_while_a_run_before_the_latest_waits() {
+    let mut rig = hourly_without_overlap();
+    rig.advance(HOUR);
+    alter(&mut rig, &[("default-expiry", "1s")]);
+    let handle = rig.handle.clone();
+    rig.ask(handle.queues().run_schedule(name("q"))).unwrap();
+    rig.advance(MINUTE);
+    alter(&mut rig, &[("default-expiry", "24h")]);
+    rig.advance(HOUR);
+    assert_eq!(times(&rig, "q"), ["1970-01-01T01:00:00+00:00+0"]);
+}
+
+#[test]
+fn a_skipping_schedule_that_waits_for_the_trigger_depth_raises_an_alarm() {
+    let mut rig = hourly_without_overlap();
+    alter(&mut rig, &[("trigger", "depth"), ("trigger-depth", "3")]);
+    for _ in 0..3 {
+        rig.advance(HOUR);
+    }
+    assert!(alarms(&mut rig).contains(&"schedule-stopped"));
+    alter(&mut rig, &[("trigger-max-wait", "1m")]);
+    rig.advance(MINUTE);
+    assert!(!alarms(&mut rig).contains(&"schedule-stopped"));
+}

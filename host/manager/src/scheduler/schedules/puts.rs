@@ -7,9 +7,10 @@ use oncue_core::names::QueueName;
 use oncue_core::schedule::{IN_TIME, Missed, Overlap, Position};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Put, RecordKind, Unit};
+use oncue_store::Browse;
 
 use super::Schedules;
-use super::message::scheduled_put;
+use super::message::{PUT_BY, scheduled_put};
 use super::stored::{last_run_row, row_name};
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
@@ -22,6 +23,12 @@ const AGAIN: Millis = 1_000;
 /// The maximum number of scheduled puts per scheduler iteration. The rest wait for the next
 /// iteration.
 const MAX_PUTS: usize = 100;
+
+/// The number of messages that a search for an unfinished run reads at a time.
+const SEARCH_PAGE: usize = 16;
+
+/// The maximum number of pages in that search, which runs on the scheduler's thread.
+const SEARCH_PAGES: usize = 16;
 
 /// The action to take after checking a schedule.
 enum ScheduleAction {
@@ -70,6 +77,10 @@ impl Schedules {
                     cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
                 }
                 ScheduleAction::Put(put, position) => {
+                    if let Some(entry) = self.entries.get_mut(&queue) {
+                        let since = entry.skipped_since.unwrap_or(wall);
+                        entry.skipped_since = put.is_none().then_some(since);
+                    }
                     let mut records = vec![row(RecordKind::Host, &row_name(&queue), &position)];
                     if let Some(id) = put.as_ref().map(|put| put.header.id) {
                         records.push(last_run_row(&queue, Some(id)));
@@ -113,8 +124,7 @@ impl Schedules {
         if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
             return ScheduleAction::Skip(due.at);
         }
-        if schedule.overlap == Overlap::Skip && self.is_last_run_unfinished(&catalog.shared, queue)
-        {
+        if schedule.overlap == Overlap::Skip && self.has_unfinished_run(&catalog.shared, queue) {
             tracing::info!(%queue,
                 "a scheduled put was skipped, because the previous run has not finished");
             return ScheduleAction::Put(None, known.position.done(due.at));
@@ -187,12 +197,41 @@ impl Schedules {
         self.look_at(queue, Some(now.after(AGAIN)));
     }
 
-    /// Returns whether the message from the schedule's latest run is still on the queue, in any
-    /// state.
-    fn is_last_run_unfinished(&self, shared: &ManagerState, queue: &QueueName) -> bool {
+    /// Returns whether the message of any run is still on the queue, in any state.
+    fn has_unfinished_run(&self, shared: &ManagerState, queue: &QueueName) -> bool {
         let last = self.last_runs.get(queue);
         last.is_some_and(|id| matches!(shared.store.find(queue, *id), Ok(Some(_))))
+            || finds_run(shared, queue)
     }
+}
+
+/// Searches the front of the queue for a run's message. The latest run's id is not enough, because
+/// runs can finish out of order or be redriven, and a queue move gives messages new ids.
+fn finds_run(shared: &ManagerState, queue: &QueueName) -> bool {
+    let mut browse = Browse {
+        queue: queue.clone(),
+        cursor: None,
+        max: SEARCH_PAGE,
+        now: shared.now(),
+        ready_only: false,
+    };
+    for _ in 0..SEARCH_PAGES {
+        let Ok(page) = shared.store.browse(&browse) else {
+            break;
+        };
+        let mut messages = page.messages.iter().map(|it| &it.message);
+        // A dead letter is a run of another queue's schedule.
+        if messages
+            .any(|it| it.dead_letter.is_none() && it.header.put_by.as_deref() == Some(PUT_BY))
+        {
+            return true;
+        }
+        browse.cursor = page.next;
+        if browse.cursor.is_none() {
+            break;
+        }
+    }
+    false
 }
 
 fn could_put(shared: &ManagerState, queue: &QueueName) -> bool {

@@ -1,10 +1,12 @@
-//! The alarm `schedule-stopped`. A stopped schedule leaves no waiting message, so no other alarm
+//! The alarm `schedule-stopped`. A stopped schedule leaves no overdue message, so no other alarm
 //! would report it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::alarm::{Alarm, Change};
+use oncue_core::definition::TriggerType;
 use oncue_core::names::{PluginName, QueueName};
+use oncue_core::schedule::Overlap;
 use oncue_core::time::Timestamp;
 
 use super::ScheduleEntry;
@@ -48,7 +50,9 @@ impl StoppedSchedules {
             }
         }
         for (queue, schedule) in schedules {
-            if let Some(detail) = paused(&cx.catalog, queue, schedule, wall) {
+            let detail = paused(&cx.catalog, queue, schedule, wall)
+                .or_else(|| below_trigger_depth(&cx.catalog, queue, schedule, wall));
+            if let Some(detail) = detail {
                 stopped.insert(queue.clone(), detail);
             }
         }
@@ -99,4 +103,29 @@ fn deleted(catalog: &Catalog, queue: &QueueName) -> Option<String> {
     Some(format!(
         "queue \"{queue}\" was deleted, so the schedule in its plugin's manifest does not run"
     ))
+}
+
+/// Returns the alarm's description if runs have been skipped for longer than `alarm-oldest`, while
+/// the unfinished run waits for a depth trigger that needs more messages.
+fn below_trigger_depth(
+    catalog: &Catalog,
+    queue: &QueueName,
+    schedule: &ScheduleEntry,
+    wall: Timestamp,
+) -> Option<String> {
+    let since = schedule.skipped_since?;
+    let entry = catalog.queues.get(queue)?;
+    let attributes = &entry.attributes;
+    let is_stuck = attributes.schedule.as_ref()?.overlap == Overlap::Skip
+        && attributes.trigger == TriggerType::Depth
+        && attributes.trigger_max_wait.is_none()
+        && entry.gate.running() == 0
+        && (1..attributes.trigger_depth).contains(&entry.counted());
+    (is_stuck && wall.since(since) > attributes.alarm_oldest?).then(|| {
+        format!(
+            "queue \"{queue}\": scheduled runs are skipped, because the previous run waits for the \
+             trigger-depth of {depth}; set trigger-max-wait, or set schedule.overlap=allow",
+            depth = attributes.trigger_depth
+        )
+    })
 }
