@@ -22,6 +22,7 @@ use crate::contract::home::{
     Agreement, Cargo, HomeAnswer, HomeOrder, HomeRequest, HomeView, MoveOrder, MoveStep,
 };
 use crate::contract::put::MAX_TEXT;
+use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 use crate::scheduler::homes::mover::call;
 
 /// The maximum time that a client's put is held back during the final switchover of a queue that is
@@ -257,19 +258,26 @@ impl Homes<'_> {
             HomeRequest::Step(queue, mut record, step) => {
                 let unpack =
                     |cargo| self.unpack(&Arrivals::new(shared, rights, from), &queue, cargo);
+                let mut dead_letters = ReceivedDeadLetters::default();
                 let step = match step {
                     MoveStep::Part(shipped, cargo) if shipped.len() != cargo.messages.len() => {
                         return Err(malformed());
                     }
-                    MoveStep::Part(shipped, cargo) => MoveStep::Part(shipped, unpack(cargo)?),
+                    MoveStep::Part(shipped, cargo) => {
+                        let mut unit = unpack(cargo)?;
+                        dead_letters = ReceivedDeadLetters::record(shared, &mut unit);
+                        MoveStep::Part(shipped, unit)
+                    }
                     MoveStep::Keys(cargo) => MoveStep::Keys(unpack(cargo)?),
                     MoveStep::Flush => MoveStep::Flush,
                     MoveStep::Open => MoveStep::Open,
                     MoveStep::Cancel => MoveStep::Cancel,
                 };
                 record.other = from.clone();
-                self.try_ask(|answer| Command::Home(HomeOrder::Step(queue, record, step, answer)))
+                let order = |answer| Command::Home(HomeOrder::Step(queue, record, step, answer));
+                self.try_ask(order)
                     .await
+                    .inspect(|_| dead_letters.report(shared))
             }
         }
     }

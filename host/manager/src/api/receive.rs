@@ -23,6 +23,7 @@ use crate::contract::link::encode;
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{read_row, write_row};
 use crate::queues::own_name;
+use crate::scheduler::dead_letter_alarms::ReceivedDeadLetters;
 
 /// The state namespace that stores a [`Received`] record for each sender.
 const RECEIVED: &str = "oncue/received";
@@ -194,8 +195,12 @@ impl Channels<'_> {
             // position and stop the channel.
             unit.writes.push(write_row(ASKED, "last", &shared.now()));
         }
+        let dead_letters = ReceivedDeadLetters::record(shared, &mut unit);
         match store.commit(unit).await {
-            Ok(_) => arrivals.count(),
+            Ok(_) => {
+                arrivals.count();
+                dead_letters.report(shared);
+            }
             Err(
                 CommitError::Conflict(_)
                 | CommitError::QueueFull { .. }

@@ -20,7 +20,7 @@ pub(crate) struct NewDeadLetters(Mutex<Arrivals>);
 
 impl NewDeadLetters {
     #[cold]
-    pub(super) fn add(&self, holder: &QueueName, origin: &QueueName) {
+    pub(crate) fn add(&self, holder: &QueueName, origin: &QueueName) {
         let key = (holder.clone(), origin.clone());
         *self.0.lock().entry(key).or_default() += 1;
     }

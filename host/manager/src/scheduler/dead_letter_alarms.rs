@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::alarm::{Alarm, Change};
 use oncue_core::canary::canary;
+use oncue_core::definition::Usage;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::{Browse, Recovered, Store};
 
 use super::alarms::MAX_LISTED;
@@ -21,7 +22,8 @@ use super::context::Context;
 use super::rows::{delete_row, host_rows, row};
 use crate::queues::ManagerState;
 
-/// The prefix of the store rows that name former backout queues, which may still hold dead letters.
+/// The prefix of the store rows that name holders which no local definition may name: former
+/// backout queues, and queues that received dead letters from another queue manager.
 const FORMER_ROW_PREFIX: &str = "former-backout/";
 
 /// The number of messages that a scan reads at a time.
@@ -49,7 +51,7 @@ type Version = (u64, u64);
 pub(crate) struct DeadLetterAlarms {
     /// Queues that were named as a backout queue since the host started.
     backout_queues: BTreeSet<QueueName>,
-    /// Queues that were recorded as former backout queues when the host started.
+    /// Other queues that may have a row with the prefix [`FORMER_ROW_PREFIX`].
     recorded: BTreeSet<QueueName>,
     /// The scan state of each non-empty backout or dead-letter queue.
     holders: BTreeMap<QueueName, Holder>,
@@ -93,6 +95,36 @@ pub(super) fn former_holder(
 pub(super) fn former_holder_row(holder: &QueueName) -> RecordChange {
     let name = format!("{FORMER_ROW_PREFIX}{holder}");
     row(RecordKind::Host, &name, &true)
+}
+
+/// The holder and the source queue of each dead letter in a batch from another queue manager. The
+/// source queue need not be defined here, so nothing else identifies the holder as a backout queue.
+#[derive(Default)]
+pub(crate) struct ReceivedDeadLetters(Vec<(QueueName, QueueName)>);
+
+impl ReceivedDeadLetters {
+    /// Finds the dead letters that `unit` puts on backout queues, and adds a row for each of those
+    /// queues to `unit`.
+    pub(crate) fn record(shared: &ManagerState, unit: &mut Unit) -> Self {
+        let letters = Vec::from_iter(unit.puts.iter().filter_map(|put| {
+            let (holder, origin) = (&put.queue, &put.dead_letter.as_ref()?.queue);
+            let usage = shared.queue_state(holder)?.attributes.load().usage;
+            let is_backout = usage != Usage::Transmission && !holder.is_dead_letter();
+            (is_backout && holder != origin).then(|| (holder.clone(), origin.clone()))
+        }));
+        let holders = BTreeSet::from_iter(letters.iter().map(|(holder, _)| holder));
+        unit.records
+            .extend(holders.into_iter().map(former_holder_row));
+        Self(letters)
+    }
+
+    /// Reports the dead letters to the scheduler, after they have been committed.
+    pub(crate) fn report(self, shared: &ManagerState) {
+        for (holder, origin) in self.0 {
+            shared.failing.keep_holder(&holder);
+            shared.failing.new_dead_letters.add(&holder, &origin);
+        }
+    }
 }
 
 fn add(origins: &mut Origins, origin: &QueueName, count: u64) {
@@ -254,6 +286,7 @@ impl DeadLetterAlarms {
     pub(super) fn update_queue(&mut self, catalog: &Catalog, queue: &QueueName) {
         if catalog.queues.get(queue).is_none() {
             self.backout_queues.remove(queue);
+            self.recorded.remove(queue);
         }
         self.backout_queues.extend(catalog.backout_queue(queue));
     }
@@ -261,6 +294,9 @@ impl DeadLetterAlarms {
     /// Raises or clears `queue-dead-letters`, once per periodic sweep.
     pub(super) fn check(&mut self, cx: &mut Context, now: Timestamp) {
         for ((holder, origin), count) in cx.shared.failing.new_dead_letters.take() {
+            if !self.is_holder(&holder) {
+                self.recorded.insert(holder.clone());
+            }
             let holder = self.holders.entry(holder).or_default();
             holder.arrived(&origin, count);
         }

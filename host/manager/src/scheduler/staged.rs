@@ -44,8 +44,9 @@ impl Staged<()> {
         Self::write(Vec::new())
     }
 
-    pub(crate) fn with(mut self, work: Unit) -> Self {
-        let records = self.unit.records;
+    pub(crate) fn with(mut self, mut work: Unit) -> Self {
+        let mut records = self.unit.records;
+        records.append(&mut work.records);
         self.unit = Unit { records, ..work };
         self
     }

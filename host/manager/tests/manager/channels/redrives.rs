@@ -97,3 +97,25 @@ fn a_dead_letter_that_expires_on_the_way_is_kept_and_reaches_no_handler() {
         }
     }
 }
+
+#[test]
+fn a_received_dead_letter_raises_an_alarm_although_no_definition_names_its_holder() {
+    let (mut paris, mut berlin) = pair();
+    berlin.rig.define("failed", &[("trigger", "none")]);
+    paris.order("first", &mut berlin);
+    paris.rig.put("failed@berlin", "m");
+    let mut transfer: Transfer = decode(&paris.cut()).unwrap();
+    let reason = DeadLetterReason::Rejected;
+    let record = DeadLetter::of_channel(reason, name("pay"), String::new(), Timestamp(0));
+    transfer.batch.as_mut().unwrap().messages[0].dead_letter = Some((record, 1));
+    berlin.receive(encode(&transfer).unwrap());
+    let check = |rig: &mut Rig| {
+        rig.settle();
+        rig.advance(2_000);
+        assert!(rig.alarm("queue-dead-letters").is_some());
+        let listed = rig.handle.dead_letters().backout_queues();
+        assert_eq!(Vec::from_iter(listed), [name("failed")]);
+    };
+    check(&mut berlin.rig);
+    check(&mut berlin.restart().rig);
+}
