@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{dead_letter, done, json_of, with_queues};
-use crate::host::oncue;
+use crate::auth::{run, token};
+use crate::host::{Dirs, oncue};
 
 #[test]
 fn neither_redrive_command_takes_all_dead_letters_unasked() {
@@ -199,5 +200,26 @@ fn a_text_filter_that_matches_nothing_gets_a_hint() {
         let (code, _, talk) = oncue(&host, &line.split(' ').collect::<Vec<_>>());
         assert_eq!(code, 0, "{line}: {talk}");
         assert_eq!(talk.contains("stored text"), has_hint, "{line}: {talk}");
+    }
+}
+
+#[test]
+fn a_redrive_or_discard_that_skips_a_forbidden_queue_fails() {
+    let home = Dirs::new();
+    let words = |line: &'static str| Vec::from_iter(line.split(' '));
+    let admin = token(&home, &words("ops --role admin"));
+    let grants = words("team --role application --browse a.* --operate a.*");
+    let team = token(&home, &grants);
+    let host = home.start();
+    for (token, line, exit) in [
+        (&admin, "queue define a.failed", 0),
+        (&admin, "queue define a.q backout-queue=a.failed", 0),
+        (&team, "dlq redrive --from a.q", 4),
+        (&team, "dlq discard --from a.q --yes", 4),
+        (&team, "dlq redrive --from a.q --queue a.failed", 0),
+    ] {
+        let environment = [("ONCUE_URL", &*host.url), ("ONCUE_TOKEN", &**token)];
+        let (code, _, talk) = run(&home, &words(line), &environment);
+        assert_eq!(code, exit, "{line}: {talk}");
     }
 }

@@ -73,7 +73,7 @@ pub(super) fn each(
     Ok(())
 }
 
-fn is_forbidden(failure: &Failure) -> bool {
+pub(super) fn is_forbidden(failure: &Failure) -> bool {
     failure.code == Some(Code::NotPermitted)
 }
 

@@ -26,7 +26,7 @@ use crate::commands::{Context, dangling, messages};
 ///
 /// # Errors
 /// Fails if a request fails. Also fails, after printing the result, if a selected dead letter stays
-/// on its queue.
+/// on its queue, or may be on a queue for which the token lacks a right.
 pub(super) fn settle_all(
     context: &Context,
     holders: &[String],
@@ -36,7 +36,7 @@ pub(super) fn settle_all(
 ) -> Result<(), Failure> {
     let settled = |total: &Value| count_of(total, count);
     let (mut total, mut due) = (Value::Null, holders.to_vec());
-    let mut reached_limit = false;
+    let (mut reached_limit, mut skipped_queue) = (false, false);
     while !due.is_empty() {
         let (before, mut unfinished, mut remainder) = (settled(&total), Vec::new(), json!({}));
         let visited = holders::each(context, &due, |queue| {
@@ -51,7 +51,8 @@ pub(super) fn settle_all(
                 }
             }
             let max = filter.max;
-            let mut answer = send(queue, filter)?;
+            let mut answer =
+                send(queue, filter).inspect_err(|it| skipped_queue |= holders::is_forbidden(it))?;
             let selected = settled(&answer).saturating_add(count_of(&answer, "stayed"));
             reached_limit |= stopped_at_limit(selected, max);
             if answer.get("held-back").is_some() {
@@ -81,7 +82,27 @@ pub(super) fn settle_all(
         );
         return Err(Failure::new(Exit::Refused, message));
     }
-    require_complete(context, selection, &total, count)
+    require_complete(context, selection, &total, count)?;
+    match skipped_queue {
+        true => require_exhausted(selection, settled(&total), count),
+        false => Ok(()),
+    }
+}
+
+/// Fails unless every id was settled or `--max` was reached. In any other case, a queue that was
+/// skipped may hold selected dead letters.
+fn require_exhausted(selection: &SelectionArgs, settled: u64, verb: &str) -> Result<(), Failure> {
+    let ids: BTreeSet<String> = selection.id.iter().map(ToString::to_string).collect();
+    let has_all_ids = !ids.is_empty() && settled >= ids.len() as u64;
+    if has_all_ids || selection.filter.max.map(u64::from) == Some(settled) {
+        return Ok(());
+    }
+    let message = format!(
+        "the command is incomplete: {done} {verb}, but a skipped queue may hold more; use a token \
+         that has the missing right, or name one queue with --queue",
+        done = messages(settled)
+    );
+    Err(Failure::new(Exit::Refused, message))
 }
 
 /// Fails if a selected dead letter is still on its queue. A queue name or message id that matched
