@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use crate::canary::canary;
 use crate::definition::{QueueAttributes, Retry, Style, TriggerType, Usage};
-use crate::message::{Attempts, DeadLetter, DeadLetterReason, Sequence};
+use crate::message::{Attempts, DeadLetter, DeadLetterReason, Message, Sequence};
 use crate::names::{ProcessName, QueueName};
 use crate::outcome::{CallEnd, Failure, Outcome};
 use crate::time::{Millis, Timestamp};
@@ -133,12 +133,35 @@ pub enum Decision {
 }
 
 impl Decision {
+    /// Applies [`inheriting`] to the decision's disposition.
+    #[must_use]
+    pub fn inheriting(self, message: &Message) -> Self {
+        match self {
+            Self::Release => Self::Release,
+            Self::Settle(disposition) => Self::Settle(inheriting(disposition, message)),
+        }
+    }
+
     /// Returns whether the decision is to park the message. A parked message stays on its queue,
     /// undelivered, and needs an operator's attention.
     #[must_use]
     pub fn is_parked(&self) -> bool {
         matches!(self, Self::Settle(Disposition::Park(_)))
     }
+}
+
+/// Keeps the first failure of `message`, if the disposition replaces its dead-letter record.
+#[must_use]
+pub fn inheriting(mut disposition: Disposition, message: &Message) -> Disposition {
+    if let Disposition::Move {
+        record: Some(record),
+        ..
+    } = &mut disposition
+        && let Some(earlier) = &message.dead_letter
+    {
+        record.inherit(earlier);
+    }
+    disposition
 }
 
 /// Decides what happens to one message after its attempt failed.
@@ -399,6 +422,7 @@ fn leave(
         time: case.now,
         expired: false,
         resent: false,
+        first: None,
     };
     Decision::Settle(Disposition::Move {
         to,

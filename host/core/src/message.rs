@@ -217,9 +217,39 @@ pub struct DeadLetter {
     /// message twice.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resent: bool,
+    /// The record of the first failure, if the message was already a dead letter when it failed on
+    /// `queue`. A redrive to `queue` restores that record. It never has a `first` of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first: Option<Box<Self>>,
 }
 
 impl DeadLetter {
+    /// The maximum length of the error message in [`Self::first`], in bytes.
+    const MAX_FIRST_DETAIL: usize = 1024;
+
+    /// Keeps the first failure and the resent mark of the record that this record replaces.
+    #[cold]
+    pub fn inherit(&mut self, earlier: &Self) {
+        self.resent |= earlier.resent;
+        let first = earlier.first.as_deref().unwrap_or(earlier);
+        if first.queue != self.queue {
+            let mut first = Box::new(first.clone());
+            (first.backtrace, first.log_tail, first.first) = (None, None, None);
+            let end = first.detail.floor_char_boundary(Self::MAX_FIRST_DETAIL);
+            first.detail.truncate(end);
+            self.first = Some(first);
+        }
+    }
+
+    /// Returns the record that the message has after a redrive, if it returns to a backout queue.
+    /// The record is dated `now`, so that the same command does not redrive it a second time.
+    #[must_use]
+    pub fn after_redrive(&self, now: Timestamp) -> Option<Box<Self>> {
+        let mut first = self.first.clone()?;
+        (first.time, first.resent) = (now, self.resent);
+        Some(first)
+    }
+
     /// Hides queue names in the error message and the log, unless `is_visible` returns true for
     /// them. The name of the queue that the dead letter came from is never hidden.
     #[cold]
@@ -260,6 +290,7 @@ impl DeadLetter {
             time,
             expired: false,
             resent: false,
+            first: None,
         })
     }
 }

@@ -143,6 +143,7 @@ fn at_the_threshold_it_moves_with_its_record() {
     let wanted = DeadLetter {
         expired: false,
         resent: false,
+        first: None,
         reason,
         queue: queue("orders"),
         process: Some("route".to_owned()),

@@ -194,6 +194,11 @@ impl<'a> Arrivals<'a> {
             record.time = Timestamp(now.0.saturating_sub(age));
             truncate_record(&mut record);
             record.queue = self.redrive_target(&record.queue);
+            if let Some(mut first) = record.first.take() {
+                truncate_record(&mut first);
+                (first.queue, first.first) = (self.redrive_target(&first.queue), None);
+                record.inherit(&first);
+            }
             put.dead_letter = Some(record);
         }
         let faults = salvaged.map(|Salvaged { faults, properties }| {

@@ -342,7 +342,7 @@ impl<'a> BulkUnit<'a> {
     fn route_last(&mut self) -> Result<(), ApiError> {
         let shared = &self.held.handle.shared;
         if let Some((message, disposition)) = self.settles.last_mut()
-            && let Disposition::Move { to, .. } = disposition
+            && let Disposition::Move { to, record, .. } = disposition
             && let Ok(route) = shared.route(to)
         {
             let replacement = match route.remote() {
@@ -352,6 +352,7 @@ impl<'a> BulkUnit<'a> {
             let Some(mut put) = replacement else {
                 return Ok(());
             };
+            put.dead_letter = record.take();
             route.address(&mut put);
             self.put_bytes += put.header.size;
             self.puts.push(put);

@@ -261,7 +261,7 @@ impl DeadLetters<'_> {
             }
             Some(Disposition::Move {
                 to: self.shared.localized(&record.queue),
-                record: None,
+                record: record.after_redrive(self.shared.now()),
                 attempts: Attempts::default(),
             })
         });

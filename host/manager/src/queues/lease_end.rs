@@ -29,7 +29,7 @@ pub(crate) fn consumer_failed(
         now,
         random: shared.random.fork().u64(..),
     };
-    let decision = backout::after_failure(&case, trouble);
+    let decision = backout::after_failure(&case, trouble).inheriting(message);
     shared.attempt_failed(
         &queue_state,
         trouble,

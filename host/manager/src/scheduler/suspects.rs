@@ -139,6 +139,7 @@ impl Suspects {
             };
             let sequence = message.header.id.sequence;
             let decision = backout::after_failure(&case, &Trouble::Interrupted { charged });
+            let decision = decision.inheriting(&message);
             match (decision, doubts.get_mut(&message.header.id)) {
                 (Decision::Settle(disposition), None) => settles.push(Settle {
                     queue: queue.clone(),

@@ -162,7 +162,7 @@ pub(super) fn retry_parked(cx: &mut Context, notes: &mut Notes, queue: &QueueNam
             random: 0,
         };
         let sequence = id.sequence;
-        match backout::from_parked(&case) {
+        match backout::from_parked(&case).map(|it| backout::inheriting(it, &message)) {
             Some(disposition) => {
                 cx.shared.metrics.moved(&disposition);
                 settles.push(Settle {

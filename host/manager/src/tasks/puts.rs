@@ -312,6 +312,7 @@ impl Task {
             time: now,
             expired: false,
             resent: false,
+            first: None,
         }
     }
 

@@ -208,3 +208,20 @@ fn a_setting_deletes_expired_dead_letters() {
     rig.advance(6_000);
     assert_eq!(rig.depth(DEAD), 0);
 }
+
+#[test]
+fn a_redrive_to_a_backout_queue_restores_the_first_record_and_its_alarm() {
+    let mut rig = Rig::new();
+    rig.plugin("second", &[], &[("second", &[])]);
+    rig.plugin("q", &[], &[("q", &[("backout-queue", "second")])]);
+    reject(&mut rig);
+    rig.run(|_| CallEnd::Failed(Failure::Reject("again".to_owned())));
+    rig.trigger("second", false);
+    assert_eq!(redrive(&mut rig, DEAD, false).done, 1);
+    let record = rig.browse("second").remove(0).message.dead_letter.unwrap();
+    assert_eq!((record.queue.as_str(), record.detail.as_str()), ("q", "no"));
+    rig.advance(2_000);
+    assert!(rig.alarm("queue-dead-letters").is_some());
+    rig.advance(6_000);
+    assert_eq!(rig.bodies(DEAD), ["parcel"]);
+}

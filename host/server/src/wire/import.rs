@@ -266,6 +266,7 @@ fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
         time: fields.time("time").unwrap_or(Timestamp(u64::MAX)),
         expired: fields.optional("expired", super::fields::boolean) == Some(true),
         resent: fields.optional("resent", super::fields::boolean) == Some(true),
+        first: None,
         queue: fields.required("queue", put::queue_name)?,
         reason: reason?,
     })

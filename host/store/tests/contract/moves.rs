@@ -22,6 +22,7 @@ pub fn dead_letter(from: &str) -> Box<DeadLetter> {
         time: NOW,
         expired: false,
         resent: false,
+        first: None,
     })
 }
 

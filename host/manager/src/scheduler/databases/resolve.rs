@@ -253,6 +253,9 @@ fn give_up(
     tracing::error!(%queue, message_id = %intent.key.message, "{detail}");
     let mut record = DeadLetter::of_channel(DeadLetterReason::InDoubt, queue, detail, shared.now());
     record.task = Some(intent.task.to_string());
+    if let Some(earlier) = message.and_then(|it| it.dead_letter.as_deref()) {
+        record.inherit(earlier);
+    }
     Disposition::Move {
         to: QueueName::dead_letter(),
         record: Some(record),

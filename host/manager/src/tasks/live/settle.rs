@@ -74,10 +74,13 @@ impl LiveSession {
         }
         decisions
             .into_iter()
-            .map(|decision| match decision {
-                Decision::Release => None,
-                Decision::Settle(disposition) => Some(disposition),
-            })
+            .zip(members)
+            .map(
+                |(decision, member)| match decision.inheriting(&member.message) {
+                    Decision::Release => None,
+                    Decision::Settle(disposition) => Some(disposition),
+                },
+            )
             .collect()
     }
 

@@ -94,7 +94,7 @@ impl RemoteTask<'_> {
         let culprit = self.session.culprit("");
         let case = self.session.case(suspect, &attributes, &culprit);
         let decision = backout::after_failure(&case, &Trouble::Interrupted { charged });
-        let Decision::Settle(mut disposition) = decision else {
+        let Decision::Settle(mut disposition) = decision.inheriting(&suspect.message) else {
             return None;
         };
         match &mut disposition {

@@ -343,7 +343,7 @@ impl LiveSession {
         };
         let case = self.case(&taken.delivered, &attributes, &culprit);
         if let Decision::Settle(disposition) = backout::after_failure(&case, &trouble) {
-            doubt.if_absent = Some(disposition);
+            doubt.if_absent = Some(backout::inheriting(disposition, &taken.delivered.message));
         }
     }
 
