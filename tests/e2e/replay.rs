@@ -378,3 +378,46 @@ fn no_fix_is_reported_unless_the_failure_is_reproduced() {
     elsewhere["calls"] = json!([{"call": "commit", "answer": {"refused": {"other": "23505"}}}]);
     says(&notes(&elsewhere, "inconclusive"), "a commit was refused");
 }
+
+/// Builds a command that runs `first`, and then runs `late` if the clock advances during a sleep.
+fn timed_command(first: &str, late: &str) -> Vec<u8> {
+    let text = format!(
+        r#"(module
+        (import "wasi_snapshot_preview1" "clock_time_get"
+            (func $time (param i32 i64 i32) (result i32)))
+        (import "wasi_snapshot_preview1" "poll_oneoff"
+            (func $poll (param i32 i32 i32 i32) (result i32)))
+        (memory (export "memory") 1)
+        (func $now (result i64)
+            (drop (call $time (i32.const 0) (i64.const 0) (i32.const 256)))
+            (i64.load (i32.const 256)))
+        (func (export "_start") (local $from i64)
+            {first}
+            (local.set $from (call $now))
+            (i32.store (i32.const 80) (i32.const 1))
+            (i64.store (i32.const 88) (i64.const 5000000))
+            (drop (call $poll (i32.const 64) (i32.const 128) (i32.const 1) (i32.const 192)))
+            (if (i64.ne (call $now) (local.get $from)) (then {late}))))"#
+    );
+    wat::parse_str(text).unwrap()
+}
+
+#[test]
+fn an_extra_clock_reading_is_not_reported_as_a_fix() {
+    let desk = Desk::with(&[]);
+    let log = "(drop (call $now))";
+    let late = format!("{log} unreachable");
+    let deployed = desk.home.plugins().join("timed.wasm");
+    fs::write(deployed, timed_command("", &late)).unwrap();
+    desk.host.wait_for_plugin("timed", "ready");
+    let mut recording = desk.recording(&desk.fails("timed", "x"));
+    // The last two readings follow each other immediately, so a coarse clock makes them equal.
+    recording["clocks"]["wall"][2] = recording["clocks"]["wall"][1].clone();
+    desk.write("failure.json", recording.to_string());
+
+    let fix = ["failure.json", "--plugin", "new.wasm"];
+    desk.write("new.wasm", timed_command(log, &late));
+    says(&desk.replay(&fix, "inconclusive")["notes"], "running clock");
+    desk.write("new.wasm", timed_command(log, log));
+    desk.replay(&fix, "cured");
+}

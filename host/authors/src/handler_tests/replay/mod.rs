@@ -26,6 +26,7 @@ use crate::args::replay::{ReplayArgs, Verdict};
 use crate::project::Project;
 
 mod baseline;
+mod clocks;
 mod grants;
 mod report;
 mod seeds;
@@ -157,8 +158,8 @@ fn input_notes(args: &ReplayArgs, changes: &[&str]) -> impl Iterator<Item = Stri
 /// is the recording with that change applied, and its replay has already succeeded.
 ///
 /// The success could instead come from a faster machine, an incomplete recording, a check that only
-/// a host makes, or different random numbers. To rule these out, this function runs more replays,
-/// and may return a note that describes them.
+/// a host makes, shifted clock readings or different random numbers. To rule these out, this
+/// function runs more replays, and may return a note that describes them.
 ///
 /// # Errors
 /// Returns the reason why the successful replay does not prove a fix.
@@ -192,6 +193,15 @@ fn confirm_fix(
              that failed into this folder as PLUGIN.wasm"
                 .to_owned(),
         );
+    }
+    if !draws_the_same
+        && let Some(recording) = clocks::running(tried)
+        && let Attempt::Failed(reason) = attempt(bench, recording)
+    {
+        return Err(format!(
+            "this version succeeds with the recorded clock readings, but fails with a running \
+             clock ({reason})"
+        ));
     }
     if !may_be_lucky {
         return Ok(failed.is_none().then(|| baseline::NOT_COMPARED.to_owned()));
