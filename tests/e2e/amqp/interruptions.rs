@@ -52,6 +52,8 @@ fn a_revoked_token_gets_no_further_message_and_deletes_none() {
     hold_messages(&mut old);
     old.declare("late", Kind::Durable).unwrap();
     old.consume("late", "", MANUAL).unwrap();
+    let generated = old.declare("", Kind::AutoDelete).unwrap().name;
+    old.consume(&generated, "", MANUAL).unwrap();
     let data = dirs.data().display().to_string();
     let (code, _, error) = run(&dirs, &["token", "revoke", "old", "--data-dir", &data], &[]);
     assert_eq!(code, 0, "{error}");
@@ -59,6 +61,10 @@ fn a_revoked_token_gets_no_further_message_and_deletes_none() {
     assert_eq!(new.ready("late"), 1);
     assert_eq!(old.event().unwrap_err().code, 320);
     assert_messages_are_back(&mut new);
+    until("the server-named queue is deleted", || {
+        let declared = new.declare(&generated, Kind::Passive);
+        declared.is_err_and(|refusal| refusal.code == 404)
+    });
 }
 
 /// Deletes the last part of the only body that is stored in parts.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+use oncue_core::amqp::names::SERVER_NAMED;
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::message::{Body, Message};
@@ -370,12 +371,15 @@ impl Receiver {
             return;
         }
         let shared = &self.handle.shared;
-        let ending = match shared.phase() != Phase::Running || shared.is_lease_lapsed() {
+        let is_stopping = shared.phase() != Phase::Running || shared.is_lease_lapsed();
+        let ending = match is_stopping {
             true => Ending::Interrupted,
             false => ending,
         };
         for consumer in self.consumers.drain(..) {
-            if ending == Ending::Interrupted {
+            // A client that reconnects gets a new server-named queue, and abandons the old one.
+            let name = consumer.subscribers.queue.name.as_str();
+            if is_stopping || (ending == Ending::Interrupted && !name.starts_with(SERVER_NAMED)) {
                 consumer.subscribers.remove(shared, consumer.id, None);
             } else {
                 consumer.subscribers.cancel(shared, consumer.id);
