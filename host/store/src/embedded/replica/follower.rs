@@ -320,8 +320,9 @@ impl Follower {
             self.damaged_base = Some(base.id);
             return Ok(());
         };
+        // A failed read may be temporary, so it is retried like a failure of the database.
         if let Some(engine) = self.copy.engine()
-            && let Some(own) = TermHistory::of_copy(engine).map_err(Fault::Disk)?
+            && let Some(own) = TermHistory::of_copy(engine).map_err(Fault::Database)?
             && own.contradicts(&shared, engine.end().number)
         {
             let what = format!(
