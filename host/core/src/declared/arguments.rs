@@ -289,6 +289,13 @@ impl Arguments {
         self.overflow.is_some_and(|it| it != Overflow::DropHead)
     }
 
+    /// Returns whether dead letters that cannot be delivered are kept. This requires a queue that
+    /// rejects publishes, because a `drop-head` limit would otherwise not bound the storage used.
+    #[must_use]
+    pub fn keeps_dead_letters(&self) -> bool {
+        self.at_least_once && self.rejects_publishes()
+    }
+
     /// Returns whether waiting messages expire or are pushed out by newer ones.
     pub(super) fn discards_waiting_messages(&self) -> bool {
         self.message_ttl.is_some() || (self.is_limited() && !self.rejects_publishes())

@@ -82,7 +82,7 @@ impl ManagerState {
             reservations.tallies.truncate(counted);
             let kept = self.keep_discarded(&queue.name, message, reason, reservations);
             unit.puts.push(kept);
-        } else if letters.is_empty() && arguments.at_least_once {
+        } else if letters.is_empty() && arguments.keeps_dead_letters() {
             reservations.tallies.truncate(counted);
             reservations.note_discard(&queue.name, reason, true);
             reservations.tallies.push(Tally::Undeliverable);
@@ -130,7 +130,7 @@ impl ManagerState {
             }
             reservations.has_lost_copy |= !full.is_empty();
             // A message that the source queue itself refused (`hops > 0`) was never promised.
-            if hops == 0 && source.1.declaration.arguments.at_least_once {
+            if hops == 0 && source.1.declaration.arguments.keeps_dead_letters() {
                 for queue in std::mem::take(&mut full) {
                     puts.push(self.keep_refused(&queue, (&header, body)));
                     reservations.tallies.push(Tally::Undeliverable);

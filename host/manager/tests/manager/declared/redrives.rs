@@ -247,3 +247,22 @@ fn an_at_least_once_dead_letter_outlasts_a_full_or_missing_destination() {
         assert_eq!(rig.bodies("dead"), ["a"]);
     }
 }
+
+#[test]
+fn at_least_once_keeps_nothing_that_drop_head_pushes_out() {
+    let rig = &mut Rig::new();
+    let arguments = [
+        ("x-queue-type", Text("quorum")),
+        ("x-dead-letter-strategy", Text("at-least-once")),
+        ("x-max-length", Integer(1)),
+        TO_DEFAULT,
+        dead_letters_to("missing"),
+    ];
+    declare(rig, "q", &arguments);
+    rig.put("q", "a");
+    rig.put("q", "b");
+    rig.advance(1000);
+    assert_eq!(rig.bodies("q"), ["b"]);
+    assert!(rig.browse("oncue.dead-letter").is_empty());
+    assert!(loss(rig).is_some());
+}
