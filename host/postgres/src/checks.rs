@@ -199,7 +199,7 @@ fn vacuum(row: &Row, usage: &Usage) -> Found {
         and end that session or drop that slot";
     if !usage.is_tracked {
         return (
-            "track_counts is off, so autovacuum does not run and oncue cannot detect bloat"
+            "track_counts is off, so autovacuum does not run and hosts cannot detect bloat"
                 .to_owned(),
             Some("turn it on in postgresql.conf"),
         );
