@@ -255,31 +255,43 @@ impl Homes<'_> {
                 let order = |answer| HomeOrder::Check(queue, from.clone(), needs, answer);
                 self.try_ask(|answer| Command::Home(order(answer))).await
             }
-            HomeRequest::Step(queue, mut record, step) => {
-                let unpack =
-                    |cargo| self.unpack(&Arrivals::new(shared, rights, from), &queue, cargo);
-                let mut dead_letters = ReceivedDeadLetters::default();
-                let step = match step {
-                    MoveStep::Part(shipped, cargo) if shipped.len() != cargo.messages.len() => {
-                        return Err(malformed());
-                    }
-                    MoveStep::Part(shipped, cargo) => {
-                        let mut unit = unpack(cargo)?;
-                        dead_letters = ReceivedDeadLetters::record(shared, &mut unit);
-                        MoveStep::Part(shipped, unit)
-                    }
-                    MoveStep::Keys(cargo) => MoveStep::Keys(unpack(cargo)?),
-                    MoveStep::Flush => MoveStep::Flush,
-                    MoveStep::Open => MoveStep::Open,
-                    MoveStep::Cancel => MoveStep::Cancel,
-                };
-                record.other = from.clone();
-                let order = |answer| Command::Home(HomeOrder::Step(queue, record, step, answer));
-                self.try_ask(order)
-                    .await
-                    .inspect(|_| dead_letters.report(shared))
+            HomeRequest::Step(queue, record, step) => {
+                self.receive_step(rights, from, queue, record, step).await
             }
         }
+    }
+
+    /// Applies one step of a queue's move from the queue manager `from` to this one.
+    async fn receive_step(
+        self,
+        rights: &SenderRights,
+        from: &ManagerName,
+        queue: QueueName,
+        mut record: Move,
+        step: MoveStep<Cargo>,
+    ) -> Result<HomeAnswer, ApiError> {
+        let shared = self.shared;
+        let unpack = |cargo| self.unpack(&Arrivals::new(shared, rights, from), &queue, cargo);
+        let mut dead_letters = ReceivedDeadLetters::default();
+        let step = match step {
+            MoveStep::Part(shipped, cargo) if shipped.len() != cargo.messages.len() => {
+                return Err(malformed());
+            }
+            MoveStep::Part(shipped, cargo) => {
+                let mut unit = unpack(cargo)?;
+                dead_letters = ReceivedDeadLetters::record(shared, &mut unit);
+                MoveStep::Part(shipped, unit)
+            }
+            MoveStep::Keys(cargo) => MoveStep::Keys(unpack(cargo)?),
+            MoveStep::Flush => MoveStep::Flush,
+            MoveStep::Open => MoveStep::Open,
+            MoveStep::Cancel => MoveStep::Cancel,
+        };
+        record.other = from.clone();
+        let order = |answer| Command::Home(HomeOrder::Step(queue, record, step, answer));
+        self.try_ask(order)
+            .await
+            .inspect(|_| dead_letters.report(shared))
     }
 
     /// Returns whether this manager also stores a queue that the manager `by` claims to store. A

@@ -58,6 +58,16 @@ struct Received {
 }
 
 impl Received {
+    /// Returns the position to report to the sender. `origin` is this store's id.
+    fn position(&self, origin: u32) -> ReceiverPosition {
+        ReceiverPosition {
+            origin,
+            last: self.last,
+            cut_at: self.cut_at,
+            dead_letters: self.last_dead_letters,
+        }
+    }
+
     /// Returns whether `batch` is the next batch expected from this sender and is addressed to this
     /// store. `origin` is this store's id.
     fn is_followed_by(&self, batch: &Batch, origin: u32) -> bool {
@@ -211,12 +221,7 @@ impl Channels<'_> {
                 return Err(error.into());
             }
         }
-        Ok(Some(TransferAnswer::Stands(ReceiverPosition {
-            origin,
-            last: row.last,
-            cut_at: row.cut_at,
-            dead_letters: row.last_dead_letters,
-        })))
+        Ok(Some(TransferAnswer::Stands(row.position(origin))))
     }
 
     /// Returns the stored record of a sending queue manager. For an unknown sender, returns a new
