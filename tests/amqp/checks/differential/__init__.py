@@ -9,6 +9,7 @@ from typing import Any
 
 from .. import Failure, require, servers
 from ..options import Options
+from .client import StrayDeliveryError
 from .difference import Difference, documented
 from .operations import Names, Operation, Planner
 from .session import Observation, Session
@@ -27,12 +28,15 @@ OUR_QUIET_ROUNDS = 2
 THEIR_QUIET_ROUNDS = (2, 10)
 
 
-def trace(session: Session, operations: list[Operation]) -> Generator[Observation, None, None]:
+def trace(
+    session: Session, operations: list[Operation], retried: tuple[type[Exception], ...] = ()
+) -> Generator[Observation, None, None]:
+    faults: tuple[type[Exception], ...] = (Failure, OSError, *retried)
     with session:
         for operation in operations:
             try:
                 observation = session.run(operation)
-            except (Failure, OSError) as error:
+            except faults as error:
                 session.drop()
                 yield {"fault": repr(error)}
                 return
@@ -56,7 +60,8 @@ class Comparison:
         found = []
         for quiet_rounds in attempts:
             session = Session(self.their_port, self.names, quiet_rounds)
-            with closing(trace(session, operations)) as theirs:
+            # RabbitMQ can send a closed channel's delivery after its number has been reused.
+            with closing(trace(session, operations, (StrayDeliveryError,))) as theirs:
                 for step, (our, their) in enumerate(zip(ours, theirs, strict=True)):
                     if our != their or "fault" in our:
                         found.append(Difference(operations[: step + 1], our, their))

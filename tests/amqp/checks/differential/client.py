@@ -55,6 +55,10 @@ def source_of(consumer: Basic.Consume) -> str:
     return f"consumer {consumer.consumer_tag} of {consumer.queue}"
 
 
+class StrayDeliveryError(Exception):
+    """A delivery arrived for a consumer that has ended."""
+
+
 class Client:
     """A connection that opens its channels on demand, also after the broker has closed them."""
 
@@ -109,7 +113,9 @@ class Client:
         method, channel = received.method, received.channel
         match method:
             case Basic.Deliver():
-                consumer = self.channels[channel].consumers[received.method.consumer_tag]
+                consumer = self.channels[channel].consumers.get(received.method.consumer_tag)
+                if consumer is None:
+                    raise StrayDeliveryError(describe(received))
                 source = source_of(consumer)
                 self.count_delivery(received, consumer, source)
                 self.events[source].append(describe(received))
