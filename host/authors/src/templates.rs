@@ -144,6 +144,7 @@ macro_rules! with_quickjs {
             text!("oncue/web/intl/date-time-format.ts", "quickjs/web/intl/date-time-format.ts"),
             text!("oncue/web/intl/english.ts", "quickjs/web/intl/english.ts"),
             text!("oncue/web/intl/intl.ts", "quickjs/web/intl/intl.ts"),
+            text!("oncue/web/intl/numbers.ts", "quickjs/web/intl/numbers.ts"),
             text!("oncue/web/intl/zones.ts", "quickjs/web/intl/zones.ts"),
             text!("oncue/web/request.ts", "quickjs/web/request.ts"),
             text!("oncue/web/response.ts", "quickjs/web/response.ts"),

@@ -3,6 +3,7 @@
 
 import { DATE, DateTimeFormat, TIME, hasDate, hasTime } from "./date-time-format.ts";
 import { type Options, requireEnglish, unsupported } from "./english.ts";
+import { formatNumber } from "./numbers.ts";
 
 /** Lets a class be called without `new`, as the older constructors of Intl allow. */
 const callable = <T extends new (...values: never[]) => object>(Class: T): T =>
@@ -59,3 +60,5 @@ const formatter = (isComplete: (options: Options) => boolean, defaults: Options)
 Date.prototype.toLocaleString = formatter((it) => hasDate(it) || hasTime(it), { ...DATE, ...TIME });
 Date.prototype.toLocaleDateString = formatter(hasDate, DATE);
 Date.prototype.toLocaleTimeString = formatter(hasTime, TIME);
+Number.prototype.toLocaleString = formatNumber;
+BigInt.prototype.toLocaleString = formatNumber;
