@@ -104,9 +104,7 @@ fn check_name(name: &str) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     if name == LOCAL {
         return Err(
-            "the name is reserved for callers of a host without tokens, so a token cannot \
-            have this name"
-                .to_owned(),
+            "the name is reserved for unauthenticated callers; choose another name".to_owned(),
         );
     }
     Ok(())

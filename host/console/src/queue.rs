@@ -90,7 +90,7 @@ fn label(name: &str) -> String {
         "not-paused" => "Nothing is paused",
         "get-enabled" => "Get is enabled",
         "messages-count" => "An eligible message is waiting",
-        "start-not-held" => "The handler is not known to be missing or unable to start",
+        "start-not-held" => "No known problem prevents the handler from starting",
         "not-backing-off" => "No backoff after failures",
         "no-start-under-way" => "No task is being started",
         "no-consumer-open" => "No consumer has the queue open",
@@ -135,8 +135,8 @@ fn unmet_label(name: &str) -> String {
         "depth-reached" => "The trigger depth is not reached",
         "below-max-tasks" => "The queue is at its max-tasks limit",
         "at-home" => {
-            "The queue is stored elsewhere, its location is unconfirmed, or a queue \
-            move blocks it"
+            "The queue is stored on another queue manager, its location is unconfirmed, or it is \
+            waiting for a queue move"
         }
         "circuit-closed" => "The target's circuit is not closed",
         "target-has-room" => "The target is at its target.max-tasks limit",

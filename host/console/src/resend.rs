@@ -125,7 +125,7 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
             } else if is_dead_letter {
                 format!(
                     "{put}. This page shows the original. The original was not marked as resent, \
-                     because you do not have the right \"operate\" on its queue."
+                     because you do not have the \"operate\" right on its queue."
                 )
             } else {
                 format!("{put}. This page shows the original.")

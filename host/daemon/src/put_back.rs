@@ -36,9 +36,9 @@ pub(crate) fn detect(data: &Path) -> bool {
 pub(crate) fn copy_elsewhere_warning(data: &Path) -> Option<String> {
     (origin(data).ok()? == Origin::OtherPlace).then(|| {
         format!(
-            "\"{directory}\" is a copy of a data directory that was last used in another place. \
-             If it was moved here, no action is needed. If it is an older copy, later changes are \
-             missing and a database could commit the same work twice; stop the host and run \
+            "\"{directory}\" is a copy of a data directory that was last used in another location. \
+             If you only moved it here, no action is needed. If it is an older copy, later changes \
+             are missing and a database could commit the same work twice; stop the host and run \
              oncue repair --accept-loss",
             directory = data.display()
         )
@@ -67,9 +67,9 @@ pub(crate) fn warning(data: &Path) -> Option<String> {
     let is_expected = error.kind() == io::ErrorKind::NotFound || data.join(WITNESS).is_symlink();
     (!is_expected).then(|| {
         format!(
-            "\"{file}\" cannot be read ({error}), so an older copy of the data directory would \
-             not be recognised; a host rewrites the file when it starts, so if this is such a \
-             copy, first run oncue repair --accept-loss",
+            "\"{file}\" cannot be read ({error}), so the host cannot detect whether the data \
+             directory is an older copy. If it is, run oncue repair --accept-loss before you start \
+             a host, because starting rewrites the file",
             file = path.display()
         )
     })

@@ -78,8 +78,9 @@ pub fn loss_check_warnings(data: &Path) -> Vec<String> {
     let warning = |path: PathBuf| {
         let fault = read(&path).fault?;
         Some(format!(
-            "\"{file}\" {fault}, so a store that was given up earlier may not be recognised; \
-             check that this store is the current one. A host rewrites the file when it starts",
+            "\"{file}\" {fault}, so the host may not detect that this store was replaced by a \
+             newer one; check that this store is the current one. A host rewrites the file when it \
+             starts",
             file = path.display()
         ))
     };

@@ -59,16 +59,16 @@ pub(crate) enum Fault {
     )]
     InboxReplaced,
     #[error(
-        "the transaction was not started, because the database server behind the connection has \
-         changed since the host checked it"
+        "the transaction was not started, because the connection now reaches a different database \
+         server than the one that the host checked"
     )]
     ServerReplaced,
     #[error(
         "the session's {0} was changed by a pooler's connect_query, another client of the pooler \
          or a login trigger. The host refuses this session, because it resets the session after \
          each transaction and the change would be lost. Use ALTER ROLE ... SET instead, and then \
-         make the pooler reconnect (RECONNECT in PgBouncer). Until it reconnects, PgBouncer also \
-         keeps setting a server's former TimeZone"
+         make the pooler reconnect (RECONNECT in PgBouncer). PgBouncer also needs a RECONNECT \
+         after the server's TimeZone changes"
     )]
     SessionSetting(String),
     #[error(

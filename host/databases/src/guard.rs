@@ -49,10 +49,10 @@ pub(crate) enum Refusal {
     )]
     MalformedSavepoint,
     #[error(
-        "the statement is refused, because an earlier nested transaction committed after SET \
-         LOCAL or set_config(..., true), and the local setting would still apply to this \
-         statement. Move the statement into that nested transaction, or change the setting with \
-         SET or set_config(..., false), which last until the unit of work ends"
+        "the statement is refused, because a setting made with SET LOCAL or set_config(..., true) \
+         in an earlier nested transaction would still apply to it. Move the statement into that \
+         nested transaction, or change the setting with SET or set_config(..., false), which last \
+         until the unit of work ends"
     )]
     AfterLocalSetting,
 }

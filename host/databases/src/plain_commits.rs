@@ -251,7 +251,8 @@ impl PlainCommits {
         }
         self.0.lock().is_check_refused = false;
         if let Some(time) = self.move_to_timeline(&identity, was_standby) {
-            let cause = "the server was restored, failed over twice or restarted after a failover";
+            let cause = "the server was restored, has failed over twice, or was restarted after a \
+                failover";
             self.0.lock().report_possible_loss(database, &time, cause);
         }
         Ok(())
@@ -267,8 +268,8 @@ impl PlainCommits {
         };
         let mut state = self.0.lock();
         if let Some(newest) = state.marks.iter().rfind(|mark| is_older(mark)).cloned() {
-            let cause = "the database's oldest table was dropped and created again, as pg_restore \
-                does";
+            let cause = "the database seems to have been restored with pg_restore (its oldest \
+                table was dropped and created again)";
             state.report_possible_loss(database, time_of(&newest), cause);
             state.marks.retain(|mark| !is_older(mark));
             state.is_stored_mark_stale = true;
@@ -322,7 +323,7 @@ impl PlainCommits {
         let is_own = |mark: &str| mark.split([' ', '@']).next() == identity.split('@').next();
         let mut state = self.0.lock();
         if let Some(newest) = state.marks.iter().rfind(|mark| !is_own(mark)).cloned() {
-            let cause = "the URL leads to another database, or to one that was recreated";
+            let cause = "the URL now points to another database, or to one that was recreated";
             state.report_possible_loss(database, time_of(&newest), cause);
             state.marks.retain(|mark| is_own(mark));
             state.is_stored_mark_stale = true;

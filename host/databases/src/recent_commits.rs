@@ -65,10 +65,10 @@ impl State {
             return;
         }
         let description = format!(
-            "database \"{database}\" may have lost transactions that it had committed, because it \
-             has another inbox table than before, or no inbox table. The messages of those \
-             transactions were already removed and are not handled again. Check the database's \
-             data for each message whose id is listed in the host's log"
+            "database \"{database}\" may have lost transactions that it had committed, because its \
+             inbox table was replaced or is missing. The messages of those transactions were \
+             already removed and are not handled again. Check the database's data for each message \
+             whose id is listed in the host's log"
         );
         tracing::error!(%database, %messages, "{description}");
         self.loss = Some((description, Instant::now()));

@@ -114,8 +114,8 @@ impl Session {
         // A client that retries a refused put also gets here, so the text must not say that its
         // message is stored. The warning comes first, because AMQP cuts a reply text at 255 bytes.
         let text = format!(
-            "this put stored nothing: an earlier put to {place} has its idempotency key, and may \
-             be a different message. The host does not report whether the two messages match, \
+            "this put stored nothing: an earlier put to {place} used the same idempotency key, and \
+             may be a different message. The host does not report whether the two messages match, \
              because this token has reused keys too often and lacks the right \"browse\". If the \
              message was never accepted, send it with a new key"
         );

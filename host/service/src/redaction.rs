@@ -371,7 +371,7 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
     if count(unit) < before {
         notes.push(format!(
             "{count} of the task's messages, replies and puts were omitted, because reading them \
-             requires the right \"browse\" on their queues",
+             requires the \"browse\" right on their queues",
             count = before - count(unit)
         ));
     }
@@ -379,7 +379,7 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
     if !identity.may(Right::Browse) && !unit.state.is_empty() {
         unit.state.clear();
         notes.push(
-            "the plugin's state was omitted, because reading it requires the right \"browse\" on \
+            "the plugin's state was omitted, because reading it requires the \"browse\" right on \
              all queues"
                 .to_owned(),
         );
@@ -387,7 +387,7 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
     if !identity.may(Right::Observe) && !unit.attributes.config.is_empty() {
         Arc::make_mut(&mut unit.attributes).config.clear();
         notes.push(
-            "the configuration was omitted, because reading it requires the right \"observe\""
+            "the configuration was omitted, because reading it requires the \"observe\" right"
                 .to_owned(),
         );
     }

@@ -129,8 +129,8 @@ impl Session {
             return Err(WaitingCaller::error());
         }
         if caller.was_altered() {
-            let detail = "the access token's rights changed before the request's body had \
-                arrived, so the request had no effect; repeat the request";
+            let detail = "the access token's rights changed while the request's body was being \
+                received, so the request had no effect; repeat the request";
             return Err(ApiError::new(Code::TimedOut, detail));
         }
         Ok(())

@@ -90,8 +90,8 @@ pub enum CommitError {
     QueueNotEmpty(QueueName),
     /// An earlier unit of work that this one depends on was refused.
     #[error(
-        "an earlier unit of work of the same task was refused, so this unit of work was rolled \
-         back too; retry it [state-conflict]"
+        "this unit of work was rolled back, because an earlier unit of work of the same task was \
+         refused; retry it [state-conflict]"
     )]
     Undone,
     /// Too many units of work are already waiting to be written. The unit was discarded.

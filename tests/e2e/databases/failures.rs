@@ -284,7 +284,7 @@ fn the_inbox_can_be_created_by_an_administrator(scene: &Scene) {
     let after = scene.server.psql(identity);
     assert!(!after.is_empty() && after != before);
     until("the replaced table to be reported", || {
-        scene.host.log().contains("has another inbox table than")
+        scene.host.log().contains("its inbox table was replaced")
     });
 }
 

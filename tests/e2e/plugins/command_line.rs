@@ -58,7 +58,7 @@ fn a_good_plugin_passes_the_check() {
 fn the_check_says_what_a_component_exports_and_what_differs() {
     let wrong = [
         "exports acme:weather/forecast@1.0.0",
-        "the nearest world is message-handler",
+        "the nearest WIT world is message-handler",
     ];
     check(
         &component("wrong-world"),

@@ -301,7 +301,7 @@ pub(super) fn wrong_world() {
         "wrong-world",
         &[
             "exports acme:weather/forecast@1.0.0",
-            "the nearest world is message-handler",
+            "the nearest WIT world is message-handler",
             "oncue:handler/on-message@0.1.0",
             "[wrong-world]",
         ],

@@ -53,9 +53,8 @@ impl Audit {
         let _ = fs::create_dir(&directory);
         if let Err(error) = write(&path, entry) {
             tracing::debug!(
-                "cannot write the marker file that tells the audit log about a change in progress \
-                 ({error}); if the host is killed during the change, the audit log will not record \
-                 it"
+                "cannot record the start of a change for the audit log ({error}); if the host is \
+                 killed during the change, the audit log will not record it"
             );
         }
         InProgress(path.into_boxed_path())

@@ -269,9 +269,8 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     if view.state != "stopped" {
         let message = format!(
             "{channel_status}; only a stopped channel can be reset, so nothing was done. This \
-             channel needs no reset unless you want to remove a batch of messages that the \
-             receiver has not confirmed. To remove such a batch, run \"oncue channel stop\", then \
-             repeat the reset",
+             channel normally needs no reset. To remove a batch that the receiver has not \
+             confirmed, run \"oncue channel stop\", then repeat the reset",
             channel_status = headline(&view)
         );
         return Err(Failure::coded(Code::ChannelNotStopped, message));
@@ -320,8 +319,8 @@ fn release(context: &Context, name: &str) -> Result<(), Failure> {
         .client
         .ask(Request::post(&["senders", name, "release"]))?;
     let sentence = format!(
-        "sender \"{name}\" is no longer bound to its token. The next access token that sends \
-         messages under this sender name becomes the only token allowed to use the name"
+        "sender \"{name}\" is no longer bound to its token. The name will be bound to the next \
+         access token that sends messages under it"
     );
     done(context, &answer, &sentence)
 }

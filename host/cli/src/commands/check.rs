@@ -157,10 +157,8 @@ fn unanswered(context: &Context, failure: &Failure) -> Verdict {
         let hosts = context.client.ask(Request::get(&["hosts"]));
         if let Some(why) = hosts.unwrap_or_default()["database-error"].as_str() {
             let alarm = Alarm::DatabaseUnreachable.as_str();
-            verdict.text = format!(
-                "the host cannot reach the database or an owner of the store: {why} \
-                 [{alarm}]"
-            );
+            verdict.text =
+                format!("the host cannot reach the database or the store's owner: {why} [{alarm}]");
         }
     }
     verdict

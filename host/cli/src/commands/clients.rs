@@ -79,10 +79,9 @@ pub(super) fn consumer(context: &Context, command: &ConsumerCommand) -> Result<(
             Request::delete(&["consumers", &id.to_string()]),
             &format!(
                 "consumer {id} is cancelled, but keeps its unacknowledged messages until its \
-                 connection closes. Closing the connection also deletes the connection's exclusive \
-                 queues, and can delete auto-delete queues that other consumers on that connection \
-                 use. Some clients subscribe again at once, so check \"oncue consumer list\" \
-                 before closing the connection"
+                 connection closes. Closing the connection also deletes its exclusive queues, and \
+                 any auto-delete queues that lose their last consumer. Some clients subscribe \
+                 again at once, so check \"oncue consumer list\" before closing the connection"
             ),
         ),
     }

@@ -114,8 +114,8 @@ fn ping(context: &Context, name: &str) -> Result<(), Failure> {
     let inbox = match ping.inbox {
         true => "its inbox table is usable",
         false => {
-            "its inbox table (which records handled messages) was not checked. The table is needed \
-             only when a process definition names this database in grants.database, and none does"
+            "its inbox table (which records handled messages) was not checked. The table is not \
+             needed yet, because no process definition names this database in grants.database"
         }
     };
     let sentence = format!(

@@ -54,9 +54,7 @@ fn hosts(view: &HostsView, drained: &[String]) -> Table {
         if drained.contains(&host.name) {
             state = match tone {
                 Tone::Good => {
-                    "drained; this host remains the store's owner only if no other host can take \
-                     over"
-                        .to_owned()
+                    "drained; owns the store only if no other host can take over".to_owned()
                 }
                 _ => format!("drained; {state}"),
             };

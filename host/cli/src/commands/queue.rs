@@ -325,8 +325,8 @@ fn describe_retry(name: &str, retried: u64) -> String {
         );
     }
     format!(
-        "the retry delay of {} was ended early; if no retry starts, run \"oncue explain {name}\" \
-         to see why",
+        "skipped the remaining retry delay for {}; if no retry starts, run \"oncue explain \
+         {name}\" to see why",
         messages(retried)
     )
 }
@@ -393,7 +393,10 @@ mod tests {
     #[test]
     fn a_retry_reports_only_the_end_of_the_delay() {
         let text = describe_retry("q", 2);
-        assert!(text.starts_with("the retry delay of 2 messages"), "{text}");
+        assert!(
+            text.starts_with("skipped the remaining retry delay for 2 messages"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -104,13 +104,13 @@ fn kept_original(context: &Context, args: &ResendArgs) -> &'static str {
     match original.map(|it| it.dead_letter.map(|record| record.resent)) {
         Some(Some(true)) => "stays on its queue and is marked as resent, so a redrive skips it",
         Some(Some(false)) => {
-            "stays on its queue and is not marked as resent (marking it needs the right \
-             \"operate\"), so a redrive delivers it again"
+            "stays on its queue and is not marked as resent (marking it requires the \"operate\" \
+             right), so a redrive delivers it again"
         }
         Some(None) => "stays on its queue and can still be handled",
         None => {
-            "was not removed. Reading the original failed, so it is unknown whether a \
-            redrive will skip it as already resent"
+            "was not removed. It could not be read back, so it is unknown whether it is marked as \
+            resent; if it is not, a redrive delivers it again"
         }
     }
 }

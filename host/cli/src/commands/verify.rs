@@ -28,9 +28,9 @@ const REPAIR: &str =
 /// arguments.
 const LOST_DECLARATION: &str = "do not define a recovered queue yourself if an AMQP client \
     declares that queue with arguments or auto-delete. Your definition could make the client's \
-    declaration fail. Instead, resume, drain and delete the queue, so that the client can \
-    declare it again. Before you change a queue named recovered-N, check the other queues for \
-    outdated definitions";
+    declaration fail. Instead, resume, drain and delete the queue, so that the client can declare \
+    it again. Queues that lost their name are called recovered-N. Before you change one, check the \
+    other queues for outdated definitions";
 
 const NEW_ID: &str = "a repair gives the store a new id, even if nothing was lost; channels use \
     the id to detect that the store was repaired";

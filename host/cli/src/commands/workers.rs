@@ -26,7 +26,7 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
         }
         for host in &view.drained_hosts {
             screen.line(&format!(
-                "host {host} is drained: it remains the store's owner only if no other host can"
+                "host {host} is drained: it owns the store only if no other host can take over"
             ))?;
         }
         Ok(())

@@ -150,18 +150,16 @@ alarms! {
     /// Moving a queue to another queue manager has made no progress for a minute.
     MoveStalled = "move-stalled",
         "run oncue queue home {name} on the queue manager that the queue is moving from, then fix \
-         the reported cause or cancel the move. If that command reports no move, choose which \
-         queue manager should store the queue. Then end the move by running oncue queue move \
-         {name} --force on this queue manager, with --to naming your choice";
+         the reported cause or cancel the move. If that command reports no move, end the move on \
+         this queue manager with oncue queue move {name} --force --to HOME, where HOME is the \
+         queue manager that should store the queue";
     /// Two queue managers disagree about which of them stores a queue's messages. Either both claim
     /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
-        "first check whether the queue's previous queue manager was restored from a backup after \
-         the queue had moved away. If so, remove the restored copies of the moved messages, or \
-         those messages are delivered twice. In every case, choose which queue manager should \
-         store the queue. Then run oncue queue move {name} --force with --to naming your choice. \
-         Run that command on the chosen queue manager first, and then on every other queue \
-         manager";
+        "choose the queue manager that should store the queue (HOME). If the queue's previous home \
+         was restored from a backup after the move, remove its copies of the moved messages, or \
+         they are delivered twice. Then run oncue queue move {name} --force --to HOME, first on \
+         HOME and then on every other queue manager";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when the database \

@@ -237,9 +237,9 @@ impl Progress {
                  messages that it had already accepted"
             }
             StopCause::OtherSender => {
-                "the receiver has already accepted messages from a different store that used this \
-                 queue manager's name: either this queue manager's store is new, or two queue \
-                 managers have the same name"
+                "the receiver has already accepted messages under this queue manager's name from a \
+                 different store: either the local store is new, or two queue managers have the \
+                 same name"
             }
             StopCause::Gap => {
                 "the receiver is missing batches that it had confirmed: either the receiver runs \
@@ -247,14 +247,13 @@ impl Progress {
             }
             _ => {
                 "the receiver has batches that this queue manager has no record of sending: either \
-                 this queue manager's store is an older copy, or a copy of the store is running \
-                 elsewhere"
+                 the local store is an older copy, or a second copy of it is running elsewhere"
             }
         };
         let lost = match there < here {
             true => format!(
-                "the receiver may have lost batches {first_lost} to {here}. Run \"oncue channel \
-                 list\" on the receiver: those batches were sent after the time shown there. In \
+                "the receiver may have lost batches {first_lost} to {here}. They were sent after \
+                 the RECEIVED time that \"oncue channel list\" shows on the receiver. In \
                  addition, ",
                 first_lost = there + 1
             ),

@@ -165,7 +165,7 @@ attributes! {
         "A PEM file with the CA certificates to trust. If empty, the host's CA certificates are \
          used.";
     insecure = insecure: bool, "insecure", Switch { yes: "on", no: "off" }, "off",
-        "Whether plain HTTP is allowed to another machine.";
+        "Whether the channel may use unencrypted HTTP to reach another machine.";
     transmission_queue = transmission_queue: Option<QueueName>, "transmission-queue",
         OptionalName, "",
         "The queue where messages wait to be sent, by default to.NAME. It is created and deleted \
@@ -181,5 +181,5 @@ attributes! {
     full_retries = full_retries: u32, "full-retries",
         Integer { min: 1, max: MAX_BACKOUT_THRESHOLD }, "10",
         "How many times the channel retries a delivery to a full queue. After that, the receiver \
-         makes that queue's messages dead letters.";
+         dead-letters the messages addressed to that queue.";
 }

@@ -272,9 +272,9 @@ attributes! {
         "How long the inbox table remembers a handled message. Set it to more than the age of \
          the oldest backup that you may restore.";
     accept_restore = accept_restore: String, "accept-restore", Text { max: 8 }, "",
-        "After a restore or a repair, queues whose messages might be applied to this database \
-         twice are held. Set this to the store id that a held queue reports, to accept that risk \
-         and release them.";
+        "Releases queues that are held after a restore or a repair because their messages might be \
+         applied to this database twice. To accept that risk, set this to the store id that a held \
+         queue reports.";
 }
 
 #[cfg(test)]

@@ -372,17 +372,17 @@ attributes! {
     fuel = fuel: u64, "fuel", Size { unit: Unit::Count, min: 1, max: MAX_FUEL }, "10 G",
         "The CPU limit per message. One unit of fuel is about one WebAssembly instruction.";
     memory = memory: u64, "memory", Size { unit: Unit::Bytes, min: MIN_MEMORY, max: MAX_MEMORY },
-        "64 MiB", "The limit on the total linear memory of one instance.";
+        "64 MiB", "The maximum WebAssembly linear memory of one handler instance.";
     table_elements = table_elements: u64, "table-elements",
         Integer { min: 1, max: MAX_TABLE_ELEMENTS }, "20000",
-        "The limit on the total table elements of one instance.";
+        "The maximum number of WebAssembly table elements in one handler instance.";
     deadline = deadline: u64, "deadline", Millis { min: 1, max: MAX_DEADLINE }, "30s",
         "The time limit for handling one message, including time spent waiting.";
     task_deadline = task_deadline: u64, "task-deadline", Millis { min: 1, max: MAX_TASK_DEADLINE },
         "5m", "How long one task may take, over all its messages.";
     log_limit = log_limit: u64, "log-limit",
         Size { unit: Unit::Bytes, min: 0, max: MAX_LOG_LIMIT }, "64 KiB",
-        "How much of the end of a task's log and stderr is kept.";
+        "How much of a task's log and stderr is kept. Older output is dropped first.";
     recordings = recordings: Recordings, "recordings", Word, "stored",
         "Where the inputs of a failed call are kept for oncue replay. Stored recordings survive a \
          restart and the removal of the message.";
@@ -393,10 +393,11 @@ attributes! {
     max_unit = max_unit: u32, "max-unit", UNIT_COUNT, "10000",
         "How many messages a trigger-style handler may get in one unit of work.";
     reuse = reuse: u32, "reuse", Integer { min: 1, max: MAX_REUSE }, "1",
-        "How many messages one instance handles. If batch is higher, that value applies. A higher \
-         value is faster, but state may leak from one message to the next.";
+        "How many messages one handler instance handles before it is replaced. If batch is higher, \
+         batch is used instead. Reuse is faster, but state may leak from one message to the next.";
     batch = batch: u32, "batch", Integer { min: 1, max: MAX_BATCH }, "1",
-        "The maximum number of messages of a message-style handler that share one commit.";
+        "The maximum number of messages that are committed together. Applies to message-style \
+         handlers.";
     prefetch = prefetch: u32, "prefetch", Integer { min: 1, max: 256 }, "256",
         "The maximum number of messages sent at once to a task on a worker. A slow handler gets \
          fewer. A handler with an HTTP, socket or database grant gets one message at a time.";
@@ -414,7 +415,8 @@ attributes! {
          worker and each machine's name. If empty, tasks run on any machine.";
     rollout_share = rollout.share: u8, "rollout.share", Integer { min: 0, max: 100 }, "0",
         "The percentage of messages that a new version of the plugin gets until it is promoted. \
-         With 0 a new version takes over at once, and a rollout that has begun is paused.";
+         With 0, a new version gets all messages at once. Setting 0 during a rollout pauses the \
+         rollout.";
     rollout_messages = rollout.messages: u32, "rollout.messages", UNIT_COUNT, "100",
         "How many messages a new version must handle before it is promoted.";
     rollout_time = rollout.time: Option<u64>, "rollout.time",
@@ -422,9 +424,9 @@ attributes! {
         "How long a new version must run before it is promoted. With never, only an operator can \
          promote it.";
     rollout_failures = rollout.failures: u32, "rollout.failures", UNIT_COUNT, "3",
-        "How many messages a new version may fail on before it is rolled back. A message counts \
-         only if the current version then handles it. If the current version has failures too, \
-         the new version must also fail significantly more often.";
+        "How many failed messages cause a new version to be rolled back. A message counts only if \
+         the current version then handles it successfully. If both versions have failures, the new \
+         one is rolled back only if it fails significantly more often.";
     grants_put = grants.put: Vec<Pattern>, "grants.put", Patterns, "[]",
         "Queues the handler may put to.";
     grants_get = grants.get: Vec<Pattern>, "grants.get", Patterns, "[]",

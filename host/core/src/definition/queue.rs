@@ -279,7 +279,7 @@ attributes! {
         MillisOrNever { min: 1, max: MAX_AGE }, "never",
         "A depth trigger also fires when the oldest eligible message is this old.";
     trigger_priority = trigger_priority: u8, "trigger-priority", PRIORITY, "0",
-        "Messages of a lower priority do not fire the trigger, but a running task still gets them.";
+        "Messages below this priority do not fire the trigger, but a running task still gets them.";
     trigger_data = trigger_data: String, "trigger-data", TEXT, "",
         "Free text that is passed to the handler in the trigger message.";
     rearm = rearm: Rearm, "rearm", Word, "auto",
@@ -290,22 +290,22 @@ attributes! {
     refire_interval = refire_interval: u64, "refire-interval", DELAY, "1s",
         "How long to wait before retrying a task start that was blocked.";
     backoff_initial = backoff.initial: u64, "backoff.initial", DELAY, "100ms",
-        "How long to wait before starting another task, after a task made no progress or could \
-         not start. The wait doubles with each further such task.";
+        "How long to wait before starting another task, after a task made no progress or could not \
+         start. The wait doubles each time this happens again.";
     backoff_max = backoff.max: u64, "backoff.max", DELAY, "1m",
-        "The longest delay after tasks without progress.";
+        "The maximum wait before starting another task, after tasks made no progress or could not \
+         start.";
     retry_initial = retry.initial: u64, "retry.initial", Millis { min: 0, max: MAX_WINDOW }, "1s",
         "The first delay before a failed message is tried again. It doubles each time.";
     retry_max = retry.max: u64, "retry.max", Millis { min: 0, max: MAX_WINDOW }, "5m",
-        "The limit at which the retry delay stops doubling. retry.jitter is applied afterwards, so \
-         a delay can be longer by that percentage. A delay that the handler requests is limited by \
-         defer-max-age instead.";
+        "The maximum retry delay, before retry.jitter is applied. A delay that the handler \
+         requests is limited by defer-max-age instead.";
     retry_jitter = retry.jitter: u8, "retry.jitter", Integer { min: 0, max: MAX_JITTER }, "20",
         "How far the retry delay is varied at random, in percent.";
     backout_threshold = backout_threshold: u32, "backout-threshold",
         Integer { min: 1, max: MAX_BACKOUT_THRESHOLD }, "5",
         "After this many failed attempts, a message moves to the backout queue. With \
-         target.breaker on, it can be tried more often.";
+         target.breaker on, a message may get extra attempts while the target seems to be down.";
     backout_queue = backout_queue: Option<QueueName>, "backout-queue", OptionalName, "",
         "The queue for messages that were rejected or failed too often. If none is set, or it \
          cannot take the message, the dead-letter queue is used.";
@@ -317,30 +317,31 @@ attributes! {
     delivery = delivery: Delivery, "delivery", Word, "priority",
         "The order of gets: by priority and then arrival, or by arrival alone.";
     hop_limit = hop_limit: u8, "hop-limit", Integer { min: 1, max: MAX_HOP_LIMIT }, "16",
-        "How many handlers a message may pass through. A put beyond the limit becomes a dead \
-         letter, which ends an endless loop. The limit applies only to queues with a process and \
+        "How many handlers a message may pass through. A message that exceeds the limit is \
+         dead-lettered, to stop endless loops. The limit applies only to queues with a process and \
          to puts to another queue manager. The value 255 removes the limit for handlers.";
     idempotency_window = idempotency_window: u64, "idempotency-window",
         Millis { min: 0, max: MAX_WINDOW }, "10m",
         "How long an idempotency key is remembered. 0s turns it off. A change affects only later \
          puts.";
     defer_max_age = defer_max_age: u64, "defer-max-age", Millis { min: 1, max: MAX_AGE }, "1d",
-        "How long a handler may keep deferring a message, from its first deferral. If it defers \
-         the message after that, the message moves to the backout queue.";
+        "How long a handler may keep deferring a message, counted from the first deferral. A later \
+         deferral moves the message to the backout queue.";
     input_linger = input_linger: u64, "input-linger", Millis { min: 0, max: MAX_INTERVAL }, "2s",
         "How long an external consumer counts as active after its last get. During that time, a \
-         trigger of type first starts no task.";
+         queue with trigger=first starts no task.";
     schedule = schedule: Option<Box<Schedule>>, "schedule", OptionalSchedule, "",
         "Times at which the queue manager itself puts a message: a cron expression with a time \
          zone (UTC if none is named), or a table of cron, zone, missed, overlap, body, \
          content-type and properties.";
     service_interval = service_interval: u64, "service-interval",
         Millis { min: 0, max: MAX_AGE }, "0s",
-        "Raise an alarm when messages wait and none was taken for this long. 0s turns it off.";
+        "Raise an alarm when messages are waiting and none has been consumed for this long. 0s \
+         turns it off.";
     alarm_oldest = alarm_oldest: Option<u64>, "alarm-oldest",
         MillisOrNever { min: 1, max: MAX_AGE }, "5m",
-        "Raise an alarm when messages wait, none was taken for this long, and no task or consumer \
-         serves the queue. This is also the time limit of other alarms, such as no-progress.";
+        "Raise an alarm when a queue with no task or consumer has waiting messages and none has \
+         been consumed for this long. Other alarms, such as no-progress, use the same time limit.";
     alarm_depth_high = alarm_depth_high: Option<u8>, "alarm-depth-high", PercentOrNever, "80",
         "Raise an alarm when the queue reaches this percentage of max-depth.";
     alarm_depth_low = alarm_depth_low: Option<u8>, "alarm-depth-low", PercentOrNever, "20",
@@ -350,31 +351,33 @@ attributes! {
         "Whether the host puts a JSON message on this queue for each alarm that is raised or \
          cleared.";
     target_name = target.name: Option<TargetName>, "target.name", OptionalName, "",
-        "A name for the service that the handler calls. Queues with the same name share the \
-         limits below, and the strictest value applies. If empty, a queue that sets a limit uses \
-         its own name.";
+        "A name for the service that the handler calls. Queues that name the same target share the \
+         target.* limits, and the strictest value applies. If a limit is set without a name, the \
+         target is named after the queue.";
     target_max_tasks = target.max_tasks: Option<u32>, "target.max-tasks",
         CountOrUnlimited { max: MAX_TASKS }, "unlimited",
-        "How many tasks all queues of the target may run together.";
+        "The maximum number of concurrent tasks across all queues of the target.";
     target_rate = target.rate: Option<Rate>, "target.rate", RateOrUnlimited, "unlimited",
-        "The rate at which all queues of the target may deliver messages to handlers, evenly \
-         spaced.";
+        "The maximum rate of deliveries to handlers, across all queues of the target. Deliveries \
+         are evenly spaced.";
     target_breaker = target.breaker: bool, "target.breaker", ON, "off",
-        "Whether to use a circuit breaker. When most messages fail, the target's queues wait, and \
-         single messages probe it without using up their attempts.";
+        "Whether to use a circuit breaker. When most messages fail, the breaker suspends the \
+         target's queues. It then tests the target with one message at a time. These probes do not \
+         count as attempts.";
     target_failures = target.failures: u32, "target.failures",
         Integer { min: 2, max: MAX_CIRCUIT_FAILURES }, "5",
-        "The number of failed messages that opens the circuit. For example, 5 opens it when 5 of \
-         the last 9 messages have failed. If there are fewer messages, it opens after this many \
-         consecutive failed attempts.";
+        "How many recent messages must fail for the circuit breaker to open. For example, with 5 \
+         it opens when 5 of the last 9 messages have failed. With too few messages for that, it \
+         opens after 5 consecutive failed attempts.";
     target_pause = target.pause: u64, "target.pause", DELAY, "5s",
-        "The time until the first probe. It doubles with each probe that fails.";
+        "How long the circuit breaker stays open before the first probe (a trial delivery). The \
+         wait doubles after each failed probe.";
     target_max_pause = target.max_pause: u64, "target.max-pause", DELAY, "5m",
         "The longest time between probes.";
     target_grace = target.grace: u64, "target.grace", Millis { min: 0, max: MAX_WINDOW }, "1h",
-        "With the circuit breaker on, how long a failing message keeps being retried while the \
-         cause may be an outage of the target. After this time, the message can move to the \
-         backout queue.";
+        "How long a failing message keeps being retried during a suspected outage of the target. \
+         After this time, the message can move to the backout queue. Applies only with \
+         target.breaker on.";
     get = get: bool, "get", ENABLED, "enabled",
         "Whether gets are allowed. While they are disabled, no task starts.";
     put = put: bool, "put", ENABLED, "enabled",

@@ -56,9 +56,8 @@ pub enum RoutingError {
     #[error("the binding's x-match is not valid; use all, any, all-with-x or any-with-x")]
     InvalidMode,
     #[error(
-        "the caller (a token, a plugin manifest or the host) has too little quota for exchanges \
-         and bindings: its definitions take {used} bytes, but its quota is {limit} bytes; delete \
-         exchanges or bindings that are no longer needed"
+        "the quota for exchanges and bindings is exceeded: the definitions take {used} bytes, but \
+         the quota is {limit} bytes; delete exchanges or bindings that are no longer needed"
     )]
     Quota { used: usize, limit: usize },
 }

@@ -119,7 +119,8 @@ pub const SETTINGS: &[Setting] = &[
         "amqp-virtual-host",
         "/",
         SettingKind::Text,
-        "The virtual host name that AMQP clients must connect to. A host has only one.",
+        "The virtual host name that AMQP clients must connect to. Only one virtual host is \
+         supported.",
     ),
     setting(
         "amqp-max-connections",
@@ -372,7 +373,7 @@ pub const SETTINGS: &[Setting] = &[
         "accept-stale-files",
         "false",
         SettingKind::Switch,
-        "Let a restored shared store take this host's tokens and plugins, even if they may be \
+        "Upload this host's tokens and plugins to a restored shared store, even if they may be \
          outdated.",
     ),
     setting(

@@ -109,10 +109,10 @@ pub(super) async fn check_origin(
     if !accepts_loss {
         return Err(invalid(format!(
             "\"{copy}\" holds a copy of a different store from the one in {database}; check \
-             --store and --data-dir. To switch this host, with its tokens and plugins, to the \
-             store in that database, for example after a restore, start the host once with \
-             --accept-loss. The host then moves its copy into \"{previous}\", and you can \
-             salvage the messages with: {salvage}"
+             --store and --data-dir. If the change is intended (for example, after a restore), \
+             start the host once with --accept-loss. The host then joins that store with its \
+             tokens and plugins, and moves its old copy into \"{previous}\". You can salvage the \
+             messages with: {salvage}"
         )));
     }
     check_no_previous_copy(data)?;

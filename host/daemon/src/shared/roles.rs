@@ -99,8 +99,8 @@ impl SharedHost<'_> {
             return Err(failure);
         }
         tracing::warn!(
-            "this host lost ownership of the shared store while starting its queue manager, and \
-             does not serve the store for now: {failure}"
+            "this host lost ownership of the shared store while starting its queue manager, so it \
+             is not serving the queues: {failure}"
         );
         std::thread::sleep(self.member.beat());
         Ok(None)

@@ -54,8 +54,8 @@ pub(super) async fn check(
         }
         None => tracing::warn!(
             "setting \"name\" is {name:?}, but the store at {database} is already in use and has \
-             no queue manager name recorded, so this host cannot verify that it is joining the \
-             intended store; check that --store points to the right database"
+             no queue manager name recorded. This host therefore cannot verify that it is joining \
+             the intended store; check that --store points to the right database"
         ),
     }
     Ok(())

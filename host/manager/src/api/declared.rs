@@ -147,7 +147,7 @@ impl Declared<'_> {
             ),
             None => (
                 declaration.check_provided_by(&queue.attributes.load()),
-                "an operator or plugin defined the queue; declare with passive=true",
+                "the queue was defined by an operator or a plugin; declare with passive=true",
             ),
         };
         checked.map_err(|difference| {
@@ -311,8 +311,8 @@ impl Declared<'_> {
         let subscribers = self.find(name).and_then(|it| consumers.of(&it));
         if subscribers.is_some_and(|it| it.is_held_by_operator(consumers)) {
             let text = format!(
-                "queue \"{name}\" is paused or has get disabled, so purging it needs the right \
-                 \"operate\"; resume deliveries, or use a token with that right"
+                "queue \"{name}\" is paused or has get disabled, so purging it requires the \
+                 \"operate\" right; resume deliveries, or use a token with that right"
             );
             return Err(ApiError::new(Code::GetDisabled, text));
         }

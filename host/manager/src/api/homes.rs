@@ -67,8 +67,8 @@ impl Homes<'_> {
             return Err(format!(
                 "this host's store was restored or repaired, so no request is forwarded until \
                  channel \"{manager}\" is reset. If this host is a test copy, do not reset the \
-                 channel. Otherwise, let the channel run until the channel stops by itself, and \
-                 then run \"oncue channel reset {manager}\""
+                 channel. Otherwise, leave the channel running until it stops by itself, then run \
+                 \"oncue channel reset {manager}\""
             ));
         }
         Ok(channel.attributes())

@@ -240,16 +240,16 @@ impl Channels<'_> {
         let bound = own.count();
         if rights.identity.is_some() && bound >= NAMES_OF_ONE {
             let text = format!(
-                "{bound} queue managers already send with this token, which is the maximum; \
-                 create another token"
+                "{bound} queue managers already send with this token, which is the maximum; create \
+                 another token for this sender"
             );
             return Err(ApiError::new(Code::TooManyDefinitions, text));
         }
         if senders.len() >= MAX_CHANNELS {
             let text = format!(
                 "the new sender is refused, because the limit of {MAX_CHANNELS} sending queue \
-                 managers is reached. Every queue manager that has sent messages here counts; \
-                 rename the new sender to reuse the name of a retired sender"
+                 managers is reached. The limit includes senders that are no longer in use; give \
+                 the new sender the name of a retired sender"
             );
             return Err(ApiError::new(Code::TooManyDefinitions, text));
         }

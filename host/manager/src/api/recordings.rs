@@ -101,8 +101,8 @@ fn not_recorded(record: &TaskRecord, message: Option<MessageId>) -> ApiError {
             "task \"{id}\" has no recording of a failure{on}. A failure at the commit, after the \
              handler has returned, is never recorded; \"oncue task show {id}\" shows the cause. If \
              the handler itself failed, redrive the message and replay its next failure. A \
-             recording is stored only under three conditions: the recording is at most {max_kib} \
-             KiB, the message is persistent, and the process has recordings = \"stored\"",
+             recording is stored only if it is at most {max_kib} KiB, the message is persistent, \
+             and the process has recordings = \"stored\"",
             max_kib = MAX_BYTES >> 10
         ),
         Some(outcome) => format!(

@@ -88,8 +88,8 @@ impl State<'_> {
         }
         // The handler of this process would never read a key that is stored under this name.
         let text = format!(
-            "\"{plugin}\" is a process that uses the component and the state of a plugin with \
-             another name; find that plugin with \"oncue plugin list\", and use its name"
+            "\"{plugin}\" is a process that runs another plugin's component, and its state belongs \
+             to that plugin; find the plugin with \"oncue plugin list\", and use its name"
         );
         Err(ApiError::new(Code::UnknownPlugin, text))
     }

@@ -92,9 +92,9 @@ impl DueMessages {
                 Ok(None) => return next,
                 Ok(Some(dues)) => dues,
                 Err(error) => {
-                    tracing::error!(%error, "cannot read due messages from the store; messages \
-                        whose delay, lease or expiry time has passed are not delivered or expired \
-                        until the read succeeds");
+                    tracing::error!(%error, "cannot read messages whose delay, lease or time to \
+                        live has ended; they are not delivered or expired until the store can be \
+                        read");
                     return next;
                 }
             };

@@ -45,9 +45,9 @@ pub(super) fn warn_of_shared_state(catalog: &Catalog, update: &PluginUpdate) {
     names.sort_unstable();
     if let [first, _, ..] = names[..] {
         tracing::warn!(
-            "plugins {plugins} are identical files and shared their state in 0.1.0; the state now \
-             belongs only to \"{first}\", so if one of the other plugins needs the state instead, \
-             rename that plugin to \"{first}\"",
+            "plugins {plugins} are identical files and shared their state in 0.1.0. The state now \
+             belongs only to \"{first}\". To give it to one of the other plugins instead, rename \
+             that plugin to \"{first}\"",
             plugins = names.join(", ")
         );
     }

@@ -24,7 +24,7 @@ pub(super) fn check_put_bytes(bytes: u64, database: &DatabaseName) -> Result<(),
 /// Returns the error message for a transaction that `error` has aborted.
 pub(super) fn ignored_error(database: &DatabaseName, error: &str) -> String {
     format!(
-        "the handler ignored an error of database \"{database}\", so its transaction cannot \
+        "the handler ignored an error from database \"{database}\", so its transaction cannot \
          commit: {error:.500}; return the error, or run the statement in a nested transaction and \
          roll that back"
     )

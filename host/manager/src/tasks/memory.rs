@@ -93,8 +93,8 @@ impl MemoryAccount {
             return Err(PortError::Cancelled(format!(
                 "the task needs {needed} including its puts and state, but its memory limit is \
                  {limit} and the host has no spare memory at the moment. The task will be retried \
-                 without counting a failed attempt. To prevent this, raise memory \
-                 [insufficient-resources]",
+                 without counting a failed attempt. To prevent this, raise memory in the process \
+                 definition [insufficient-resources]",
                 needed = format_bytes(held),
                 limit = format_bytes(grant)
             )));

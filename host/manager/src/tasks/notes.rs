@@ -101,7 +101,7 @@ impl Notes {
         notes.extend(noticed.exit_status.map(|status| {
             match status {
             1 => "the last failed run exited with status 1; most toolchains report every failure \
-                  as 1, so to see the real status, make the handler write it to standard error"
+                  as 1. To see the real status, make the handler write it to standard error"
                 .to_owned(),
             _ => format!("the last failed run exited with status {status}"),
         }

@@ -63,8 +63,8 @@ fn migrate(session: &mut Session, schema: &str) -> io::Result<()> {
         Some(true) => {}
         Some(false) => {
             return Err(unsupported(format!(
-                "the user may not use schema \"{schema}\"; make the user its owner with ALTER \
-                 SCHEMA {schema} OWNER TO user"
+                "the database user may not use schema \"{schema}\"; make the user its owner with \
+                 ALTER SCHEMA {schema} OWNER TO user"
             )));
         }
     }

@@ -90,8 +90,8 @@ pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
     let (def, by) = styles.find_map(|def| Some((def, fitting(interfaces, def)?)))?;
     let (_, _, other) = of_another_version(interfaces)?;
     Some(format!(
-        "its export {export} would run in {style} style, so build it against {package} alone, and \
-         remove the unsupported export {unsupported}",
+        "its export {export} is a supported handler ({style} style); build it against {package} \
+         alone, and remove the unsupported export {unsupported}",
         export = by.full(),
         style = def.style,
         package = against(by),
@@ -223,9 +223,9 @@ pub(crate) fn list<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String 
 fn other_style(wanted: Style, (def, by): (&StyleDef, &HandlerExport), file: &str) -> String {
     let code = Code::WrongWorld;
     format!(
-        "\"{file}\" exports {export}, which is the world {world}, but its manifest asks for style \
-         \"{wanted}\"; remove style from the manifest, or export the handler of that style \
-         [{code}]",
+        "\"{file}\" exports {export}, which belongs to the WIT world {world}, but its manifest \
+         asks for style \"{wanted}\"; remove style from the manifest, or export the handler of \
+         that style [{code}]",
         export = by.full(),
         world = def.world
     )
@@ -237,8 +237,8 @@ fn wrong_world(interfaces: &Interfaces, wanted: Style, file: &str) -> String {
     let (def, by, differs) = nearest_world(interfaces, wanted);
     let code = Code::WrongWorld;
     format!(
-        "\"{file}\" is not a handler: it exports {exports}; the nearest world is {world}, which \
-         exports {handler}: {differs} [{code}]",
+        "\"{file}\" is not a handler: it exports {exports}; the nearest WIT world is {world}, \
+         which exports {handler}; {differs} [{code}]",
         world = def.world,
         handler = by.full()
     )
@@ -302,7 +302,7 @@ fn nearest_world(
         }
     }
     let lacks = if exports.is_empty() {
-        "the component has no exports, so it may be a library; build it for that world"
+        "the component has no exports, so it may be a library; build it against that WIT world"
     } else {
         "none of its exports is a handler; build it against that WIT world"
     };
@@ -375,8 +375,8 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
         });
         if let Some((def, by)) = sibling {
             return format!(
-                "from version {version} of package {package}, this host can call only {export} \
-                 ({style} style), not {interface}; {build}",
+                "this host cannot call {interface}. In version {version} of package {package}, it \
+                 supports only {export} ({style} style); {build}",
                 export = by.full(),
                 style = def.style,
                 package = name.package,

@@ -118,7 +118,7 @@ fn another_version_of_wasi_http_is_told_what_is_known() {
     check(
         &http("wasi:http/incoming-handler@0.3.0", "handle", HANDLE),
         &[
-            "exports wasi:http/incoming-handler@0.3.0; the nearest world is wasi:http/proxy",
+            "exports wasi:http/incoming-handler@0.3.0; the nearest WIT world is wasi:http/proxy",
             "the component uses version 0.3.0, but this host supports 0.2",
         ],
         "wrong-world",
@@ -172,7 +172,8 @@ fn another_type_of_wasi_http_is_told_what_differs() {
 
 #[test]
 fn another_type_of_spin_sqs_is_told_what_differs() {
-    let near = "the nearest world is fermyon:spin-sqs/spin-sqs, which exports handle-queue-message";
+    let near =
+        "the nearest WIT world is fermyon:spin-sqs/spin-sqs, which exports handle-queue-message";
     let name = "handle-queue-message";
     check(
         &sqs(name, "2.0.0", "string", ACTIONS, ""),

@@ -72,14 +72,14 @@ fn the_shapes_of_other_hosts_are_known_by_their_exports() {
     }
     let refusal = style_of(&wasmcloud("0.2.0"), Style::WasiMessaging).expect_err("not asked for");
     assert!(
-        refusal.contains("which is the world wasmcloud-messaging"),
+        refusal.contains("which belongs to the WIT world wasmcloud-messaging"),
         "{refusal}"
     );
 }
 
 #[test]
 fn a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
-    let near = "the nearest world is wasmcloud-messaging, which exports \
+    let near = "the nearest WIT world is wasmcloud-messaging, which exports \
                 wasmcloud:messaging/handler@0.2.0";
     let wasmcloud = |version: &str, function: &str| {
         let interface = format!("wasmcloud:messaging/handler@{version}");
@@ -94,9 +94,9 @@ fn a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
         ];
         check(&wasmcloud(version, HANDLE_BROKER), &parts, "wrong-world");
     }
-    let says = "from version 0.3.0 of package wasmcloud:messaging, this host can call only \
-     wasmcloud:messaging/incoming-handler@0.3.0 \
-                (wasi-messaging style), not handler; build it against wasmcloud:messaging@0.2";
+    let says = "this host cannot call handler. In version 0.3.0 of package wasmcloud:messaging, \
+     it supports only wasmcloud:messaging/incoming-handler@0.3.0 \
+                (wasi-messaging style); build it against wasmcloud:messaging@0.2";
     check(
         &wasmcloud("0.3.0", HANDLE_BROKER),
         &[near, says],
@@ -117,7 +117,7 @@ fn a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
     let says = "it lacks the function handle-message";
     check(&lacks, &[near, says], "wrong-world");
 
-    let near = "the nearest world is wasi-messaging, which exports \
+    let near = "the nearest WIT world is wasi-messaging, which exports \
                 wasi:messaging/incoming-handler@0.2.0-draft";
     let wasi = |version: &str, function: &str| {
         let interface = format!("wasi:messaging/incoming-handler@{version}");

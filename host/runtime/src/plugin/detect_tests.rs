@@ -119,7 +119,7 @@ fn a_program_is_known_by_run_of_any_patch() {
 
 #[test]
 fn what_a_program_lacks_is_named() {
-    let near = "the nearest world is command, which exports wasi:cli/run@0.2.0";
+    let near = "the nearest WIT world is command, which exports wasi:cli/run@0.2.0";
     check(
         &program("0.3.0", "(result (result))", ""),
         &["exports wasi:cli/run@0.3.0", near, "uses version 0.3.0"],
@@ -238,7 +238,8 @@ fn offered_imports_and_types_alone_pass() {
 
 #[test]
 fn the_sentence_names_the_exports_the_nearest_world_and_the_difference() {
-    let near = "the nearest world is message-handler, which exports oncue:handler/on-message@0.1.0";
+    let near =
+        "the nearest WIT world is message-handler, which exports oncue:handler/on-message@0.1.0";
     check(
         &handler("demo:host/on-message@0.1.0", ON_MESSAGE),
         &[
@@ -319,7 +320,7 @@ fn imports_and_world_are_told_at_once_with_a_cure_for_each() {
 fn a_handler_of_another_host_is_told_the_nearest_style_that_runs() {
     let advises =
         |export, parts: &[&str]| check(&handler(export, ON_MESSAGE), parts, "wrong-world");
-    let http = "the nearest world is wasi:http/proxy";
+    let http = "the nearest WIT world is wasi:http/proxy";
     for export in [
         "wasi:http/handler@0.3.0",
         "wasi:http/handler@0.3.0-rc-2026-03-15",

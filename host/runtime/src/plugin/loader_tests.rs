@@ -150,7 +150,7 @@ fn what_cannot_serve_is_refused_with_the_files_name() {
     };
     refused(&good(), trigger, "asks for style \"trigger\"");
     let other = detect::tests::handler("demo:host/on-message@0.1.0", HANDLE);
-    refused(&other, usual(), "the nearest world is message-handler");
+    refused(&other, usual(), "the nearest WIT world is message-handler");
     // More memory at the start than its limit.
     let large = String::from_utf8_lossy(&wat_of_good()).replace("\"memory\") 1)", "\"memory\") 9)");
     let large = wat::parse_str(&large).expect("the text is a component");

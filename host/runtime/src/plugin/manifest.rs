@@ -168,9 +168,8 @@ pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
             == TriggerType::None
     };
     let untriggered = definitions.queues.iter().all(is_untriggered).then(|| {
-        "no queue triggers the plugin, because every queue in its manifest has trigger = \
-         \"none\"; add a [queue.NAME] table for its input queue, and do not set trigger = \
-         \"none\" in that table"
+        "no queue triggers the plugin, because every queue in its manifest has trigger = \"none\"; \
+         add a [queue.NAME] table for its input queue, without trigger = \"none\""
             .to_owned()
     });
     process

@@ -86,7 +86,7 @@ pub(super) fn unverified(modules: &[&mut Cow<'_, [u8]>]) -> Option<String> {
         ),
         false => (
             "is a Go program with a WASI adapter",
-            "deploy the core module that go build wrote, which the host adapts itself",
+            "deploy the core module from go build instead; the host converts it to a component",
         ),
     };
     Some(format!(

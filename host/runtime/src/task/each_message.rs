@@ -187,9 +187,8 @@ impl Handler for EachMessage<'_> {
     }
 
     fn discard_instance(&mut self) {
-        let remark = "[the last handler calls in this log ran ahead, before the host had \
-            confirmed the work on earlier messages; their results were discarded and not \
-            committed]";
+        let remark = "[the last handler calls in this log ran speculatively, before the host had \
+            confirmed earlier messages; their results were discarded and not committed]";
         self.run.log.remark(remark);
         self.live = None;
     }

@@ -143,7 +143,7 @@ impl HostPage {
         let age = self.view.backlog_age.unwrap_or(0);
         let help = "Age of the oldest available message outside dead-letter and backout queues";
         page.gauge("oncue_queue_backlog_age_seconds", help, seconds(age))?;
-        let help = "Number of unfiltered get requests that are waiting for a message";
+        let help = "Number of waiting get requests that accept any message (no filter)";
         let name = "oncue_queue_open_input_handles";
         page.gauge(name, help, state.waiting_inputs)?;
         let help = "Messages on the dead-letter queue";
@@ -211,16 +211,15 @@ impl HostPage {
         page.counters("oncue_trigger_suppressed", help, "reason", counts)?;
         let help = "Number of times that a queue's trigger conditions were checked";
         page.counter("oncue_trigger_evaluations", help, state.status.asked)?;
-        let help = "Number of queues that have messages but for which no task is started, by \
-            reason";
+        let help = "Number of queues that have messages but are not starting a task, by reason";
         let held = ALL_NAMES.map(|name| (name, state.held.get(name).copied().unwrap_or(0)));
         page.gauges("oncue_queues_held", help, "reason", held)?;
-        let help = "Number of queues whose fired trigger has not been fully processed. This is \
-            normally 0, even while task starts are blocked (see oncue_queues_held)";
+        let help = "Number of queues whose trigger has fired and is waiting to be processed. This \
+            is normally 0, even while task starts are blocked (see oncue_queues_held)";
         page.gauge("oncue_triggers_pending", help, state.pending)?;
-        let help = "Number of messages that are counted when trigger conditions are checked";
+        let help = "Messages that are eligible to fire a trigger";
         page.gauge("oncue_trigger_messages_counted", help, state.counted)?;
-        let help = "Messages that count towards a trigger but have no task starting for them yet";
+        let help = "Eligible messages for which no task is starting yet";
         page.gauge("oncue_triggers_owed", help, state.owed)
     }
 
@@ -331,12 +330,11 @@ impl HostPage {
             let all = self.view.state.targets.iter();
             all.map(move |target| (target.name.as_str(), value(target)))
         };
-        let help = "Number of running tasks of all queues whose target attribute names this \
-            target";
+        let help = "Number of running tasks across all queues that use this target";
         page.gauges("oncue_target_tasks", help, "target", of(|it| it.running))?;
         let (name, help) = (
             "oncue_target_waiting_queues",
-            "Number of queues that cannot start a task until this target allows it",
+            "Number of queues whose tasks are blocked by this target's limits or circuit breaker",
         );
         page.gauges(name, help, "target", of(|it| it.waiting))?;
         let (name, help) = (
@@ -354,7 +352,7 @@ impl HostPage {
     fn store(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let (store, word) = (&self.view.store, self.view.state.status.store);
         let stopped = STOP_REASONS.map(|reason| (reason, u64::from(reason == word)));
-        let help = "1 if the store is rejecting writes for the labelled reason";
+        let help = "1 if the store is rejecting writes; the label gives the reason";
         page.gauges("oncue_store_stopped", help, "reason", stopped)?;
         page.counter(
             "oncue_store_commits",

@@ -175,24 +175,24 @@ impl QueuesPage {
         let rows: [MetricSpec; 5] = [
             (
                 "messages_counted",
-                "Number of messages that are counted when the queue's trigger is checked",
+                "Messages that are eligible to fire the queue's trigger",
                 |q| q.counted,
             ),
             (
                 "triggers_owed",
-                "Messages that count towards a trigger but have no task starting for them yet",
+                "Eligible messages for which no task is starting yet",
                 |q| q.owed,
             ),
             (
                 "trigger_pending",
-                "1 if the queue's fired trigger has not been fully processed. This is normally \
-                 0, even while task starts are blocked",
+                "1 if the queue's trigger has fired and is waiting to be processed. This is \
+                 normally 0, even while task starts are blocked",
                 |q| u64::from(q.pending),
             ),
             ("tasks", "Running tasks", |q| u64::from(q.running)),
             (
                 "open_input_handles",
-                "Number of unfiltered get requests that are waiting for a message",
+                "Number of waiting get requests that accept any message (no filter)",
                 |q| u64::from(q.waiting_inputs),
             ),
         ];

@@ -14,7 +14,8 @@ type Counter = (&'static str, &'static str, fn(&VersionView) -> f64);
 const COUNTERS: [Counter; 4] = [
     (
         "oncue_rollout_calls",
-        "Handler calls of each plugin version for its own share of the messages in a rollout",
+        "Handler calls of each plugin version in a rollout, counting only the messages assigned to \
+         that version",
         |version| (version.handled + version.failed) as f64,
     ),
     (

@@ -77,9 +77,9 @@ impl Front {
                     if attempts.doubt.is_some() && lacks_lease(&response) =>
                 {
                     return Err(unknown(
-                        "the response from the host that owns the store was lost, and the \
-                         message's lease has since ended. Either this request succeeded, or the \
-                         lease expired",
+                        "no response arrived from the host that owns the store. The message's \
+                         lease has since ended, either because this request succeeded or because \
+                         the lease expired",
                     ));
                 }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &attempts) => {

@@ -93,7 +93,10 @@ impl Front {
                  counts as ready; add ?role=any to the request if a follower should also count as \
                  ready"
             }
-            (false, _) => "this host cannot reach an owner of the store; see this host's log",
+            (false, _) => {
+                "this host cannot reach the host that owns the store; see this host's \
+                log"
+            }
         };
         Err(Problem::new(Code::StoreMoved, detail))
     }

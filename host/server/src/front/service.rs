@@ -259,7 +259,7 @@ impl Front {
         if !shows_cause {
             let missing = match self.member.unreachable() {
                 Some(_) => "the database",
-                None => "an owner of the store",
+                None => "the host that owns the store",
             };
             let detail = format!(
                 "this host cannot reach {missing}; nothing was done, so try \

@@ -45,7 +45,10 @@ pub enum Owner {
 /// messages contain no host names, because unauthenticated clients see them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoOwner {
-    #[error("this host cannot reach an owner of the store; try again, and see \"oncue hosts\"")]
+    #[error(
+        "this host cannot reach the host that owns the store; try again, and see \"oncue \
+        hosts\""
+    )]
     Unreachable,
     #[error(
         "the host that owns the store does not accept AMQP connections; set amqp-listen on every \

@@ -291,10 +291,10 @@ impl<'a> Forward<'a> {
             _ if faults.iter().any(|it| it.path == REPEAT_ONLY) => Problem::new(
                 Code::CommitUnknown,
                 format!(
-                    "put is disabled for queue \"{queue}\", but an earlier attempt of this put \
-                     may already have stored the message. The home queue manager \"{home}\" runs \
-                     an older release that cannot check this while put is disabled; enable put, \
-                     then retry"
+                    "put is disabled for queue \"{queue}\", but an earlier attempt of this put may \
+                     already have stored the message. The home queue manager \"{home}\" runs an \
+                     older release that cannot check for a duplicate while put is disabled; enable \
+                     put, then retry"
                 ),
             ),
             // Unchanged, these errors would seem to be about the client or this host.

@@ -163,10 +163,13 @@ fn describe_right(operation: &mut Operation, need: Need) {
     let needs = match need {
         Need::Nothing => "Needs no token.".to_owned(),
         Need::Identity => "Needs a token, and returns only what the caller may see.".to_owned(),
-        Need::Everywhere(right) => format!("Needs the right `{right}`."),
-        Need::Somewhere(right) => format!("Needs the right `{right}` on each queue it touches."),
-        Need::OnQueue(right) => format!("Needs the right `{right}` on the queue."),
-        Need::SomeExchange(right) => format!("Needs the right `{right}` on the exchange."),
+        Need::Everywhere(right) => format!("Requires the `{right}` right."),
+        Need::Somewhere(right) => format!(
+            "Requires the `{right}` right on each queue that the \
+            request affects."
+        ),
+        Need::OnQueue(right) => format!("Requires the `{right}` right on the queue."),
+        Need::SomeExchange(right) => format!("Requires the `{right}` right on the exchange."),
         Need::SeesQueue => "Needs any right on the queue.".to_owned(),
     };
     operation.description = Some(format!("{said}\n\n{needs}").trim_start().to_owned());

@@ -222,8 +222,8 @@ async fn ping_channel(
     params(("sender" = String, Path, description = "A queue manager that sends to this one")),
     responses(
         (status = 200,
-            description = "The sender, whose name is no longer tied to a token. The next token \
-                that sends under this name becomes the only one that may use it",
+            description = "The released sender. Its name will be bound to the next token that \
+                sends under it",
             body = SenderView),
         Common, Absent, Conflict
     )

@@ -64,7 +64,8 @@ pub(super) fn routes() -> Routes {
             description = "Send `application/json` to get the message as JSON. Without it, the \
                            response is the message's own body, which may be JSON of any shape"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context. Each message's span gets a link to it")
+            description = "The caller's W3C trace context, which is added as a link to each \
+                message's span")
     ),
     responses(
         (status = 200, description = "One message, or a list", content(
@@ -218,7 +219,8 @@ pub(super) fn caller(headers: &HeaderMap) -> Option<TraceContext> {
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context. The message's span gets a link to it")
+            description = "The caller's W3C trace context, which is added as a link to the \
+                message's span")
     ),
     responses(
         (status = 204, description = "The message was removed"),
@@ -244,7 +246,8 @@ async fn ack_lease(
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context. The message's span gets a link to it")
+            description = "The caller's W3C trace context, which is added as a link to the \
+                message's span")
     ),
     request_body(content = Option<NackRequest>, description = "May be empty"),
     responses(

@@ -61,7 +61,8 @@ pub(super) fn routes() -> Routes {
             description = "An id that links a reply to its request"),
         ("oncue-reply-to" = Option<String>, Header, description = "The queue for a reply"),
         ("oncue-group" = Option<String>, Header,
-            description = "Messages of one group are handled one at a time"),
+            description = "The message group. Messages in the same group are handled one at a \
+                time"),
         ("oncue-group-sequence" = Option<u32>, Header,
             description = "A sequence number within the group, chosen by the producer"),
         ("oncue-priority" = Option<u8>, Header, description = "0 to 9; higher is delivered first"),

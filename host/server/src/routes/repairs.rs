@@ -54,7 +54,7 @@ async fn retry_messages(
         ("queue" = String, Path, description = "The queue of the original"),
         ("id" = String, Path, description = "The original"),
         ("remove" = Option<bool>, Query,
-            description = "Removes the original in the same commit; needs the right `operate`"),
+            description = "Removes the original in the same commit; requires the `operate` right"),
         ("idempotency-key" = Option<String>, Header,
             description = "A key that prevents a retry from creating a duplicate")
     ),
@@ -63,7 +63,8 @@ async fn retry_messages(
     responses(
         (status = 201, description = "The copy is durable", body = Resent),
         (status = 200,
-            description = "An earlier put with this key created the copy", body = Resent),
+            description = "The copy already exists, because an earlier request used the same \
+                idempotency key", body = Resent),
         Common, Absent, Conflict, Full, WithBody
     )
 )]

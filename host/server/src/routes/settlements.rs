@@ -30,7 +30,8 @@ pub(super) fn routes() -> Routes {
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context. The message's span gets a link to it")
+            description = "The caller's W3C trace context, which is added as a link to the \
+                message's span")
     ),
     responses(
         (status = 204, description = "The message can be delivered again"),
@@ -56,7 +57,8 @@ async fn return_lease(
     params(
         ("token" = String, Path, description = "The lease"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context. The message's span gets a link to it")
+            description = "The caller's W3C trace context, which is added as a link to the \
+                message's span")
     ),
     request_body(content = Option<RejectRequest>, description = "May be empty"),
     responses(
@@ -95,10 +97,11 @@ async fn reject_lease(
     post, path = "/v1/leases/settle", tag = "leases",
     params(
         ("idempotency-key" = Option<String>, Header,
-            description = "A key that prevents duplicates if the same puts are repeated in the \
-                           same order, even with other leases"),
+            description = "A key that makes a retry safe. The retry must list the same puts in the \
+                           same order, but may settle other leases"),
         ("traceparent" = Option<String>, Header,
-            description = "The caller's trace context. Each message's span gets a link to it")
+            description = "The caller's W3C trace context, which is added as a link to each \
+                message's span")
     ),
     request_body = SettlementSchema,
     responses(

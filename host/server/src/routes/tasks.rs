@@ -90,7 +90,7 @@ async fn show_task(
     params(
         ("task" = u64, Path, description = "The task"),
         ("message" = Option<String>, Query,
-            description = "Selects the task's failure on this message; default the last failure")
+            description = "The id of the failed message; defaults to the task's last failure")
     ),
     responses(
         (status = 200, description = "The case", body = CaseJson), Common, Absent, Conflict
@@ -123,7 +123,7 @@ fn wanted_message(query: &Query) -> RouteResult<Option<MessageId>> {
     params(
         ("task" = u64, Path, description = "The task"),
         ("message" = Option<String>, Query,
-            description = "Selects the task's failure on this message; default the last failure")
+            description = "The id of the failed message; defaults to the task's last failure")
     ),
     responses(
         (status = 200, description = "The recording", body = RecordingSchema),

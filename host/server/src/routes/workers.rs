@@ -35,7 +35,8 @@ async fn list_workers(session: Session, _: NoQuery) -> RouteResult<Json<WorkersV
 #[utoipa::path(
     post, path = "/v1/machines/{machine}/drain", tag = "host",
     params(("machine" = String, Path,
-        description = "A worker, a host of a shared store, or `host` for the host's own tasks")),
+        description = "The name of a worker or of a host of a shared store, or the word `host` to \
+            stop tasks from running on the host itself")),
     responses(
         (status = 200, description = "The drain has begun", body = Drain),
         Common, Absent, WithBody

@@ -105,8 +105,8 @@ impl Definitions<'_> {
         let text = format!(
             "token \"{token}\" lacks the right \"get\" or \"browse\" on queue \"{queue}\", so the \
              change is refused. The change could send failed messages from a backout queue to the \
-             dead-letter queue, where the token can reach them; ask an administrator to make this \
-             change, or ask for a token that has the right",
+             dead-letter queue, where the token could access them; ask an administrator to make \
+             this change, or ask for a token that has the right",
             token = self.identity().name
         );
         ApiError::new(Code::NotPermitted, text)

@@ -322,9 +322,9 @@ impl Session {
         if !may_stall(source) {
             let text = format!(
                 "token \"{}\" lacks the right \"publish\" on exchange \"{source}\", so the change \
-                 is refused. After the change, a publish to that exchange would fail whenever the \
-                 destination (of the binding, or the alternate exchange) refuses the message; ask \
-                 an administrator to make this change, or ask for a token that has the right",
+                 is refused. The right is required because the new destination could refuse \
+                 messages and make publishes fail; ask an administrator to make this change, or \
+                 ask for a token that has the right",
                 identity.name
             );
             return Err(ApiError::new(Code::NotPermitted, text));

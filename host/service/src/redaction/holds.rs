@@ -112,8 +112,8 @@ fn summary(code: &str) -> String {
         "channel-retrying" => "the channel is retrying",
         "move-stalled" => "the move of this queue to another queue manager is stalled",
         "home-disputed" => {
-            "it is uncertain which queue manager is the home of this queue, or of a queue that \
-             this queue's handler uses"
+            "it is uncertain which queue manager stores this queue, or another queue that its \
+             handler uses"
         }
         _ if SHORTAGES.contains(&code) => "no machine has enough free resources for a task",
         _ => code,

@@ -300,8 +300,8 @@ fn agree(known: Position, found: Position) -> Result<(), Mismatch> {
     }
     match known.number == found.number && known != found {
         true => Err(Mismatch::Lost(format!(
-            "entry {} of the database's log differs from the entry that the database had earlier \
-             confirmed storing, so the confirmed entry was replaced",
+            "entry {} of the database's log was replaced after the database had confirmed storing \
+             it",
             known.number
         ))),
         false => Ok(()),

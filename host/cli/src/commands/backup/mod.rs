@@ -78,10 +78,10 @@ fn note_databases<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
             "the backup has the definition of {databases} but no database contents. A restore can \
              bring back messages whose database transactions were already committed. Each database \
              records handled messages in its inbox table, and the host skips a restored message \
-             that is listed there. An unlisted message that is older than inbox-retention may also \
-             have been handled, so the host holds that message's queue until you set the \
-             database's attribute accept-restore. A message that an application puts again is \
-             handled as a new message",
+             that is listed there. Those records are kept only for inbox-retention. If an unlisted \
+             message is older than that, the host holds its queue until you set the database's \
+             attribute accept-restore. A message that an application puts again is handled as a \
+             new message",
             databases = number_of(reader.databases(), "database")
         ));
     }

@@ -171,7 +171,7 @@ impl<'a> Source<'a> {
             "this copy of the store records {known}. If another host has been started with \
              --accept-loss more recently, this copy is out of date. In that case, run this command \
              on each host and compare the --accept-loss times that it reports. Keep the backup \
-             with the latest time, even if it comes from a host with a shorter store log"
+             with the latest time, even if another host's copy has more log entries"
         );
         for warning in copy.warnings().iter().chain([&history]) {
             // Print even with --quiet, so that this backup is not mistaken for a complete one.

@@ -48,8 +48,8 @@ pub(super) fn run(
     BackupInfo::of(reader).report(context, &format!("restored to {database}"))?;
     context.screen.say(
         "backups do not include plugins, tokens or settings. The first host that you start uploads \
-         its plugins and tokens to the store. Of the hosts that still have their plugins and \
-         tokens, start the one that ran most recently first",
+         its plugins and tokens to the store, so begin with the most recently running host that \
+         still has those files",
     );
     super::note_databases(&context.screen, reader);
     super::tokens::warn_of_revocations(&context.screen, reader.summary());

@@ -42,7 +42,7 @@ pub(super) fn find(
         }
         None => context.screen.warn_incomplete(
             "backout queues are left out, because the host does not list them for this token; use \
-             a token with the right \"observe\", or name a backout queue with --queue",
+             a token with the \"observe\" right, or name a backout queue with --queue",
         ),
     }
     Ok(holders)

@@ -80,7 +80,7 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
 /// Listing the individual messages needs only the right `browse`.
 fn suggest_messages(mut failure: Failure) -> Failure {
     if failure.code == Some(Code::NotPermitted) {
-        let hint = "if your token has only the right \"browse\", add --messages to list the dead \
+        let hint = "if your token has only the \"browse\" right, add --messages to list the dead \
             letters individually";
         failure.faults.push(hint.to_owned());
     }

@@ -62,8 +62,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &FilterRequest) -> Result<
     for (mark, skipped) in [("expired", expired), ("resent", resent)] {
         if let Some(skipped) = skipped {
             context.screen.say(&format!(
-                "{messages} skipped (marked as {mark}), because a redrive leaves out {mark} \
-                 messages by default; add --include-{mark} to redrive such messages too",
+                "{messages} skipped (marked as {mark}); add --include-{mark} to redrive {mark} \
+                 messages too",
                 messages = messages(skipped)
             ));
         }

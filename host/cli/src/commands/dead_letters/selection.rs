@@ -45,9 +45,8 @@ pub(super) fn explain_unmatched_detail(context: &Context, filter: &FilterArgs) {
 /// the shortened form in tables. `subject` starts the sentence and names the option.
 pub(super) fn explain_stored_text(context: &Context, subject: &str) {
     context.screen.say(&format!(
-        "hint: {subject} matches the stored text of the error, which can differ from what a table \
-         shows (tables shorten the text, and reorder it for a panic); try only a few words, or \
-         copy the text from \"oncue dlq show ID\""
+        "hint: {subject} matches the stored text of the error, which this command's output may \
+         shorten or reorder; try only a few words, or copy the text from \"oncue dlq show ID\""
     ));
 }
 

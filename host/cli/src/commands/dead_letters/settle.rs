@@ -98,8 +98,9 @@ fn require_exhausted(selection: &SelectionArgs, settled: u64, verb: &str) -> Res
         return Ok(());
     }
     let message = format!(
-        "the command is incomplete: {done} {verb}, but a skipped queue may hold more; use a token \
-         that has the missing right, or name one queue with --queue",
+        "the command is incomplete: {done} {verb}, but a queue that the token cannot access was \
+         skipped and may hold more; use a token that has the missing right, or name one queue with \
+         --queue",
         done = messages(settled)
     );
     Err(Failure::new(Exit::Refused, message))

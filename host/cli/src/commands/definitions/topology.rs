@@ -148,9 +148,9 @@ pub(super) fn warn_of_defined_queues(context: &Context, topology: &Topology) {
         if view["declaration"].is_null() && declared.contains(name) {
             context.screen.warn_incomplete(&format!(
                 "queue \"{name}\" was defined by an operator or a manifest, so the file's \
-                 declaration is not in effect. The queue keeps oncue's rules instead of \
-                 RabbitMQ's. To use the file's declaration, drain and delete the queue, and apply \
-                 the file again"
+                 declaration is not in effect. The queue keeps its attributes, and does not behave \
+                 like a RabbitMQ queue. To use the file's declaration, drain and delete the queue, \
+                 and apply the file again"
             ));
         }
     }

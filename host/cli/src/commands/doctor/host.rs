@@ -102,7 +102,7 @@ fn refused(failure: &Failure) -> Line {
 
 fn refusal_hint(code: Option<Code>) -> &'static str {
     match code {
-        Some(Code::NotPermitted) => "Use a token that has the right \"observe\".",
+        Some(Code::NotPermitted) => "Use a token that has the \"observe\" right.",
         _ => "Specify the host with --url, and pass a token if it requires one.",
     }
 }

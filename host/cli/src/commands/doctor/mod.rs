@@ -108,7 +108,7 @@ fn check_all(context: &Context, config: &Config) -> Vec<Line> {
                 "the host did not report its checks: {error}",
                 error = failure.message
             );
-            let cure = "The host's own checks are missing, so this command ran checks on this \
+            let cure = "The host did not report its own checks, so this command ran checks on this \
                 machine, as your user; those results are marked \"here\". To get the host's \
                 checks, use a token with the observer role. Or log in to the host's machine as the \
                 user that runs the host, and run \"oncue doctor --here\".";

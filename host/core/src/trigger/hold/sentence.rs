@@ -75,7 +75,7 @@ impl HoldReason {
             ),
             Self::Moving => f.write_str("the queue is being moved to another queue manager"),
             _ => f.write_str(
-                "this queue's handler has access to a queue that is being moved to another queue \
+                "another queue that this queue's handler may use is being moved to another queue \
                  manager; tasks resume when that move has finished",
             ),
         }

@@ -78,8 +78,9 @@ pub(in crate::shared) async fn admit(
         None => false,
         Some(_) if accepts_stale_files => {
             tracing::warn!(
-                "this host was started with --accept-stale-files, so the restored store takes \
-                 this host's tokens and plugins without checking that they are up to date"
+                "this host was started with --accept-stale-files, so this host's tokens and \
+                 plugins are uploaded to the restored store without checking that they are up to \
+                 date"
             );
             true
         }
@@ -143,7 +144,8 @@ fn is_up_to_date(
         }
         _ if copy.or(saved_origin) == Some(origin) => return Ok(false),
         (Some(wanted), Some(saved)) if saved.origin == wanted.origin => (
-            "this host missed changes to the tokens or plugins before the backup",
+            "this host missed changes to the tokens or plugins that were made before the backup \
+             was taken",
             WAIT,
         ),
         (Some(_), _) if copy.is_some() || was_shared(&Tokens::path(data)) => (
@@ -155,10 +157,10 @@ fn is_up_to_date(
         (None, _) if copy.is_some() || saved_origin == Some(backup.contents.next_id.origin) => {
             // A refusal would also stop up-to-date hosts, and so break existing recovery scripts.
             tracing::warn!(
-                "the restored store takes this host's tokens and plugins unchecked, because the \
-                 backup does not record their versions. If this host was down before the backup \
-                 was taken, its tokens and plugins may be outdated; check \"oncue token list\" \
-                 and \"oncue plugin list\""
+                "this host's tokens and plugins are uploaded to the restored store unchecked, \
+                 because the backup does not record their versions. If this host was down before \
+                 the backup was taken, its tokens and plugins may be outdated; check \"oncue token \
+                 list\" and \"oncue plugin list\""
             );
             return Ok(true);
         }

@@ -152,9 +152,8 @@ fn check_restored(
                 return None;
             }
             (
-                "may have deleted its records of their commits (inbox rows are deleted after \
-                 inbox-retention, and the messages are older than the current or an earlier value \
-                 of that attribute)",
+                "may have deleted its records of their commits (the messages are older than its \
+                 current or a previous inbox-retention)",
                 "Remove the messages that were already handled, and run",
             )
         }
@@ -165,10 +164,10 @@ fn check_restored(
         ),
         Ok(None) if completed.contains(key) => return None,
         Ok(None) => (
-            "may have a different inbox table now (the host cannot check, because the database had \
-             not been used when the store was saved)",
+            "may have a different inbox table now (the host cannot check, because this copy of the \
+             store predates the first use of the database)",
             "If oncue_inbox was dropped or truncated, or the URL was changed, remove the messages \
-             that were already handled. Then, whether or not you removed any, run",
+             that were already handled. In any case, release the queue by running",
         ),
         Err(error) => return Some(error.to_string()),
     };

@@ -69,8 +69,8 @@ pub(crate) fn restore(shared: &ManagerState, pools: &dyn Databases, database: &D
 }
 
 fn warn_unreadable(database: &DatabaseName, error: &StoreError) {
-    tracing::warn!(%database, %error, "could not read the database's last commits from the store, \
-        so a loss of those commits may not be detected");
+    tracing::warn!(%database, %error, "could not read the store's record of the database's latest \
+        commits, so the host may not notice if the database has lost them");
 }
 
 /// Returns the recorded exactly-once commits of a database, oldest first.

@@ -21,20 +21,20 @@ impl Loss {
     fn cause(self) -> &'static str {
         match self {
             Self::OverShare => {
-                "the private queues that were declared with the same token have \
-                 reached their combined size limit"
+                "the private queues (exclusive and server-named) of its access token have reached \
+                 their combined size limit"
             }
-            Self::StoreShare => "it has used up its share of the store",
+            Self::StoreShare => "the queue has used up its share of the store's capacity",
             Self::FanOut => {
-                "the queue's token has bound too many private queues, and the message was too \
-                 large to copy to all of those queues"
+                "the message was too large to copy to all the private queues (exclusive and \
+                 server-named) that one access token has bound"
             }
             Self::NoExchange => "its dead-letter exchange does not exist",
-            Self::NoQueue => "its dead-letter exchange leads to no queue that takes the message",
+            Self::NoQueue => "its dead-letter exchange leads to no queue that accepts the message",
             Self::Cycle => {
-                "its dead-letter exchange forms a loop, which leads back to a queue that the \
-                 message has already left. Only the copy for that earlier queue was dropped; the \
-                 other destinations got their copies"
+                "its dead-letter exchange forms a loop back to a queue that the message has \
+                 already left. Only the copy for that queue was dropped; the other destinations \
+                 got their copies"
             }
             Self::TooManyCopies => "dead-lettering would have made too many copies",
             Self::Full => {
@@ -42,9 +42,9 @@ impl Loss {
                  or declare it with a higher limit"
             }
             Self::Unsent => {
-                "the message expired or exceeded the length limit before the host could send it to \
-                 a consumer that had prefetch credit; have the consumer read from its connection \
-                 sooner, or declare the queue with higher limits or a dead-letter exchange"
+                "the message expired or exceeded the length limit while it was waiting to be sent \
+                 to a slow consumer; make the consumer read from its connection faster, or declare \
+                 the queue with higher limits or a dead-letter exchange"
             }
             Self::Redriven => {
                 "the queue was at its length limit, so a redriven dead letter was removed to make \

@@ -33,7 +33,7 @@ impl ManagerState {
             return false;
         }
         let detail = format!(
-            "message {original} is from before a restore or a repair. A dead-letter exchange may \
+            "message {original} was put before a restore or a repair. A dead-letter exchange may \
              already have republished the message under another id, so a database could commit the \
              message twice. If the message was already handled, discard it; otherwise redrive it \
              by its id"

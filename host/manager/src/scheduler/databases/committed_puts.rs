@@ -105,17 +105,16 @@ pub(super) fn reapplied(
         None
     } else if is_remote || process.is_some_and(|it| inbox_users.relays.contains(it)) {
         Some(format!(
-            "the message was probably delivered under the id {old} before a restore. The message \
-             was dead-lettered, because the receiving channel or handler would not detect a second \
-             delivery. If the message was already delivered, discard it; otherwise redrive it by \
-             its id"
+            "the message was probably delivered under the id {old} before a restore. It was \
+             dead-lettered to avoid a duplicate that the next channel or handler could not detect. \
+             If the message was already delivered, discard it; otherwise redrive it by its id"
         ))
     } else if !keeps_id && process.is_some_and(|it| inbox_users.direct.contains(it)) {
         Some(format!(
             "a restore replaced the message's original id {old} with a new id, so the next handler \
              could commit the message a second time. Look for the original id in the table \
-             oncue_inbox of the next handler's database. If a row with that id has a value, \
-             discard this message. Otherwise, redrive the message by its new id"
+             oncue_inbox of the next handler's database. If its row has a value, the message was \
+             already handled, so discard it. Otherwise, redrive the message by its new id"
         ))
     } else {
         None

@@ -51,9 +51,9 @@ impl<'a> RestoredExpiry<'a> {
         let process = self.handler(queue, message)?;
         let detail = "the message has expired, but was kept because a database may already have \
             committed it before a restore or a repair. You can redrive the message by its id with \
-            --include-expired. If the table oncue_inbox has a value for that id, the redrive \
-            restores the messages that the handler put. Otherwise, the redrive runs the handler on \
-            the expired message";
+            --include-expired. If the table oncue_inbox records a commit for that id, the redrive \
+            only restores the messages that the handler put. Otherwise, the redrive runs the \
+            handler on the expired message";
         let (reason, now) = (DeadLetterReason::InDoubt, self.catalog.shared.now());
         let mut record = DeadLetter::of_channel(reason, queue.clone(), detail.to_owned(), now);
         // A process without a task makes a redrive skip the message unless it is selected by id.

@@ -151,18 +151,17 @@ fn judge(
     }
     if shared.now().since(intent.since) >= intent.keep_for {
         return Ok(Verdict::Unknowable(format!(
-            "the database could not be checked before its inbox-retention of {retention} had \
-             passed. A commit leaves a row in the inbox table, but that row may have been deleted \
-             by now",
+            "the database could not be checked within its inbox-retention of {retention}, so the \
+             record of the commit may already have been deleted from the inbox table",
             retention = format_duration(intent.keep_for)
         )));
     }
     if inbox != intent.inbox {
         return Err(
             "the database's inbox table is not the one that the handler used, so the host cannot \
-             check whether the transaction committed. Change the database's url back. \
-             Alternatively, delete the database's definition with --force to move the messages to \
-             the dead-letter queue"
+             check whether the transaction committed. Set the database's url attribute back to its \
+             previous value. Alternatively, delete the database's definition with --force to move \
+             the messages to the dead-letter queue"
                 .to_owned(),
         );
     }

@@ -8,8 +8,8 @@ use crate::queues::ManagerState;
 
 /// Why a queue that a restart deletes can be neither defined nor taken over, and the fix.
 const NON_DURABLE: &str = "a client declared the queue as non-durable or exclusive, so a restart \
-    deletes it with its messages; drain and delete the queue, define it again, and have the client \
-    declare it as durable";
+    deletes it with its messages. To make it permanent, drain and delete the queue, define it \
+    again, and have the client declare it as durable";
 
 /// Returns a validation error if the host is going to delete the queue, because a client declared
 /// it as non-durable or its deletion has begun. An operator must not define such a queue, because a

@@ -228,10 +228,10 @@ impl Deletion {
         }
         let (queue, reason) = (self.queue.name.clone(), DeadLetterReason::Undeliverable);
         let detail = format!(
-            "the message was kept instead of being deleted with its queue. Either the message \
-             arrived while queue \"{queue}\" was being deleted with the if-empty flag, or the \
-             queue was non-durable and was deleted after a repair of the store. To recover the \
-             message, declare the queue again, and then redrive the message"
+            "the message was kept instead of being deleted with its queue. Either it arrived \
+             during an if-empty deletion of queue \"{queue}\", or the queue was non-durable and \
+             the store had been repaired. To recover the message, declare the queue again, and \
+             then redrive the message"
         );
         shared.metrics.dead_letters(reason, 1);
         Disposition::Move {
@@ -247,7 +247,7 @@ impl Deletion {
         if stalled >= CLIENT_TIMEOUT {
             let text = format!(
                 "queue \"{queue}\" will be deleted when none of its messages is in use by a task \
-                 or in doubt; try again later",
+                 or in doubt (awaiting the result of a database commit); try again later",
                 queue = self.queue.name
             );
             self.reply(&Err(ApiError::new(Code::QueueInUse, text)));

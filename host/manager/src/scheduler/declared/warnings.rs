@@ -23,7 +23,7 @@ pub(crate) fn declaration_warnings(entry: &QueueEntry, declaration: &Declaration
         && attributes.default_expiry.is_none_or(|it| it > ttl.max(1))
     {
         let problem = format!(
-            "with x-message-ttl={ttl}, which default-expiry does not raise, so \
+            "with x-message-ttl={ttl}. A longer default-expiry does not override that argument, so \
             messages still expire after that many milliseconds"
         );
         warn(problem, "with a higher x-message-ttl");
@@ -33,8 +33,8 @@ pub(crate) fn declaration_warnings(entry: &QueueEntry, declaration: &Declaration
         && attributes.max_depth > length
     {
         let problem = format!(
-            "with x-max-length={length}, which max-depth does not raise, so the \
-            lower limit still applies"
+            "with x-max-length={length}. A higher max-depth does not override that argument, so \
+            the lower limit still applies"
         );
         warn(problem, "with a higher x-max-length");
     }

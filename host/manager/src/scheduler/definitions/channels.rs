@@ -193,9 +193,8 @@ pub(crate) fn check_channels<'a>(
         let queue = queue.filter(|queue| !queue.is_remote() && !queue.is_reserved());
         let fault = match (queue, catalog.shared.channels.get(name)) {
             (None, _) => Some(
-                "must be set to a local queue whose name does not start with \"oncue.\". Either \
-                 the value names a remote or reserved queue, or no value is set and the default \
-                 (\"to.\" followed by the channel's name) is too long"
+                "must be set to a local queue whose name does not start with \"oncue.\". If you \
+                 did not set it, the default name (to.CHANNEL) is too long; set a shorter one"
                     .to_owned(),
             ),
             (Some(queue), Some(known)) => (queue != known.queue)

@@ -62,7 +62,8 @@ impl HomeTable {
             (
                 would_discard(&catalog.shared, queue, needs.precautions.as_ref()),
                 "a client declared the queue at the destination, so it would discard messages that \
-                 the source keeps, such as rejected ones (delete it there, then define it)",
+                 the source keeps, such as rejected ones (delete the destination's queue, then \
+                 create it with \"oncue queue define\")",
             ),
             (
                 catalog.host.store_stopped,
@@ -146,7 +147,7 @@ impl Manager {
                 }
                 MoveStep::Cancel => HomeAnswer::Taken(row.last),
                 _ => HomeAnswer::Refused(
-                    "there is no record of this move; cancel the move at its source".to_owned(),
+                    "the destination has no such move; cancel it at the source".to_owned(),
                 ),
             });
         };

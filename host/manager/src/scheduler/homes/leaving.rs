@@ -64,8 +64,8 @@ impl Manager {
             }
             Some(it) => {
                 let why = format!(
-                    "its move to \"{destination}\" must end first; if that move cannot finish, \
-                     use --force at both queue managers",
+                    "it is already moving to \"{destination}\"; wait for that move to end. If that \
+                     move cannot finish, use --force at both queue managers",
                     destination = it.other
                 );
                 return Err(refused(queue, why));

@@ -61,9 +61,9 @@ impl HomeTable {
         if let Some(brake) = present.difference(&row.safeguards).find(|it| it.is_brake()) {
             let why = format!(
                 "an operator stopped the queue on this queue manager after the move began. The \
-                 operator's change is not part of the move, so the queue would keep running at the \
+                 move does not carry that change over, so the queue would keep running at the \
                  destination. To continue the move, {action} at \"{destination}\", then undo the \
-                 operator's change on this queue manager",
+                 change on this queue manager",
                 action = brake.instruction(),
                 destination = record.other
             );
@@ -166,10 +166,10 @@ pub(super) fn precautions_of(
     check_no_restored_message(catalog, entry)?;
     if let Some(id) = message_with_request(&catalog.shared, queue)? {
         let why = format!(
-            "a handler has sent a request for message {id}. After a move, the destination queue \
-             manager would retry the message and send the request a second time; wait until the \
-             message has been handled on this queue manager. Alternatively, remove the message, or \
-             resend it with --remove to allow a new request"
+            "a handler has sent a request while handling message {id}. After a move, the \
+             destination queue manager would retry the message and send the request a second time; \
+             wait until the message has been handled on this queue manager. Alternatively, remove \
+             the message, or resend it with --remove to allow a new request"
         );
         return Err(refused(queue, why));
     }
@@ -246,15 +246,14 @@ fn check_no_restored_message(catalog: &Catalog, entry: &QueueEntry) -> Result<()
     let event = if id.origin != store.next_id().origin {
         "a restore or a repair"
     } else if unsettled::may_include(&catalog.shared, &entry.name, id)? {
-        "the queue's last in-doubt dead letter (a message whose database commit had an unknown \
-         result)"
+        "the queue's last in-doubt dead letter (one whose commit result is unknown)"
     } else {
         return Ok(());
     };
     let why = format!(
         "message {id} was put before {event}, so database \"{database}\" may have committed the \
-         message already. The destination queue manager would handle the message again; wait until \
-         all such messages have been handled here"
+         message already. After a move, the destination queue manager would handle it again; wait \
+         until all such messages have been handled here"
     );
     Err(refused(&entry.name, why))
 }
@@ -282,10 +281,10 @@ fn message_with_request(
 /// request for that message, and a retry on the destination manager would repeat the request.
 pub(super) fn request_stall(shared: &ManagerState, queue: &QueueName, id: MessageId) -> String {
     format!(
-        "a handler has sent a request for message {id}, and a retry at the destination queue \
-         manager would send the request again, so the queue's move cannot finish. Cancel the move \
-         with \"oncue queue move {queue} --to {own}\", wait until the message has been handled \
-         here, then move the queue again",
+        "the move cannot finish, because a handler has sent a request while handling message {id}. \
+         The destination queue manager would retry the message and send the request again. Cancel \
+         the move with \"oncue queue move {queue} --to {own}\", wait until the message has been \
+         handled here, then move the queue again",
         own = shared.name
     )
 }

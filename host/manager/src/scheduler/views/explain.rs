@@ -89,7 +89,8 @@ impl Manager {
     pub(super) fn reason_text(&self, entry: &QueueEntry, reason: &HoldReason) -> String {
         match reason {
             HoldReason::TriggerTypeNone if entry.attributes.usage == Usage::Transmission => {
-                "the trigger type is none, so no channel sends its messages; set trigger=first"
+                "the trigger type is none, so no channel sends the messages; set \
+                 trigger=first"
                     .to_owned()
             }
             HoldReason::TriggerTypeNone if !entry.attributes.get => {

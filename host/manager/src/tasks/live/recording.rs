@@ -13,9 +13,9 @@ use crate::observe::masking::Secrets;
 use crate::tasks::recorder::{MAX_BODY, MAX_BYTES};
 use crate::tasks::task::Task;
 
-const REUSED: &str = "the handler's instance had handled other messages before, because of the \
-    reuse or batch attribute or a long task in trigger style. A replay uses a fresh instance, so \
-    the handler may behave differently";
+const REUSED: &str = "the handler's instance had handled other messages before this one. A replay \
+    uses a fresh instance, so the handler may behave differently. Instances are reused when reuse \
+    or batch is above 1, and during a long trigger-style task";
 
 /// Returns the placeholder for a body that a recording omits.
 pub(super) fn left_out(message: &Message) -> Body {

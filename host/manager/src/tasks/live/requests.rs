@@ -326,10 +326,10 @@ impl LiveSession {
             }
             Some(until) if now < until => Ok(None),
             Some(_) => Err(PortError::Cut(format!(
-                "the handler sent a request for message {input} more than seven days ago, so this \
-                 request is refused because it could be a duplicate; check whether the first \
-                 request took effect, then discard the message, or resend the message so that the \
-                 handler can send new requests [request-expired]"
+                "the handler sent a request for message {input} more than seven days ago, which is \
+                 too long ago to detect a duplicate, so this request is refused. If the first \
+                 request took effect, discard the message; otherwise resend the message \
+                 [request-expired]"
             ))),
         }
     }
@@ -430,9 +430,9 @@ impl LiveSession {
 fn warn_of_changed_request(process: &str, first: MessageId) {
     tracing::warn!(
         process,
-        "a retried handler changed the content of its request; the new request is not sent, and \
-         the handler receives the reply to the first attempt's request {first}; keep timestamps \
-         and random values out of requests"
+        "a retried handler changed the content of its request. The new request is not sent, and \
+         the handler receives the reply to the original request {first}; keep timestamps and \
+         random values out of requests"
     );
 }
 

@@ -56,8 +56,8 @@ impl RemoteTask<'_> {
         if let Err(error) = session.pipeline.commit(session).await {
             tracing::warn!(
                 task = %session.spec.id, %error,
-                "a worker was lost while it was handling messages; the store could not record the \
-                 interrupted attempts"
+                "could not record the interrupted attempts in the store after losing contact with \
+                 a worker"
             );
         }
     }

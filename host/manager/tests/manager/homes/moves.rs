@@ -190,7 +190,7 @@ fn a_move_waits_for_a_lease_and_refuses_all_else_meanwhile() {
         net.at[A].try_define("q", &[("home", "")]),
         "while the queue moves",
     );
-    refused(net.order(A, to(C)), "must end first");
+    refused(net.order(A, to(C)), "wait for that move to end");
     net.at[A].ask(handle.leases().ack(token)).unwrap();
     net.finish();
     assert_eq!(net.at[B].bodies("q"), ["1"]);

@@ -310,14 +310,15 @@ impl Capacity {
         if attributes.memory > total.memory && attributes.must_fit_host() {
             let (asked, all) = (format_bytes(attributes.memory), format_bytes(total.memory));
             faults.push(format!(
-                "the attribute memory is {asked} but the host has only {all} for all tasks \
+                "the \"memory\" attribute is {asked} but the host has only {all} for all tasks \
                  together"
             ));
         }
         if attributes.fuel > total.fuel && attributes.must_fit_host() {
             let (asked, all) = (format_count(attributes.fuel), format_count(total.fuel));
             faults.push(format!(
-                "the attribute fuel is {asked} but the host has only {all} for all tasks together"
+                "the \"fuel\" attribute is {asked} but the host has only {all} for all tasks \
+                 together"
             ));
         }
         if attributes.table_elements > *table_elements {

@@ -68,8 +68,8 @@ pub(super) fn lay_out(
             replace(&file, &bytes, true)?;
             if let Some((plugin, version)) = undone {
                 tracing::warn!(
-                    "version {version} of plugin \"{plugin}\" was rolled back, but is the current \
-                     version in the database. Unless it was deployed again, the database has lost \
+                    "version {version} of plugin \"{plugin}\" was rolled back, but the database \
+                     lists it as current. If you did not deploy it again, the database has lost \
                      the rollback; repeat it with: oncue plugin rollback {plugin}",
                     version = version.short()
                 );

@@ -266,6 +266,6 @@ async fn a_transmission_queue_without_a_trigger_is_shown_as_not_sending() {
     server.json("PUT", "/v1/queues/q", set).await.is(201);
     get(&server, "/queues/q")
         .await
-        .has("no channel sends its messages")
+        .has("no channel sends the messages")
         .has_not("<dt>Read by</dt>");
 }

@@ -172,9 +172,9 @@ fn find_superseded(dir: &DataDir, engine: &Engine, options: &EmbeddedOptions) ->
     // A repair must be able to replace an unreadable row. Other callers fail when they read it.
     let format: FormatRow = stored(dir, engine.tables.as_ref(), FORMAT_KEY).ok()??;
     options.superseded.contains(&format.origin).then(|| {
-        "this store is outdated: the store was given up with --accept-loss, or was replaced by a \
-         restore or a repair. A host has since run on the replacement store, so this store lacks \
-         that host's puts and removals (put the newer store back if you have it)"
+        "this store is outdated, because it was given up with --accept-loss, or replaced by a \
+         restore or a repair. It lacks the puts and removals that were made in the newer store \
+         (put the newer store back if you have it)"
             .to_owned()
     })
 }
@@ -347,9 +347,9 @@ fn accept_loss(
     }
     if dir.archive.lines().is_empty() {
         tracing::warn!(
-            "no loss was found: this store has every message that its own records count. If this \
-             store replaces another store, the check cannot detect the loss of messages that only \
-             the other store had. Omit --accept-loss at the next start"
+            "no loss was found: the store's messages match its recorded counts. If this store \
+             replaced another one, messages that only the other store had may still be missing. \
+             Omit --accept-loss at the next start"
         );
     }
     renew_origin(engine, origin).map_err(disk)?;

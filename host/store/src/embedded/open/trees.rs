@@ -168,8 +168,8 @@ pub(super) fn risk(space: Space) -> Option<&'static str> {
     Some(match space {
         Space::Body => "messages may be missing, and removed ones may have reappeared",
         Space::Place => {
-            "leases, attempt counts and dead-letter records may be missing; if an index is damaged \
-             too, delays may be lost and dead letters may be back in their original queue"
+            "leases, attempt counts and dead-letter records may be missing. If an index is damaged \
+             too, delays may be lost, and dead letters may be back in their original queue"
         }
         Space::Dedup => "idempotency keys may be missing, so a repeated put may be stored twice",
         Space::Tasks => "task records may be missing",

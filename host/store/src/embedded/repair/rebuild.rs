@@ -197,9 +197,9 @@ impl Rebuild<'_> {
                 Some(counted) if *counted == depth => {}
                 // Later commits may be lost too, so this count need not be the queue's last depth.
                 Some(counted) => changes.push(format!(
-                    "queue \"{name}\" has {depth} {noun} after the repair; its last readable \
-                     count was {counted}. That count may be outdated, so more messages may be \
-                     missing than the two numbers suggest"
+                    "queue \"{name}\" has {depth} {noun} after the repair; its last readable count \
+                     was {counted}. That count may be outdated, so the difference may understate \
+                     how many messages were lost"
                 )),
                 None => changes.push(format!(
                     "queue \"{name}\" has {depth} {noun} after the repair; its depth before the \

@@ -190,7 +190,7 @@ impl Verdict {
         }
         if !depths.is_empty() {
             self.fault(format!(
-                "{} messages belong to queues of which the store has no record",
+                "{} messages belong to unknown queues",
                 depths.values().sum::<i64>()
             ));
         }

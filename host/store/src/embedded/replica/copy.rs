@@ -193,8 +193,7 @@ impl LocalCopy {
             && base.bytes < engine.disk_used()
         {
             self.discard(
-                "this host's disk is full, and replacing the current copy with a smaller, fresh \
-                 copy from the database frees space",
+                "this host's disk is full, and a fresh copy from the database takes less space",
             );
         }
         maintained

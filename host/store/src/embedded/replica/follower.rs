@@ -326,9 +326,8 @@ impl Follower {
             && own.contradicts(&shared, engine.end().number)
         {
             let what = format!(
-                "entry {} of the database's log was written by a different owner than the entry \
-                 that the database had earlier confirmed storing, so the confirmed entry was \
-                 replaced",
+                "entry {} of the database's log was confirmed as stored, but was later replaced by \
+                 an entry from a different owner of the store",
                 engine.end().number
             );
             return Err(Fault::Database(Mismatch::Lost(what).into()));

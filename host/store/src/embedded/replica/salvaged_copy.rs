@@ -90,9 +90,9 @@ impl SalvagedCopy {
             warnings.push(warning.to_owned());
         }
         if !is_one_moment {
-            let warning = "the copy may contain parts of later entries of the shared log, so a \
-                unit of work may be incomplete: a handled message may be gone while the handler's \
-                puts are missing";
+            let warning = "the copy may contain partly applied commits, so a unit of work may be \
+                incomplete. For example, a handled message may be gone while the messages that its \
+                handler put are missing";
             warnings.push(warning.to_owned());
         }
         // Drop references to the report's files, which are deleted with the temporary store.

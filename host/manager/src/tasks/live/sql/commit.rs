@@ -163,8 +163,8 @@ impl LiveSession {
                 let queue = &self.spec.queue;
                 tracing::warn!(%database, %queue, error = %why, "an at-least-once transaction may \
                     have committed on the primary database server without reaching a standby. \
-                    Later commits wait until the standby has the transaction. If this host stops \
-                    first, that wait does not resume");
+                    Later commits wait until the standby has the transaction. If this host \
+                    restarts before then, commits no longer wait for it");
             }
             committed.map_err(|why| self.commit_error(sql, &database, &why))?;
         }

@@ -110,8 +110,8 @@ impl SqlWork {
             return self.interrupted(why);
         }
         PortError::Cut(format!(
-            "{why}; this counts as a failed attempt, because {MAX_UNCOUNTED} \
-             earlier transactions of the message were interrupted too"
+            "{why}; this counts as a failed attempt, because {MAX_UNCOUNTED} earlier transactions \
+             for this message were interrupted too"
         ))
     }
 }

@@ -180,7 +180,7 @@ fn a_bad_drop_never_removes_a_good_version() {
         ),
         (
             &[("orders.toml", "[process]\nmemory = \"2 GiB\"\n")],
-            "\"orders.toml\": the attribute memory is 2 GiB",
+            "\"orders.toml\": the \"memory\" attribute is 2 GiB",
         ),
         (
             &[("orders.toml", "unreadable")],
