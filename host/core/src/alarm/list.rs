@@ -151,15 +151,15 @@ alarms! {
     MoveStalled = "move-stalled",
         "run oncue queue home {name} on the queue manager that the queue is moving from, then fix \
          the reported cause or cancel the move. If that command reports no move, end the move on \
-         this queue manager with oncue queue move {name} --force --to HOME, where HOME is the \
-         queue manager that should store the queue";
+         this queue manager with oncue queue move {name} --force, and set --to to the queue \
+         manager that should store the queue";
     /// Two queue managers disagree about which of them stores a queue's messages. Either both claim
     /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
-        "choose the queue manager that should store the queue (HOME). If the queue's previous home \
-         was restored from a backup after the move, remove its copies of the moved messages, or \
-         they are delivered twice. Then run oncue queue move {name} --force --to HOME, first on \
-         HOME and then on every other queue manager";
+        "choose the queue manager that should store the queue. If the queue's previous home was \
+         restored from a backup after the move, remove its copies of the moved messages, or they \
+         are delivered twice. Then run oncue queue move {name} --force with --to set to the chosen \
+         queue manager, first there and then on every other queue manager";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when the database \
