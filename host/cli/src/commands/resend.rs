@@ -109,8 +109,8 @@ fn kept_original(context: &Context, args: &ResendArgs) -> &'static str {
         }
         Some(None) => "stays on its queue and can still be handled",
         None => {
-            "was not removed. It could not be read back, so it is unknown whether it is marked as \
-            resent; if it is not, a redrive delivers it again"
+            "was not removed. It could not be read back, so it may not have been marked as \
+            resent, and a redrive may deliver it again"
         }
     }
 }

@@ -61,8 +61,8 @@ impl EmbeddedStore {
     pub(crate) fn hand_over(&self, log: &SharedLog, engine: &Engine, progress: Progress) {
         let mut is_cut_off = self.shared.stop_reason() == Some(StopReason::Moved);
         if !is_cut_off && let Err(error) = write_last(&self.shared, engine, progress) {
-            tracing::debug!(%error, "could not save the queues' index positions before handing the \
-                store over to another host; the handover continues");
+            tracing::debug!(%error, "could not save the queues' index positions before passing the \
+                store to another host; the handover continues");
             is_cut_off = true;
         }
         log.release();
