@@ -136,7 +136,7 @@ fn check(context: &Context, store: &Path) -> Result<Verdict, Failure> {
     let verdict = EmbeddedStore::verify(store, &options_for(store));
     context.screen.end_progress();
     let mut verdict = verdict.map_err(refused)?;
-    if (verdict.remarks.iter()).any(|it| it.contains("has no definition")) {
+    if verdict.lacks_definition {
         verdict.remarks.push(LOST_DECLARATION.to_owned());
     }
     let warnings = store_ids::loss_check_warnings(data_dir_of(store));

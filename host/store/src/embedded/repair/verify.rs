@@ -40,6 +40,8 @@ pub struct Verdict {
     pub faults: Vec<String>,
     /// Observations that are not damage but may interest the operator.
     pub remarks: Vec<String>,
+    /// Whether `remarks` names a queue whose definition is missing.
+    pub lacks_definition: bool,
     pub queues: usize,
     /// The number of messages that were read completely.
     pub messages: u64,
@@ -185,7 +187,9 @@ impl Verdict {
                 ));
             }
             if !scan::is_defined(engine, &view, &name)? && self.remarks.len() < FAULTS_MAX {
-                self.remarks.extend(missing_definition(&name));
+                let remark = missing_definition(&name);
+                self.lacks_definition |= remark.is_some();
+                self.remarks.extend(remark);
             }
         }
         if !depths.is_empty() {
