@@ -5,9 +5,11 @@
 //! transaction block. This module does not check syntax or privileges.
 
 mod local_settings;
+mod session_state;
 mod tokens;
 
 pub(crate) use self::local_settings::makes_local_setting;
+pub(crate) use self::session_state::{SessionChange, session_change};
 use self::tokens::{Token, Tokens};
 
 /// The longest identifier that PostgreSQL does not truncate, in bytes.
@@ -32,9 +34,9 @@ pub(crate) enum Refusal {
     )]
     TransactionControl(&'static str),
     #[error(
-        "SET TRANSACTION is refused, because the transaction has already begun; to change the \
-         isolation level, set default_transaction_isolation for the database user, and then end \
-         that user's sessions, because open connections keep the old level"
+        "the statement is refused, because a handler cannot choose the isolation level or access \
+         mode of its transactions. Set default_transaction_isolation for the database user \
+         instead, then end that user's open sessions"
     )]
     SetTransaction,
     #[error("COPY is not supported; use INSERT with array parameters and unnest, or SELECT")]
@@ -49,12 +51,23 @@ pub(crate) enum Refusal {
     )]
     MalformedSavepoint,
     #[error(
-        "the statement is refused, because a setting made with SET LOCAL or set_config(..., true) \
-         in an earlier nested transaction would still apply to it. Move the statement into that \
-         nested transaction, or change the setting with SET or set_config(..., false), which last \
-         until the unit of work ends"
+        "the statement is refused, because an earlier nested transaction used SET LOCAL, \
+         set_config(..., true) or ON COMMIT DROP, whose effect lasts until the message commits. \
+         Move the statement into that nested transaction, or use SET, set_config(..., false) or \
+         DROP TABLE instead"
     )]
     AfterLocalSetting,
+    #[error(
+        "ON COMMIT DELETE ROWS is refused, because a handler's commit only releases a savepoint \
+         and would leave the rows in the table; empty the table with TRUNCATE instead"
+    )]
+    DeleteRowsOnCommit,
+    #[error(
+        "the setting cannot be changed now, because the deferred trigger \"{0}\" has yet to run \
+         for earlier statements and would see the new value. Make the setting before the first \
+         write. If the process handles messages in batches, set batch=1"
+    )]
+    BeforeDeferredTrigger(String),
 }
 
 /// Classifies a handler's statement, or refuses it.
@@ -89,9 +102,15 @@ pub(crate) fn check(text: &str) -> Result<Statement, Refusal> {
         return Err(Refusal::TransactionControl("PREPARE TRANSACTION"));
     } else if first.is("SET") {
         let _ = accept("LOCAL") || accept("SESSION");
-        if accept("TRANSACTION") {
+        let _ = accept("SESSION");
+        if accept("TRANSACTION") || accept("CHARACTERISTICS") {
             return Err(Refusal::SetTransaction);
         }
+    }
+    if session_state::sets_transaction_default(text) {
+        return Err(Refusal::SetTransaction);
+    } else if session_state::acts_on_commit(text, "DELETE") {
+        return Err(Refusal::DeleteRowsOnCommit);
     }
     // The body of a rule or function may contain semicolons, so the server judges `CREATE`.
     let mut after = rest.skip_while(|token| *token != Token::Semicolon);
@@ -160,6 +179,18 @@ mod tests {
             ("savepoint a; commit", Refusal::Several),
             ("copy t from stdin", Refusal::Copy),
             ("set local transaction read only", Refusal::SetTransaction),
+            (
+                "set session characteristics as transaction read only",
+                Refusal::SetTransaction,
+            ),
+            (
+                "select set_config('default_transaction_isolation', $1, false)",
+                Refusal::SetTransaction,
+            ),
+            (
+                "create temp table a () on commit delete rows",
+                Refusal::DeleteRowsOnCommit,
+            ),
             ("select 1\0", Refusal::Nul),
             ("rollback to a and chain", Refusal::MalformedSavepoint),
             ("release u&\"a\"", Refusal::MalformedSavepoint),
@@ -176,6 +207,7 @@ mod tests {
             "select 'a'';commit', \"b;commit\", E'\\';commit', $1",
             "do $body$ begin perform $$;$$; end $body$;",
             "commitment",
+            "show default_transaction_isolation",
             "prepare p as select 1",
             "create function f() returns int begin atomic select 1; end",
             "select 'unterminated; é",

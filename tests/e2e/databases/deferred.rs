@@ -85,3 +85,31 @@ fn a_deferred_trigger_cannot_weaken_the_commit() {
     server.set("synchronous_standby_names", "");
     host.wait_for_depth(REPORTS, 1);
 }
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_deferred_trigger_never_sees_the_setting_of_later_work() {
+    let scene = Scene::start("batch = 10", &[]);
+    scene.server.psql(LATER);
+    let note = later("INSERT INTO notes VALUES (current_setting('app.tenant')::integer)");
+    let set = |tenant: u8| format!("SET app.tenant = '{tenant}'");
+    let steps = json!([
+        "@begin",
+        set(7),
+        note,
+        "@commit",
+        "@begin",
+        set(8),
+        "@commit"
+    ]);
+    scene.attempt(steps).unwrap_err();
+    assert_eq!(scene.notes(), "");
+    // Without a write to the trigger's table, the setting may change.
+    scene.run(json!(["@begin", set(7), "@commit", set(1), note]));
+
+    let bodies = [2, 3, 4].map(|tenant| json!([set(tenant), note]).to_string());
+    let bodies = bodies.each_ref().map(String::as_str);
+    scene.host.put_together(QUEUE, &bodies);
+    scene.host.wait_for_depth(REPORTS, 3);
+    assert_eq!(scene.notes(), "1 2 3 4");
+}

@@ -12,7 +12,8 @@ const READ: &str = "SELECT current_setting('app.tenant', true)";
 fn a_statement_after_a_committed_local_setting_is_refused() {
     let scene = Scene::start("batch = 10", &[]);
     let insert = "INSERT INTO notes VALUES (1)";
-    for set in [LOCAL, "SELECT set_config('app.tenant', 'a', true)"] {
+    let table = "CREATE TEMPORARY TABLE staged () ON COMMIT DROP";
+    for set in [LOCAL, "SELECT set_config('app.tenant', 'a', true)", table] {
         let steps = json!(["@begin", set, "@commit", "@begin", insert, "@rollback"]);
         let wanted = ["ok", "ok", "ok", "ok", "refused", "ok"];
         assert_eq!(errors(&scene.run(steps)), wanted, "{set}");

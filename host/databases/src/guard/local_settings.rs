@@ -3,12 +3,17 @@
 //! Only the statement's text is read, so a change inside a stored function goes unnoticed. Asking
 //! the server would not help, because PostgreSQL does not list custom settings.
 
+use super::session_state::acts_on_commit;
 use super::tokens::{Token, Tokens};
 
 const SET_CONFIG: &str = "set_config";
 
-/// Returns whether a statement has `SET LOCAL`, or a call of `set_config` that may be local.
+/// Returns whether a statement has `SET LOCAL`, or a call of `set_config` that may be local. A
+/// table with `ON COMMIT DROP` counts too, because it has the same lifetime.
 pub(crate) fn makes_local_setting(text: &str) -> bool {
+    if acts_on_commit(text, "DROP") {
+        return true;
+    }
     let mut tokens = Tokens::new(text).skip_while(|token| *token == Token::Semicolon);
     match tokens.next() {
         Some(first) if first.is("SET") => tokens.next().is_some_and(|it| it.is("LOCAL")),

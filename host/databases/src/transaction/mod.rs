@@ -17,6 +17,7 @@ use oncue_manager::contract::database::{
 };
 
 pub(crate) use self::begin::begin;
+use self::statement::SessionHistory;
 use crate::connection::{Connection, HOST_TIMEOUT};
 use crate::fault::{self, Fault, READ_ONLY};
 use crate::inbox;
@@ -69,6 +70,7 @@ struct OpenTransaction {
     /// The server's value of `synchronous_commit`, read before the handler could change it.
     synchronous_commit: Option<String>,
     savepoints: Savepoints,
+    session: SessionHistory,
     /// Whether a handler call has begun and its savepoint has not been set yet. The savepoint is
     /// set lazily, because a call that runs no SQL needs none.
     owes_savepoint: bool,
@@ -85,6 +87,7 @@ impl OpenTransaction {
             has_changed_rows: false,
             synchronous_commit: None,
             savepoints: Savepoints::default(),
+            session: SessionHistory::default(),
             owes_savepoint: false,
             aborted_by: None,
         }
@@ -208,6 +211,11 @@ impl Transaction for OpenTransaction {
         // This fails only if the connection is unusable, which the next request reports.
         drop(self.end_call(change != CallSavepoint::RollBack));
         self.owes_savepoint = change == CallSavepoint::Set;
+        self.session.note_call(change);
+    }
+
+    fn has_changed_session(&self) -> bool {
+        self.session.is_changed
     }
 
     fn is_aborted(&self) -> bool {

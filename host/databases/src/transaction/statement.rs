@@ -1,17 +1,19 @@
 //! Runs a handler's statements within the database's limits.
 
 mod bytes;
+mod session;
 
 use std::time::Duration;
 
 use oncue_core::quantity::format_bytes;
 use oncue_core::sql::{Rows, SqlAction, SqlError, Value};
 
+pub(super) use self::session::SessionHistory;
 use super::{Failure, OpenTransaction, host_timeout, server_error};
 use crate::aborts::aborts_on_failure;
 use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
-use crate::guard::{self, Refusal, Statement};
+use crate::guard::{self, Statement};
 use crate::reply::{Reply, Violation};
 use crate::savepoints::{DEPTH_MAX, Owner};
 
@@ -74,14 +76,17 @@ impl OpenTransaction {
     async fn dispatch(&mut self, action: SqlAction) -> Result<Rows, Failure> {
         match action {
             SqlAction::Begin => self.set_savepoint(Owner::Nested)?,
-            SqlAction::Commit => self.release(&Owner::Nested)?,
+            SqlAction::Commit => {
+                self.release(&Owner::Nested)?;
+                self.session.has_finished_work = true;
+            }
             SqlAction::Rollback => self.undo(&Owner::Nested).await?,
             SqlAction::Query {
                 statement,
                 parameters,
             } => match guard::check(&statement) {
                 Ok(Statement::Plain) => {
-                    self.check_local_settings(&statement)?;
+                    self.check_settings(&statement).await?;
                     return self.query(&statement, &parameters).await;
                 }
                 Ok(Statement::Savepoint(name)) => self.set_savepoint(Owner::Named(name))?,
@@ -94,20 +99,6 @@ impl OpenTransaction {
             self.send_queued().await?;
         }
         Ok(Rows::default())
-    }
-
-    /// Refuses a statement that would run with the local setting of a committed nested transaction,
-    /// and notes whether the statement makes such a setting. The host does not restore the old
-    /// value, because that transaction's deferred triggers run later and may read the setting.
-    fn check_local_settings(&mut self, statement: &str) -> Result<(), SqlError> {
-        self.refuse_if_aborted()?;
-        if self.savepoints.has_stale_setting() {
-            return Err(SqlError::Refused(Refusal::AfterLocalSetting.to_string()));
-        }
-        if self.savepoints.find(&Owner::Nested).is_some() && guard::makes_local_setting(statement) {
-            self.savepoints.note_local_setting();
-        }
-        Ok(())
     }
 
     async fn send_queued(&mut self) -> Result<(), Fault> {

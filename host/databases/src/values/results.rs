@@ -35,7 +35,7 @@ enum Kind {
 
 /// The built-in types that are converted: the id in `pg_type`, the id of its array type, and the
 /// kind of value. These ids are the same in every version of PostgreSQL.
-const TYPES: [(u32, u32, Kind); 24] = [
+const TYPES: [(u32, u32, Kind); 25] = [
     (16, 1000, Kind::Boolean),
     (17, 1001, Kind::Bytes),
     (18, 1002, Kind::Text),    // "char"
@@ -57,6 +57,7 @@ const TYPES: [(u32, u32, Kind); 24] = [
     (1114, 1115, Kind::Timestamp),
     (1184, 1185, Kind::Timestamptz),
     (1186, 1187, Kind::Text), // interval
+    (1266, 1270, Kind::Text), // time with time zone
     (1700, 1231, Kind::Numeric),
     (2950, 2951, Kind::Uuid),
     (3802, 3807, Kind::Json), // jsonb

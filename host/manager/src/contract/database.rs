@@ -266,6 +266,12 @@ pub trait Transaction: Send {
     /// savepoint has followed.
     fn is_aborted(&self) -> bool;
 
+    /// Returns whether the handler has changed a setting or created a temporary object, which a
+    /// later handler call in this transaction would see.
+    fn has_changed_session(&self) -> bool {
+        false
+    }
+
     /// Stores the values in the claimed rows, and commits durably. It fails without committing if
     /// the transaction is aborted, or if a row already has a value.
     fn commit(self: Box<Self>, completion: Completion) -> DatabaseFuture<'static, ()>;

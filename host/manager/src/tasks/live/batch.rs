@@ -37,7 +37,7 @@ pub(super) async fn call_all<H: Handler>(
     let (mut calls, target) = (Calls::default(), TargetGate::of(session));
     for index in 0..count {
         if index > 0 {
-            if is_batch_full(session, index) {
+            if is_batch_full(session, index) || session.needs_own_transactions() {
                 calls.failed = true;
                 break;
             }

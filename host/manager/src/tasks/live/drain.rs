@@ -100,7 +100,8 @@ impl<'a, H: Handler> Drain<'a, H> {
             .lock_namespace_after(session, conflicts)
             .await;
         let one_by_one = self.single || self.serial || conflicts > 0;
-        let batch = if one_by_one || session.queue_state.is_limited() {
+        let is_limited = session.queue_state.is_limited() || session.needs_own_transactions();
+        let batch = if one_by_one || is_limited {
             1
         } else {
             session.spec.attributes.batch as usize

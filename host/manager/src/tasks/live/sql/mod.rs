@@ -44,6 +44,8 @@ pub(crate) struct SqlWork {
     pub(crate) is_wanted: AtomicBool,
     /// Whether a failure of the database, not of the handler, has ended a call.
     pub(super) is_interrupted: AtomicBool,
+    /// Whether a handler call has changed a database setting or created a temporary object.
+    has_changed_session: AtomicBool,
     state: Mutex<SqlState>,
 }
 
@@ -60,6 +62,7 @@ impl SqlWork {
         Box::new(Self {
             is_wanted: AtomicBool::new(false),
             is_interrupted: AtomicBool::new(false),
+            has_changed_session: AtomicBool::new(false),
             state: Mutex::new(SqlState {
                 transactions: Transactions::default(),
                 intents: Intents::new(task),
@@ -161,6 +164,13 @@ impl LiveSession {
         }
     }
 
+    /// Returns whether each message needs its own transaction. That is so if the handler changes
+    /// its database session, because the change would affect the next message of a batch.
+    pub(super) fn needs_own_transactions(&self) -> bool {
+        let sql = self.sql.as_ref();
+        sql.is_some_and(|sql| sql.has_changed_session.load(Ordering::Relaxed))
+    }
+
     /// Returns whether a failure of a database, not of the handler, has ended a call.
     pub(super) fn is_interrupted_by_database(&self) -> bool {
         let sql = self.sql.as_ref();
@@ -193,6 +203,9 @@ impl<H: Handler> Handler for SqlHandler<'_, H> {
         {
             let after = None;
             report.end = CallEnd::Failed(Failure::Retry { reason, after });
+        }
+        if transactions.has_changed_session() {
+            sql.has_changed_session.store(true, Ordering::Relaxed);
         }
         transactions.call_ended(session, report.end == CallEnd::Ok);
         if report.end == CallEnd::Ok {

@@ -165,6 +165,10 @@ impl Transactions {
         }
     }
 
+    pub(super) fn has_changed_session(&mut self) -> bool {
+        self.all().any(|it| it.transaction.has_changed_session())
+    }
+
     /// Returns an error message if the handler has ignored a failed statement.
     pub(super) fn ignored_error(&mut self) -> Option<String> {
         let aborted = self.all().find(|open| open.transaction.is_aborted())?;
