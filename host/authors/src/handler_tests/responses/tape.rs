@@ -7,12 +7,15 @@ use oncue_core::message::MessageId;
 use oncue_terminal::render::text::cut_line;
 use parking_lot::Mutex;
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::RESPONSES;
 
 /// Matches any text in a recorded request, or any value if it is the whole value.
 const ANY: &str = "{{any}}";
+
+/// The key under which a JSON parameter of an SQL statement stores its text.
+const JSON: &str = "json";
 
 /// The maximum size of the HTTP or the SQL exchanges of one case, in bytes of compact JSON.
 const MAX_BYTES: usize = 8 << 20;
@@ -161,9 +164,7 @@ impl<E: Exchange> Tape<E> {
             (entry.is_used, entry.message) = (true, message);
             let pairs = entry.exchange.arguments_mut().iter_mut();
             for (recorded, actual) in pairs.zip(request.arguments()) {
-                if !matches(recorded, actual) {
-                    *recorded = loosen(recorded, actual).into();
-                }
+                *recorded = loosen(recorded, actual);
             }
             return Some(entry.exchange.clone());
         }
@@ -223,10 +224,22 @@ fn describe(exchange: &impl Exchange) -> String {
 
 /// Returns a pattern that matches both values. Only the words that differ become wildcards, so that
 /// an amount beside a random id is still checked.
-fn loosen(recorded: &Value, actual: &Value) -> String {
-    let (Some(recorded), Some(actual)) = (recorded.as_str(), actual.as_str()) else {
-        return ANY.to_owned();
-    };
+fn loosen(recorded: &Value, actual: &Value) -> Value {
+    match (recorded, actual) {
+        _ if matches(recorded, actual) => recorded.clone(),
+        (Value::String(old), Value::String(new)) => loosen_text(old, new).into(),
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            old.iter().zip(new).map(|(a, b)| loosen(a, b)).collect()
+        }
+        // Other typed values vary as a whole. Even the padding of Base64 may differ in a later run.
+        _ => match (recorded.get(JSON), actual.get(JSON)) {
+            (Some(old), Some(new)) => json!({JSON: loosen(old, new)}),
+            _ => ANY.into(),
+        },
+    }
+}
+
+fn loosen_text(recorded: &str, actual: &str) -> String {
     let (old, new) = (words(recorded), words(actual));
     let pairs = || old.iter().zip(&new);
     if old.len() == new.len() && !recorded.contains(ANY) {
@@ -261,10 +274,14 @@ fn matches_all(recorded: &[Value], actual: &[Value]) -> bool {
 }
 
 fn matches(recorded: &Value, actual: &Value) -> bool {
-    match (recorded.as_str(), actual.as_str()) {
-        (Some(ANY), _) => true,
-        (Some(pattern), Some(text)) => matches_text(pattern, text),
-        _ => recorded == actual,
+    match (recorded, actual) {
+        (Value::String(pattern), Value::String(text)) => matches_text(pattern, text),
+        (Value::String(pattern), _) => pattern == ANY,
+        (Value::Array(patterns), Value::Array(items)) => matches_all(patterns, items),
+        _ => match (recorded.get(JSON), actual.get(JSON)) {
+            (Some(pattern), Some(text)) => matches(pattern, text),
+            _ => recorded == actual,
+        },
     }
 }
 
@@ -299,6 +316,17 @@ mod tests {
         ] {
             assert_eq!(loosen(&first.into(), &second.into()), pattern);
             assert!(matches_text(pattern, first) && matches_text(pattern, second));
+        }
+    }
+
+    #[test]
+    fn the_stable_parts_of_json_and_array_parameters_are_still_checked() {
+        let document = |id: &str, cents: u32| json!({JSON: json!([id, cents]).to_string()});
+        let array = |id: &str, cents: u32| json!([id, cents]);
+        for parameter in [document, array] {
+            let pattern = loosen(&parameter("a", 100), &parameter("b", 100));
+            assert!(matches(&pattern, &parameter("c", 100)));
+            assert!(!matches(&pattern, &parameter("c", 999)));
         }
     }
 
