@@ -9,6 +9,7 @@ from types import CoroutineType
 from typing import Any, TypeVar
 
 from . import unfinished
+from .libraries.for_threading import Workers
 from .net import transport, waiting
 
 T = TypeVar("T")
@@ -48,12 +49,14 @@ def _is_work(handle: Any) -> bool:
 
 
 class _Loop(asyncio.BaseEventLoop):
+    _default_executor: Any
     _ready: Any
     _scheduled: Any
 
     def __init__(self) -> None:
         super().__init__()
         self._selector = _Sleeper()
+        self._workers = Workers("asyncio")
         _loops.add(self)
 
     def _process_events(self, events: list[object]) -> None:
@@ -96,10 +99,11 @@ class _Loop(asyncio.BaseEventLoop):
         return task
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:
-        """There are no threads, so the function runs on the loop."""
+        """There are no threads, so the function runs on the loop as a simulated worker."""
+        workers = getattr(executor or self._default_executor, "_simulated_workers", self._workers)
 
         async def call() -> Any:
-            return func(*args)
+            return workers.run(lambda: func(*args))
 
         return self.create_task(call())
 

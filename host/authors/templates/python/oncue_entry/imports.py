@@ -30,6 +30,7 @@ ADAPTED = {
     "oncue.sql": ".libraries.for_sql",
     "pytz": ".pytz_zones",
     "sqlalchemy": ".libraries.for_sqlalchemy",
+    "threading": ".libraries.for_threading",
     "urllib3.connection": ".libraries.for_urllib3",
     "zoneinfo": ".time_zones",
 }

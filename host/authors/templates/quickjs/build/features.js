@@ -7,6 +7,7 @@ const FEATURES = {
   "timers.ts": /set(Timeout|Interval)|clear(Timeout|Interval)|performance/,
   "random.ts": /random|crypto|getRandomValues|randomUUID/,
   "url.js": /URL|URLSearchParams/,
+  "web/date/date.ts": /(?<!instanceof )Date(?!\.(now|UTC)\b)/,
   "web/events.ts": /Event|CustomEvent|EventTarget|AbortController|AbortSignal/,
   "web/streams.ts": /(Readable|Writable|Transform|Text(De|En)coder)Stream\w*|\w+QueuingStrategy/,
   "web/blob.ts": /Blob|File|FormData/,

@@ -7,6 +7,7 @@
 import * as host from "oncue:sql/postgres@0.1.0";
 import * as parsers from "pg-types";
 import { Session } from "./session.ts";
+import { changesOf, type Settings } from "./settings.ts";
 import { commandOf, controlOf } from "./statement.ts";
 import { parameter, textOf } from "./values.ts";
 
@@ -90,6 +91,12 @@ function convert(found: host.Rows, { rowMode, types: own = types }: QueryConfig)
   return { fields, rows, rowCount: Number(found.affected) };
 }
 
+const unsupportedSetup = (subject: string): TypeError =>
+  new TypeError(
+    `${subject} are not supported, because settings end with the unit of work; ` +
+      "run SET in the handler, or put the settings on the database user",
+  );
+
 function checked(config: ClientConfig): ClientConfig {
   const address = ["connectionString", "host", "port", "user", "password"];
   if (typeof config !== "object" || address.some((name) => Reflect.get(config, name))) {
@@ -98,12 +105,11 @@ function checked(config: ClientConfig): ClientConfig {
         '"oncue database define", grant it, and pass at most { database: NAME }',
     );
   }
-  // These usually select a schema or a role, so ignoring them would change what statements do.
-  if (["options", "onConnect"].some((name) => Reflect.get(config, name))) {
-    throw new TypeError(
-      '"options" and "onConnect" are not supported, because settings end with the unit of work; ' +
-        "run SET in the handler, or put the settings on the database user",
-    );
+  // Ignoring a schema, a role or a timeout would change what statements do.
+  for (const [name, value] of Object.entries(config)) {
+    if (value && /^(options|onConnect|verify|\w+_timeout)$/.test(name)) {
+      throw unsupportedSetup(`connection options such as "${name}"`);
+    }
   }
   return config;
 }
@@ -112,10 +118,22 @@ function checked(config: ClientConfig): ClientConfig {
 abstract class Queryable {
   readonly options: ClientConfig;
   readonly #session: Session;
+  /** The settings of the pool that this client came from. */
+  #poolSettings?: Settings;
 
   constructor(config: ClientConfig = {}) {
     this.options = checked(config);
     this.#session = new Session(config.database);
+  }
+
+  /** Makes a client expect this pool's settings, as if the pool had reused a connection. */
+  protected lendSettings(client: Queryable): void {
+    client.#poolSettings = this.#session.settings;
+    client.#session.settings.expected = this.#session.settings.expected;
+  }
+
+  protected returnSettings(): void {
+    if (this.#poolSettings) this.#poolSettings.expected = this.#session.settings.expected;
   }
 
   /** Runs one statement, whose parameters are written $1, $2 and so on. */
@@ -154,7 +172,11 @@ abstract class Queryable {
       this.#session.control(control, origin);
       return { command: control.toUpperCase(), rowCount: 0, rows: [], fields: [] };
     }
-    const found = host.query(this.#session.database, config.text, parameters);
+    const { database, settings } = this.#session;
+    const changes = changesOf(command, config.text, parameters);
+    if (changes.length === 0) settings.check();
+    const found = host.query(database, config.text, parameters);
+    for (const change of changes) settings.record(change);
     return { command, ...convert(found, config) };
   }
 
@@ -163,7 +185,11 @@ abstract class Queryable {
     if (this.#session.isInTransaction) await this.query("ROLLBACK");
   }
 
-  on(_event: string, _listener: (...values: never[]) => void): this {
+  /** Ignores the listener. Throws for the events whose listeners usually prepare a session. */
+  on(event: string, _listener: (...values: never[]) => void): this {
+    if (/^(connect|acquire|release)$/.test(event)) {
+      throw unsupportedSetup(`listeners for the event "${event}"`);
+    }
     return this;
   }
 }
@@ -177,6 +203,7 @@ export class Client extends Queryable {
   /** Returns the client to its pool. With an argument, it also rolls back an open transaction. */
   release(destroy?: boolean | Error): void {
     if (destroy) void this.end();
+    else this.returnSettings();
   }
 }
 
@@ -186,7 +213,9 @@ export type PoolConfig = ClientConfig;
 export class Pool extends Queryable {
   /** Returns a client for a transaction. Other clients wait while that transaction is open. */
   async connect(): Promise<Client> {
-    return new Client(this.options);
+    const client = new Client(this.options);
+    this.lendSettings(client);
+    return client;
   }
 }
 

@@ -5,6 +5,7 @@
 
 import { unfinished } from "oncue:kit/loop";
 import * as host from "oncue:sql/postgres@0.1.0";
+import { Settings } from "./settings.ts";
 import type { Control } from "./statement.ts";
 
 /** The sessions that have a transaction open, each with the callbacks of those that wait. */
@@ -13,10 +14,13 @@ const open = new Map<Session, (() => void)[]>();
 const ignore = (): void => {};
 
 export class Session {
+  readonly settings: Settings;
   #last: Promise<void> = Promise.resolve();
 
   /** @param database is undefined for the default database. */
-  constructor(readonly database: string | undefined) {}
+  constructor(readonly database: string | undefined) {
+    this.settings = new Settings(database);
+  }
 
   /** Runs `work` after this session's earlier work, once no other transaction is in the way. */
   enqueue<T>(work: () => T): Promise<T> {
@@ -50,9 +54,11 @@ export class Session {
     if (control === "begin") return this.#begin(origin);
     try {
       host[control](this.database);
+      if (control === "rollback") this.settings.rollback();
     } catch (error) {
       // A COMMIT that fails ends the transaction too.
       if (control === "commit") host.rollback(this.database);
+      this.settings.rollback();
       throw error;
     } finally {
       for (const wake of open.get(this) ?? []) wake();
@@ -63,6 +69,7 @@ export class Session {
 
   #begin({ stack }: Error): void {
     host.begin(this.database);
+    this.settings.begin();
     open.set(this, []);
     const problem =
       "a database transaction is still open; end it with COMMIT or ROLLBACK, and until then " +

@@ -23,13 +23,14 @@ function endOfComment(text: string, start: number): number {
   return text.length;
 }
 
-function* tokens(text: string): Generator<string> {
+/** Yields the tokens of a statement without comments. Unquoted words are in upper case. */
+export function* tokens(text: string): Generator<string> {
   for (let at = 0; ; ) {
     TOKEN.lastIndex = at;
     const token = TOKEN.exec(text)?.[0];
     if (token === undefined) return;
     at = token === "/*" ? endOfComment(text, TOKEN.lastIndex) : TOKEN.lastIndex;
-    if (!/^(--|\/\*|;)/.test(token)) yield token.toUpperCase();
+    if (!/^(--|\/\*|;)/.test(token)) yield /['"$]$/.test(token) ? token : token.toUpperCase();
   }
 }
 

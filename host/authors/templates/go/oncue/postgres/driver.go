@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 )
 
 func init() { sql.Register("oncue", Driver{}) }
@@ -50,7 +51,15 @@ func (c connector) Connect(context.Context) (driver.Conn, error) { return Driver
 func (connector) Driver() driver.Driver                          { return Driver{} }
 
 // conn is a view of the host's one transaction on a database. It holds no connection of its own.
-type conn struct{ database string }
+type conn struct {
+	database string
+	settings []setting // The session settings that this connection has made.
+}
+
+// mayShare reports whether c may use the named database. The empty name may stand for any database.
+func (c *conn) mayShare(database string) bool {
+	return database == c.database || database == "" || c.database == ""
+}
 
 // The connections that have an open Tx.
 var inTransaction = map[*conn]bool{}
@@ -61,23 +70,49 @@ var errOverlap = errors.New("a Tx is open on this database, and its rollback wou
 // checkOverlap refuses a call that would silently become part of another connection's Tx.
 func (c *conn) checkOverlap() error {
 	for other := range inTransaction {
-		// The empty name may stand for any database.
-		isSame := other.database == c.database || other.database == "" || c.database == ""
-		if other != c && isSame {
+		if other != c && c.mayShare(other.database) {
 			return errOverlap
 		}
 	}
 	return nil
 }
 
+// contextError also reads the clock, because a context's timer cannot fire during a host call.
+func contextError(ctx context.Context) error {
+	if deadline, isSet := ctx.Deadline(); isSet && ctx.Err() == nil && time.Until(deadline) <= 0 {
+		return context.DeadlineExceeded
+	}
+	return ctx.Err()
+}
+
+const abortLateStatement = "DO $$BEGIN RAISE query_canceled USING " +
+	"MESSAGE = 'a statement exceeded the deadline of its context'; END$$"
+
 func (c *conn) run(ctx context.Context, text string, args []driver.NamedValue) (*rows, error) {
-	if err := ctx.Err(); err != nil {
+	if err := contextError(ctx); err != nil {
 		return nil, err
 	}
 	if err := c.checkOverlap(); err != nil {
 		return nil, err
 	}
-	return query(c.database, text, args)
+	changes := settingChanges(text, args)
+	if err := c.checkSettings(); err != nil && len(changes) == 0 {
+		return nil, err
+	}
+	result, err := query(c.database, text, args)
+	if err != nil {
+		return nil, err
+	}
+	if err := contextError(ctx); err != nil {
+		// The statement could not be interrupted. Abort the transaction as a cancellation would,
+		// so that a statement which is reported as failed cannot commit.
+		_, _ = query(c.database, abortLateStatement, nil)
+		return nil, err
+	}
+	for _, change := range changes {
+		c.recordSetting(change.name, change.value)
+	}
+	return result, nil
 }
 
 func (c *conn) QueryContext(
@@ -121,10 +156,14 @@ func (c *conn) Begin() (driver.Tx, error) {
 		return nil, err
 	}
 	inTransaction[c] = true
-	return transaction{c}, nil
+	return transaction{c, c.settings, c.sharedSettings()}, nil
 }
 
-type transaction struct{ conn *conn }
+type transaction struct {
+	conn *conn
+	// The settings that a rollback restores.
+	ownBefore, sharedBefore []setting
+}
 
 func (t transaction) Commit() error {
 	// After a failed statement the commit fails too, and database/sql then allows no Rollback.
@@ -137,6 +176,7 @@ func (t transaction) Commit() error {
 
 func (t transaction) Rollback() error {
 	delete(inTransaction, t.conn)
+	t.restoreSettings()
 	return control(rollback, t.conn.database)
 }
 

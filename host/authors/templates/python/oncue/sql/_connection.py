@@ -10,6 +10,7 @@ from wit_world.imports import postgres
 from .._values import optional, required
 from ._errors import InterfaceError, ProgrammingError, call
 from ._placeholders import Parameters, number
+from ._settings import Settings, changes_of
 from ._values import checked_text, from_field, to_parameter
 
 Row = tuple[Any, ...]
@@ -30,6 +31,7 @@ class Connection:
         self.closed = False
         self.parse_json: Callable[[str], Any] = json.loads
         self._has_only_read = True
+        self._settings = Settings(self.database)
         # A weak reference to the proxy through which a pool has handed out this connection.
         self._pool_proxy: Callable[[], object] = lambda: None
 
@@ -67,6 +69,7 @@ class Connection:
         """Discards the changes since the last `commit`, and recovers from a failed statement."""
         if self in _in_transaction:
             call(postgres.rollback, self.database)
+            self._settings.rollback()
             del _in_transaction[self]
 
     def close(self) -> None:
@@ -104,14 +107,19 @@ class Connection:
         statement = checked_text(required(statement, str, "statement"))
         text, values = (statement, []) if parameters is None else number(statement, parameters)
         converted = [to_parameter(value) for value in values]
+        if not (changes := changes_of(text, values)):
+            self._settings.check()
         if self not in _in_transaction:
             self._check_alone()
             if not self.autocommit:
                 call(postgres.begin, self.database)
+                self._settings.begin()
                 _in_transaction[self] = self._pool_proxy()
                 self._has_only_read = True
         self._has_only_read &= text.lstrip()[:6].upper().startswith(("SELECT", "SHOW"))
-        return call(postgres.query, self.database, text, converted)
+        rows = call(postgres.query, self.database, text, converted)
+        self._settings.record(changes)
+        return rows
 
 
 class Cursor:
@@ -191,4 +199,6 @@ def finish_transactions() -> None:
 
 def forget_transactions() -> None:
     """Notes that the host rolls back the unit of work, and with it all open transactions."""
+    for connection in _in_transaction:
+        connection._settings.rollback()
     _in_transaction.clear()

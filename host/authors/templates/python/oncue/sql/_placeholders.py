@@ -10,6 +10,10 @@ from ._errors import ProgrammingError
 
 Parameters = Sequence[Any] | Mapping[str, Any]
 PLACEHOLDER = re.compile(r"%(?:\(([^)]*)\))?(.?)", re.DOTALL)
+OPERATOR = re.compile(r"\s*[-<=>@&|#?!]+\s*")
+# The text before and after a parameter that gets its type from another operand or from a cast.
+TYPED_BEFORE = re.compile(r"(?i)(?:[-<=>@&|#?]|\b(?:all|and|any|between|cast|from|in|some))$")
+TYPED_AFTER = re.compile(r"(?i)\s*(?:[<=>@&|!:]|(?:between|in|is|not)\b)")
 
 
 def _type_of(value: object) -> str | None:
@@ -34,12 +38,33 @@ def _type_of(value: object) -> str | None:
             return "interval"
         case time() if value.utcoffset() is not None:
             return "timetz"
-        # Other arrays take the other operand's type, which must fit exactly for operators like @>.
+        # Other arrays are cast only in some positions; see `_list_type`.
         case list() | tuple():
             types = {_type_of(item) for item in value if isinstance(item, (datetime, time))}
             widest_first = ("timestamptz", "timestamp", "timetz")
             return next((f"{it}[]" for it in widest_first if it in types), None)
     return None
+
+
+def _list_type(value: object, found: re.Match[str]) -> str | None:
+    """Returns the SQL type of a list that PostgreSQL might otherwise read as text. A list next to a
+    column stays untyped, because operators like @> need the column's exact type on both sides."""
+    if not isinstance(value, (list, tuple)):
+        return None
+    before, after = found.string[: found.start()], found.string[found.end() :]
+    # Another parameter is not an operand that supplies a type, unless it has a cast.
+    previous = PLACEHOLDER.match(before, before.rfind("%"))
+    if previous and OPERATOR.fullmatch(before, previous.end()):
+        before = ""
+    if (operator := OPERATOR.match(after)) and (other := PLACEHOLDER.match(after, operator.end())):
+        after = after[other.end() :] if after.startswith("::", other.end()) else ""
+    if TYPED_BEFORE.search(before.rstrip("( \t\r\n")[-len(" between") :]):
+        return None
+    if TYPED_AFTER.match(after):
+        return None
+    types = {_type_of(item) for item in value if item is not None}
+    widest_first = ("numeric", "int8", "int4", "bool", "bytea", "date", "interval")
+    return next((f"{it}[]" for it in widest_first if it in types and None not in types), None)
 
 
 def number(statement: str, parameters: Parameters) -> tuple[str, list[Any]]:
@@ -61,7 +86,7 @@ def number(statement: str, parameters: Parameters) -> tuple[str, list[Any]]:
             raise ProgrammingError("use %s with a sequence, and %(name)s with a dictionary")
         key: Any = len(numbers) if name is None else name
         placeholder = f"${numbers.setdefault(key, len(numbers) + 1)}"
-        sql_type = _type_of(values.get(key))
+        sql_type = _type_of(values.get(key)) or _list_type(values.get(key), found)
         return f"({placeholder}::{sql_type})" if sql_type else placeholder
 
     numbered = PLACEHOLDER.sub(replace, statement)

@@ -14,6 +14,9 @@ from sqlalchemy.dialects.postgresql import ARRAY, base, pg8000, pg_catalog, rang
 
 from oncue import sql
 
+from ._ranges import MultiRange, SingleRange
+from ._settings import Settings
+
 SETTINGS = (
     "SELECT current_setting('server_version_num')::int, current_schema()::text, "
     "current_setting('transaction_isolation'), current_setting('standard_conforming_strings')"
@@ -115,6 +118,8 @@ class Dialect(base.PGDialect):
         for kind, implementation in pg8000.PGDialect_pg8000.colspecs.items()
         if not issubclass(kind, ranges.AbstractRange)
     } | {types.ARRAY: _Array, pg_catalog.INT2VECTOR: _Int2Vector}
+    colspecs |= {ranges.AbstractSingleRange: SingleRange, ranges.AbstractMultiRange: MultiRange}
+    _last_settings = Settings(None)
 
     @classmethod
     def import_dbapi(cls) -> Any:
@@ -139,6 +144,9 @@ class Dialect(base.PGDialect):
     def connect(self, *arguments: Any, **options: Any) -> Any:
         connection = _Connection(*arguments, **options)
         connection.parse_json = self._json_deserializer or connection.parse_json
+        # An engine normally reuses its connection, so a handler may rely on earlier settings.
+        connection._settings.expected = dict(self._last_settings.expected)
+        self._last_settings = connection._settings
         return connection
 
     def do_ping(self, dbapi_connection: Any) -> bool:

@@ -5,15 +5,16 @@ from collections.abc import Callable
 from concurrent.futures import Future, thread
 from typing import Any
 
+from .for_threading import Workers
+
 
 def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     if executor._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
-    if initialize := vars(executor).pop("initialize", None):
-        initialize()
+    executor._simulated_workers.prepare()
     future: Future[Any] = Future()
     try:
-        future.set_result(function(*args, **kwargs))
+        future.set_result(executor._simulated_workers.run(lambda: function(*args, **kwargs)))
     except Exception as error:
         future.set_exception(error)
     return future
@@ -31,6 +32,7 @@ def install() -> None:
         initargs: tuple[Any, ...] = (),
     ) -> None:
         original(executor, max_workers, thread_name_prefix)
-        executor.initialize = initializer and (lambda: initializer(*initargs))
+        initialize = (lambda: initializer(*initargs)) if initializer else None
+        executor._simulated_workers = Workers(executor._thread_name_prefix, initialize)
 
     pool.__init__, pool.submit = create, _submit

@@ -1,0 +1,38 @@
+// Replaces the engine's date parser, which reads the offset in "03:04:05-0500" as a year.
+
+import { parseDate } from "./parser.ts";
+
+const NativeDate = Date;
+const nativeParse = Date.parse;
+
+/** Matches the usual timestamps of JSON, which the engine parses correctly and much faster. */
+const CANONICAL =
+  /^\d{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])T(?:[01]\d|2[0-3])(?::[0-5]\d){2}(?:\.\d{3})?Z$/;
+
+function parse(value: unknown): number {
+  const text = `${value}`;
+  return CANONICAL.test(text) ? nativeParse(text) : parseDate(text);
+}
+
+/** Converts the constructor's only argument as the language does. A date stays unchanged. */
+function toPrimitive(value: unknown): unknown {
+  if (typeof value !== "object" || value === null || value instanceof NativeDate) return value;
+  const convert = Reflect.get(value, Symbol.toPrimitive);
+  if (convert) return convert.call(value, "default");
+  const primitive = value.valueOf();
+  return primitive === Object(primitive) ? value.toString() : primitive;
+}
+
+function ParsingDate(...parts: unknown[]): unknown {
+  if (!new.target) return NativeDate();
+  if (parts.length === 1) {
+    const value = toPrimitive(parts[0]);
+    parts[0] = typeof value === "string" ? parse(value) : value;
+  }
+  return Reflect.construct(NativeDate, parts, new.target);
+}
+
+NativeDate.parse = parse;
+NativeDate.prototype.constructor = ParsingDate;
+Object.defineProperties(ParsingDate, Object.getOwnPropertyDescriptors(NativeDate));
+Object.assign(globalThis, { Date: ParsingDate });
