@@ -37,6 +37,9 @@ pub struct Receiver {
     handle: Handle,
     mailbox: Arc<Mailbox>,
     consumers: VecDeque<Arc<Consumer>>,
+    /// The cancelled consumers that still have messages to be delivered. An auto-delete queue is
+    /// kept until then, because large bodies are read from the queue at delivery.
+    draining: Vec<Arc<Consumer>>,
     last_tag: u64,
     unacked: BTreeMap<u64, Held>,
     /// The outcomes that wait for the next flush or commit.
@@ -51,6 +54,7 @@ impl Receiver {
             handle,
             mailbox,
             consumers: VecDeque::new(),
+            draining: Vec::new(),
             last_tag: 0,
             unacked: BTreeMap::new(),
             staged: Vec::new(),
@@ -104,7 +108,17 @@ impl Receiver {
         if let Some(consumer) = place.and_then(|place| self.consumers.remove(place)) {
             let (subscribers, shared) = (&consumer.subscribers, &self.handle.shared);
             subscribers.dispatch(shared);
-            subscribers.cancel(shared, id);
+            if subscribers.remove(shared, id, None).is_some() {
+                self.draining.push(consumer);
+                self.finish_cancellations();
+            }
+        }
+    }
+
+    fn finish_cancellations(&mut self) {
+        let is_drained = |it: &mut Arc<Consumer>| !self.mailbox.has_mail_for(it.id);
+        for consumer in self.draining.extract_if(.., is_drained) {
+            consumer.subscribers.check_unused(&self.handle.shared);
         }
     }
 
@@ -188,6 +202,9 @@ impl Receiver {
         }
         // The client does not wait for these, because a busy consumer would never stop waiting.
         self.apply(verdicts, false);
+        if !self.draining.is_empty() {
+            self.finish_cancellations();
+        }
         Poll::Ready(())
     }
 
@@ -384,6 +401,9 @@ impl Receiver {
             } else {
                 consumer.subscribers.cancel(shared, consumer.id);
             }
+        }
+        for consumer in self.draining.drain(..).filter(|_| !is_stopping) {
+            consumer.subscribers.check_unused(shared);
         }
         self.rollback();
         let unacked = std::mem::take(&mut self.unacked);

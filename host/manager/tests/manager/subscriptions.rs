@@ -51,7 +51,7 @@ fn put(rig: &mut Rig, bodies: &str) {
     rig.put_all(puts.collect()).unwrap();
 }
 
-fn open(rig: &mut Rig) -> Receiver {
+pub(crate) fn open(rig: &mut Rig) -> Receiver {
     let runtime = rig.ask(async { tokio::runtime::Handle::current() });
     let spawn = Arc::new(move |task| drop(runtime.spawn(task)));
     let consumers = rig.handle.consumers();
@@ -80,7 +80,7 @@ fn events(rig: &mut Rig, receiver: &mut Receiver) -> Vec<ConsumerEvent> {
     events
 }
 
-fn deliveries(rig: &mut Rig, receiver: &mut Receiver) -> Vec<Delivery> {
+pub(crate) fn deliveries(rig: &mut Rig, receiver: &mut Receiver) -> Vec<Delivery> {
     let delivery = |event| match event {
         ConsumerEvent::Delivery(delivery) => delivery,
         other => panic!("{other:?} is no delivery"),

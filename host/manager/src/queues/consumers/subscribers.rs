@@ -318,6 +318,15 @@ impl Subscribers {
         }
     }
 
+    /// Deletes an auto-delete queue, or starts the queue's expiry time, if it has no consumer.
+    pub(crate) fn check_unused(&self, shared: &ManagerState) {
+        // The lock stays held, for the same reason as in `cancel`.
+        let state = self.state.lock();
+        if state.all.is_empty() {
+            shared.last_consumer_left(&self.queue);
+        }
+    }
+
     /// Works like [`Self::cancel`], but never deletes an auto-delete queue, and notifies the client
     /// if there is a `reason`. Returns the number of remaining consumers, or `None` if the
     /// subscription did not exist.

@@ -4,12 +4,14 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::Integer;
 use oncue_core::declared::Declaration;
 use oncue_manager::ManagerConfig;
+use oncue_manager::contract::consumer::Subscribe;
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
 use oncue_store::StoreError;
 
 use super::{create, declare, delete, durable, exclusive, is_stored, new_queue};
 use crate::rig::Rig;
+use crate::subscriptions::{deliveries, open};
 use crate::values::{name, request};
 
 fn restarted(rig: Rig) -> Rig {
@@ -103,4 +105,20 @@ fn a_queue_with_an_unreadable_message_is_neither_hidden_nor_emptied() {
     rig.advance(2_000);
     assert!(rig.handle.declared().declaration(&name("q")).is_some());
     assert_eq!(rig.bodies("q"), ["a"]);
+}
+
+#[test]
+fn an_auto_delete_queue_stays_until_its_cancelled_consumer_has_its_messages() {
+    let (mut rig, connection) = (Rig::new(), Connection::default());
+    let auto_delete = Declaration::new(true, false, true, []).unwrap();
+    create(&mut rig, new_queue("q", auto_delete, &connection)).unwrap();
+    rig.put("q", "a");
+    let mut receiver = open(&mut rig);
+    let consumer = receiver.subscribe(Subscribe::new(name("q"), 0)).unwrap();
+    receiver.cancel(consumer);
+    rig.settle();
+    assert!(is_stored(&rig, "q"));
+    assert_eq!(deliveries(&mut rig, &mut receiver).len(), 1);
+    rig.settle();
+    assert!(!is_stored(&rig, "q"));
 }
