@@ -81,7 +81,8 @@ pub struct Pool {
 #[derive(Debug, Default)]
 struct PoolUsage {
     all: usize,
-    /// The amount that each token holds. Tokens that hold nothing have no entry.
+    /// The number of units that each access token has reserved. Tokens without a reservation have
+    /// no entry.
     by_token: HashMap<u64, usize>,
     /// Whether a request may be waiting for free capacity. It is set when a request does not fit,
     /// and cleared when capacity is next released.

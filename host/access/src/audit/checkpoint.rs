@@ -16,7 +16,8 @@ use super::{FILES, path_of};
 /// The name of the checkpoint file within the audit directory.
 const FILE: &str = "checkpoint";
 
-/// The number of bytes before the checkpoint that identify its audit file.
+/// The number of bytes that are used to recognise the audit file that a checkpoint refers to. They
+/// are the bytes just before the checkpoint's position.
 const TAIL_BYTES: u64 = 1 << 10;
 
 /// Records that the first `length` bytes of the audit file `file` are on disk.

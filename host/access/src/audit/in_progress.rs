@@ -15,10 +15,10 @@ use serde::Deserialize;
 
 use super::{Audit, Entry, new_entry};
 
-/// The subdirectory of the audit directory that holds the files.
+/// The subdirectory of the audit directory that holds one marker file for each change in progress.
 const DIRECTORY: &str = "in-progress";
 
-/// The number that names the next file.
+/// A counter that supplies the file name for the next marker of a change in progress.
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
 /// Marks a change as in progress. Drop it after the change's audit entry has been written.

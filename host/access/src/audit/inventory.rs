@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 
 use super::{FILE, FILES, checkpoint, oldest_two, path_of, retention};
 
-/// The name of the file within the audit directory that holds the fingerprints.
+/// The name of the file in the audit directory that lists a fingerprint of each rotated audit file.
+/// The list is used to detect lost files.
 const INVENTORY: &str = "inventory";
 
 /// The fingerprints of the rotated files, starting with file number 1.
 type Fingerprints = [u64; FILES - 1];
 
-/// The fingerprint of a file number that is not in use.
+/// The placeholder fingerprint for a rotation number that has no audit file.
 const UNUSED: u64 = 0;
 
 /// The list of rotated audit files that should exist, which is used to detect lost files. The log
@@ -53,7 +54,8 @@ impl Inventory {
         std::mem::take(&mut self.lost)
     }
 
-    /// Runs `rotation`, whose changes to the files do not count as losses.
+    /// Runs the log rotation `rotation`, then updates the list of expected audit files. Files that
+    /// the rotation renames or merges are therefore not reported as lost.
     pub(super) fn during<T>(&mut self, rotation: impl FnOnce() -> T) -> T {
         self.check();
         if !self.known.contains(&UNUSED) {

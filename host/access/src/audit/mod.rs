@@ -70,7 +70,8 @@ struct AuditInner {
     directory: PathBuf,
     file_bytes: u64,
     open: Mutex<Open>,
-    /// Locked only while `open` is held, because that keeps rotations out.
+    /// The list of rotated audit files that should exist. Lock it only while holding the `open`
+    /// lock, which prevents a concurrent log rotation.
     inventory: Mutex<Inventory>,
     /// Held during a sync, so that the callers who wait for it can share the next one.
     syncing: Mutex<()>,
@@ -214,7 +215,8 @@ impl Audit {
         }
     }
 
-    /// Records the number of missed entries, if there are any. Returns how many remain unrecorded.
+    /// Writes an `entries-missed` audit entry with the number of earlier entries that could not be
+    /// written, if there are any. Returns that number if this write fails too, and otherwise 0.
     fn write_missed(&self, open: &mut Open) -> u64 {
         let missed = open.missed;
         if missed > 0 {

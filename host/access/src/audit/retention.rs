@@ -34,7 +34,8 @@ fn account_of(line: &[u8]) -> Account {
     (entry.identity, entry.result == DONE)
 }
 
-/// The extension of a merged file that is complete, but has not replaced its two sources yet.
+/// The file extension for the result of merging the two oldest audit files. Such a file is
+/// complete, but has not replaced the two originals yet.
 const MERGED: &str = "merged";
 
 /// Writes the merge of the audit files `oldest` and `newer` to a third file, keeping at most
@@ -65,7 +66,8 @@ pub(super) fn merge(oldest: &Path, newer: &Path, max_bytes: u64) -> io::Result<(
     })
 }
 
-/// Returns whether a merge with the audit file `newer` is waiting for [`finish`].
+/// Returns whether the audit file `newer` has been merged into a new file that [`finish`] has not
+/// moved into place yet.
 pub(super) fn is_unfinished(newer: &Path) -> io::Result<bool> {
     newer.with_extension(MERGED).try_exists()
 }

@@ -137,7 +137,9 @@ impl super::Access {
         serde_json::to_vec(&all).ok().filter(|_| !all.is_empty())
     }
 
-    /// Restores the sessions that [`Self::take_sessions`] returned on another host.
+    /// Restores the console sessions that another host serialised into `taken` with
+    /// [`Self::take_sessions`]. `common` is the current time in milliseconds, on a clock that both
+    /// hosts share.
     pub fn resume_sessions(&self, taken: &[u8], common: u64) {
         let all: Vec<_> = serde_json::from_slice(taken).unwrap_or_default();
         let all = moved(all, common, super::ran());

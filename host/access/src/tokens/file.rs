@@ -53,7 +53,8 @@ pub(super) fn lock(path: &Path) -> Result<std::fs::File, TokensError> {
     Ok(directory)
 }
 
-/// Creates the temporary file for a replacement.
+/// Creates a private temporary file at `path`, to which new contents are written before they
+/// replace the real file.
 fn create_draft(path: &Path) -> io::Result<std::fs::File> {
     // An interrupted write may have left a temporary file with other content or permissions.
     match std::fs::remove_file(path) {

@@ -39,7 +39,9 @@ pub(super) struct TokenEntry {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct GrantsEntry {
-    /// Comes first because it restricts `transfer`; see [`TokenEntry`].
+    /// The queue manager name that the token must use when it sends over a channel. This field is
+    /// written before `transfer`, so that a truncated file cannot keep that right but lose this
+    /// restriction. See [`TokenEntry`].
     #[serde(rename = "sends-as", skip_serializing_if = "Option::is_none")]
     sends_as: Option<ManagerName>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
