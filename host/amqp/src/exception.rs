@@ -69,7 +69,8 @@ pub struct Exception {
     pub detail: String,
     /// The method that caused the error, or [`MethodId::NONE`].
     pub method: MethodId,
-    /// How the channels that this exception closes must treat their consumers and deliveries.
+    /// The reason for closing that is passed to the affected channels. It determines how they treat
+    /// their consumers and unacknowledged messages.
     pub(crate) end: End,
 }
 
@@ -87,7 +88,8 @@ impl Exception {
         }
     }
 
-    /// Attributes the error to the host, for a reply code that a client's mistake can also cause.
+    /// Marks the error as the host's fault, not the client's. Use this if the reply code could mean
+    /// either.
     pub(crate) fn caused_by_host(mut self) -> Self {
         self.end = End::Interrupted;
         self

@@ -25,13 +25,15 @@ use crate::{Exception, ReplyCode};
 /// can exceed the negotiated frame size, because a content header cannot be split.
 const OWNER_FRAME_MAX: u32 = 16 << 20;
 
-/// What the frames in one direction have shown so far.
+/// The connection state that the relay has learned from the frames that it forwards in one
+/// direction.
 #[derive(Default)]
 struct Seen {
     open_ok: bool,
-    /// The heartbeat timeout of a `connection.tune-ok` that has just passed, in seconds.
+    /// The heartbeat timeout in seconds, if the relay has just forwarded the `connection.tune-ok`
+    /// that sets it.
     heartbeat: Option<u16>,
-    /// Whether `connection.close` or `connection.close-ok` has passed.
+    /// Whether the relay has forwarded a `connection.close` or `connection.close-ok`.
     close: bool,
     /// Whether a malformed frame was seen. From then on, the relay forwards bytes without parsing
     /// them, and leaves it to the host that owns the store to report the error.
@@ -44,7 +46,8 @@ enum Ending {
     Stopping,
 }
 
-/// Relays a client whose protocol header has been read, until either side ends the connection.
+/// Forwards frames between an AMQP client and the host that owns the store, until either ends the
+/// connection. The client's protocol header must already have been read.
 pub(crate) async fn run(
     server: &Server,
     mut client: Socket,
@@ -110,7 +113,8 @@ fn watch(heartbeat: u16) -> (Liveness, Interval) {
     (liveness, ticks)
 }
 
-/// Tells each side that is still there why the connection ends.
+/// Closes a relayed connection. Sends the reason to the client and to the host that owns the store,
+/// if they are still connected.
 async fn finish(
     ending: Ending,
     (mut client, from_client): (Socket, Seen),

@@ -25,7 +25,7 @@ use crate::protocol::close_frame;
 use crate::socket::Socket;
 use crate::{Exception, ReplyCode, relay};
 
-/// The host allows this many channels for each connection that it allows.
+/// The host-wide limit on open channels, as a multiple of the limit on connections.
 const CHANNELS_PER_CONNECTION: usize = 8;
 
 /// The minimum for the host-wide limit on open channels. It ensures that a single connection can
@@ -60,7 +60,7 @@ pub struct Options {
 pub enum Route {
     /// This host runs the queue manager.
     Local(Service),
-    /// Another host owns the store.
+    /// Another host owns the store, so the connection is relayed to that host through this tunnel.
     Relay(Tunnel),
     /// No host can serve the connection, for this reason.
     Refuse(String),

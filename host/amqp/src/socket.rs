@@ -202,7 +202,8 @@ impl Socket {
     }
 }
 
-/// Returns the method in a frame on channel 0, if it has one.
+/// Decodes a method frame on channel 0, which AMQP reserves for controlling the connection. Returns
+/// `None` for any other frame, or if the method is invalid.
 pub(crate) fn connection_method(frame: &Frame<'_>) -> Option<Method> {
     let is_method = frame.kind == FrameKind::Method && frame.channel == 0;
     is_method.then(|| Method::decode(frame.payload).ok())?

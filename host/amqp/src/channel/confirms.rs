@@ -8,11 +8,13 @@ use crate::codec::methods::{BasicAck, BasicNack};
 /// the `multiple` flag.
 #[derive(Default)]
 pub(super) struct Confirms {
-    /// The sequence number of the last publish whose result is recorded.
+    /// The sequence number of the last publish that is known to be accepted or refused. Its confirm
+    /// may not have been sent yet.
     recorded: u64,
-    /// The sequence number of the last publish whose result is sent.
+    /// The sequence number of the last publish whose ack or nack has been sent to the client.
     sent: u64,
-    /// The result of the publishes in between.
+    /// Whether the publishes after `sent`, up to and including `recorded`, were accepted. They all
+    /// have the same result.
     accepted: bool,
 }
 

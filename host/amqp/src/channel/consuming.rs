@@ -91,7 +91,8 @@ impl Consuming {
         Ok(())
     }
 
-    /// Returns the queue that stands for `amq.rabbitmq.reply-to` on this channel.
+    /// Returns the real queue that receives this channel's replies, if the client consumes from the
+    /// pseudo-queue `amq.rabbitmq.reply-to`.
     pub(super) fn reply_queue(&self) -> Option<&QueueName> {
         Some(&self.consumers.get(&self.reply_consumer?)?.queue)
     }
@@ -325,9 +326,11 @@ impl Consuming {
     }
 }
 
-/// The methods that settle messages.
+/// The methods that acknowledge, reject and requeue delivered messages.
 impl Consuming {
-    /// Stages an outcome, which [`Self::submit`] or [`Self::commit`] applies.
+    /// Records that the client has acknowledged, rejected or requeued the delivery `tag`. With
+    /// `multiple`, this also covers earlier deliveries. Nothing takes effect until [`Self::submit`]
+    /// or [`Self::commit`] is called.
     pub(super) fn settle(&mut self, tag: u64, multiple: bool, outcome: Outcome) -> Result {
         self.receiver
             .settle(tag, multiple, outcome)
@@ -338,7 +341,7 @@ impl Consuming {
         self.receiver.flush();
     }
 
-    /// Waits until the submitted outcomes have taken effect.
+    /// Waits until the submitted acknowledgements and rejections have taken effect.
     pub(super) async fn submitted(&mut self) -> Result {
         let flushed = poll_fn(|cx| self.receiver.poll_flushed(cx));
         wait_for_store(&self.context, flushed).await
@@ -373,8 +376,8 @@ impl Consuming {
     }
 }
 
-/// Waits for a write. If it stalls, the client is sent `connection.blocked`, and the wait ends when
-/// the client disconnects.
+/// Waits for a write to the store. If the write stalls, sends `connection.blocked` to the client
+/// and keeps waiting. Fails if the client disconnects during the stall.
 async fn wait_for_store<T>(context: &Context, write: impl Future<Output = T>) -> Result<T> {
     let mut write = pin!(write);
     if let Ok(result) = tokio::time::timeout(STALL, write.as_mut()).await {

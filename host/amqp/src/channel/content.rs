@@ -12,7 +12,8 @@ use crate::codec::methods::{BasicPublish, BasicReturn};
 use crate::link::{Client, Held, Outbox, Publish};
 use crate::{Exception, ReplyCode};
 
-/// What the channel keeps of a publish until its result is known.
+/// The details of a published message that the channel keeps until the message is stored or
+/// refused.
 pub(super) struct Receipt {
     /// The size of the body and the properties.
     pub(super) size: usize,
@@ -41,7 +42,9 @@ impl Returnable {
     }
 }
 
-/// Checks a publish and converts it. `reply_queue` is the channel's direct reply-to queue.
+/// Validates a client's `basic.publish`. Returns the message to route, and a receipt to keep until
+/// the result is known. If the message's `reply-to` is `amq.rabbitmq.reply-to`, it is replaced by
+/// `reply_queue`.
 pub(super) fn accept(
     client: &Client,
     publish: Publish,

@@ -108,7 +108,7 @@ struct Channel {
     publishing: Publishing,
     consuming: Consuming,
     queues: Queues,
-    /// The open transaction, from `tx.select` on.
+    /// The open transaction, or `None` until the client enables transactions with `tx.select`.
     transaction: Option<Transaction>,
     /// Whether acknowledgements outside a transaction are staged but not yet submitted.
     has_waiting_acks: bool,
@@ -219,7 +219,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Handles a method that is not pipelined.
+    /// Handles an AMQP method other than a publish, ack, nack or reject. It first waits for all
+    /// earlier publishes and acknowledgements to take effect.
     async fn call(&mut self, method: Method) -> Result {
         self.catch_up().await?;
         // Clients that consume and cancel at once expect the ready messages in between.

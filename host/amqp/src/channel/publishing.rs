@@ -21,7 +21,8 @@ use crate::{Exception, ReplyCode};
 /// How long the store may hold up a publish before the client is sent `connection.blocked`.
 pub(super) const STALL: Duration = Duration::from_secs(2);
 
-/// The reason in `connection.blocked`.
+/// The reason text that `connection.blocked` gives the client when a write to the store has
+/// stalled.
 pub(super) const STALL_REASON: &str = "the broker is waiting for its message store, which is \
     slow, full or unreachable";
 
@@ -34,7 +35,8 @@ pub(super) struct Publishing {
     publisher: Publisher,
     /// One entry for each publish without a result, oldest first.
     in_flight: VecDeque<Receipt>,
-    /// The confirms, from `confirm.select` on.
+    /// The state of publisher confirms, or `None` until the client enables them with
+    /// `confirm.select`.
     confirms: Option<Confirms>,
     /// The time at which the pending publishes count as stalled if the store has not returned their
     /// results. The deadline is kept in this field because each event on the channel cancels and
@@ -70,7 +72,7 @@ impl Publishing {
         self.confirms.is_some()
     }
 
-    /// Returns whether every publish has its result, and none of the results closes the channel.
+    /// Returns whether all publishes have finished without an error that closes the channel.
     pub(super) fn is_complete(&self) -> bool {
         self.in_flight.is_empty() && !self.has_failed
     }
@@ -115,7 +117,8 @@ impl Publishing {
         Ok(())
     }
 
-    /// Reports all results like [`Self::report_all`], but continues after a refusal.
+    /// Waits for all pending publishes and reports their results to the client. Unlike
+    /// [`Self::report_all`], this continues after an error, and returns the first error at the end.
     pub(super) async fn finish(mut self) -> Result {
         let mut finished = Ok(());
         while !self.in_flight.is_empty() {

@@ -155,9 +155,10 @@ async fn declare(context: &Context, name: &str, method: &QueueDeclare) -> Result
     })
 }
 
-/// Responds to the declaration of a direct reply-to address, which creates nothing. Requesters
-/// declare the bare name to detect the feature, and responders declare a requester's address to
-/// check that it is still connected.
+/// Handles a `queue.declare` for a direct reply-to address, without creating a queue.
+///
+/// An RPC client declares `amq.rabbitmq.reply-to` itself to detect the feature. An RPC server
+/// declares a client's reply address to check that the client is still connected.
 async fn check_reply_address(context: &Context, name: &str) -> Result<QueueDeclareOk> {
     if name != names::DIRECT_REPLY_TO {
         let (declared, owner) = (context.client.session.declared(), &context.shared.owner);

@@ -25,8 +25,8 @@ impl Context {
         format!("{kind} '{name}' in vhost '{}'", self.client.virtual_host)
     }
 
-    /// Returns the exception for an operation on `subject` that failed. Where clients are known to
-    /// match on RabbitMQ's text, the exception has that text.
+    /// Converts the error from an operation on a queue or exchange to an AMQP exception. Some
+    /// errors use RabbitMQ's wording, because clients are known to match on that text.
     pub(super) fn refuse(&self, subject: Subject<'_>, error: &ApiError) -> Exception {
         let object = self.describe(subject);
         let detail = match (error.code, subject) {

@@ -14,7 +14,8 @@ const MESSAGE_OVERHEAD: usize = 1_024;
 
 pub(super) struct Transaction {
     messages: Vec<Publish>,
-    /// One entry for each message.
+    /// One entry for each message in the transaction. A `mandatory` message has a copy here, which
+    /// goes back to the client if the message reaches no queue.
     returnable: Vec<Option<Box<Returnable>>>,
     bytes: usize,
     /// The memory reserved for this transaction's messages. It comes from the pool for request

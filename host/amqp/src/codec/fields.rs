@@ -50,7 +50,8 @@ pub fn truncated(text: &str) -> &str {
 /// Reads the fields of one frame.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
-    /// The byte that consecutive bit fields share.
+    /// The byte from which boolean fields are being read. AMQP packs consecutive booleans into one
+    /// byte.
     bits: u8,
     /// The mask that selects the next boolean field in `bits`. AMQP packs consecutive booleans into
     /// one byte. Zero means that the next boolean starts a new byte.

@@ -17,7 +17,7 @@ const FRAME_START: usize = 7;
 /// The number of bytes that a frame adds to its payload.
 pub const FRAME_OVERHEAD: usize = FRAME_START + 1;
 
-/// The class `basic`, which is the only one with content.
+/// The id of the AMQP class `basic`. Only methods of this class carry messages.
 const BASIC: u16 = 60;
 
 /// The type of a frame.
@@ -86,7 +86,7 @@ impl<'a> Frame<'a> {
 pub struct ContentHeader<'a> {
     pub class: u16,
     pub body_size: u64,
-    /// The property flags and the properties.
+    /// The encoded message properties, preceded by the flags that say which properties are present.
     pub properties: &'a [u8],
 }
 

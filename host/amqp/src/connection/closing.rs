@@ -23,11 +23,12 @@ const FINISH_TIME: Duration = Duration::from_secs(1);
 
 /// Why a connection ends.
 pub(super) enum Ending {
-    /// The client, or the follower that relays it, sent `connection.close`.
+    /// A `connection.close` arrived from the client, or from the follower host that relays the
+    /// client's connection.
     Requested(End),
     /// The server closes the connection.
     Forced(Exception, End),
-    /// The server closes all of its connections, which is not logged for each one.
+    /// The server is closing all of its connections. The individual connections do not log this.
     HostStopping(Exception),
     /// The client missed two heartbeats.
     Silent,
@@ -35,7 +36,8 @@ pub(super) enum Ending {
     /// The connection was relayed by a follower host, and the tunnel from that host ended without a
     /// report that the client had disconnected. The follower is assumed to have failed.
     FollowerLost(io::Error),
-    /// Neither heartbeats nor the follower's report of a silent client have arrived.
+    /// The follower host that relays this connection is unresponsive. It has neither forwarded the
+    /// client's heartbeats nor reported that the client timed out.
     FollowerSilent,
 }
 

@@ -4,26 +4,28 @@
 
 use std::time::Duration;
 
-/// The longest time between two ticks.
+/// The longest interval between two checks of a connection's timeouts.
 const MAX_PERIOD: Duration = Duration::from_secs(30);
 
 /// How long a connection may go without completing a message while its partly received messages
 /// hold memory from the host's shared pool.
 pub(super) const CONTENT_TIME: Duration = Duration::from_secs(60);
 
-/// How long a follower may take to report that its client has gone silent.
+/// The extra time that a follower host gets to report that a client has missed its heartbeats. It
+/// applies to connections that the follower relays.
 const REPORT_TIME: Duration = Duration::from_secs(3);
 
 pub(crate) struct Liveness {
     /// The negotiated heartbeat timeout, which is zero if heartbeats are off.
     heartbeat: Duration,
-    /// The silence that is tolerated beyond two heartbeat timeouts.
+    /// The extra time to wait, after two heartbeat timeouts without input, before the connection
+    /// counts as dead.
     grace: Duration,
     silent: Duration,
     unfinished: Duration,
 }
 
-/// The result of a tick.
+/// The result of a periodic check of a connection's timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Alive,
@@ -59,7 +61,8 @@ impl Liveness {
         !self.heartbeat.is_zero()
     }
 
-    /// Returns the time between ticks, which is also the interval of the server's heartbeats.
+    /// Returns the interval at which the connection checks its timeouts. The server sends its
+    /// heartbeats at the same interval.
     pub(crate) fn period(&self) -> Duration {
         if self.has_heartbeats() {
             MAX_PERIOD.min(self.heartbeat / 2)
@@ -68,7 +71,7 @@ impl Liveness {
         }
     }
 
-    /// Records a sign of life.
+    /// Records that the client is alive, which restarts the heartbeat timeout.
     pub(crate) fn heard(&mut self) {
         self.silent = Duration::ZERO;
     }

@@ -6,7 +6,8 @@ use oncue_access::quota::Share;
 
 use crate::link::{Backlog, Held};
 
-/// The connection stops reading while its channels have this many bytes to work on.
+/// The limit on bytes that a connection has read but its channels have not processed yet. At the
+/// limit, the connection stops reading.
 const BACKLOG_LIMIT: usize = 4 << 20;
 
 /// The number of bytes that a connection may use without reserving them from the host's shared
@@ -21,12 +22,13 @@ const STEP: usize = 64 << 10;
 /// The memory that a method or message occupies besides its encoded fields and content.
 const OVERHEAD: usize = 512;
 
-/// Why a frame must wait.
+/// The memory limit that keeps a connection from processing its next frame.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shortage {
-    /// The connection's own channels are behind.
+    /// The connection's channels have too much unprocessed input.
     Backlog,
-    /// The host's pool, or the token's share of it, is used up.
+    /// The host's shared memory pool is full, or the client's access token has used up its quota of
+    /// that pool.
     Pool,
 }
 
@@ -92,7 +94,9 @@ impl Memory {
     }
 }
 
-/// Returns how much of `used` must come from the pool.
+/// Returns how many bytes a connection must reserve from the host's memory pool in order to use
+/// `used` bytes. The first [`ALLOWANCE`] bytes are free, and the rest is rounded up to a multiple
+/// of [`STEP`].
 fn from_pool(used: usize) -> usize {
     used.saturating_sub(ALLOWANCE).next_multiple_of(STEP)
 }

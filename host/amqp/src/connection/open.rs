@@ -27,7 +27,8 @@ use crate::server::Server;
 use crate::socket::{Moved, Socket};
 use crate::{Exception, ReplyCode};
 
-/// How often a connection that waits for the rate limit or the host's memory tries again.
+/// The interval between retries while a connection is paused by the rate limit or by a lack of
+/// memory.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// How long a connection waits for free memory before it sends `connection.blocked` to the client.
@@ -168,7 +169,8 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Processes the complete frames in the read buffer, unless a limit stops it.
+    /// Processes the complete frames in the read buffer. If a limit stops the processing early,
+    /// returns the reason for the pause.
     fn process_input(&mut self) -> Result<Option<Pause>, Ending> {
         if self.output.is_backed_up() {
             return Ok(Some(Pause::UnreadReplies));
@@ -316,7 +318,8 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// Waits for [`RETRY`]. Unlike `sleep`, it reads no clock unless it is polled.
+/// Sleeps for [`RETRY`]. Calling `sleep` directly would read the clock even if the future were
+/// never polled.
 async fn retry_delay() {
     sleep(RETRY).await;
 }

@@ -9,7 +9,8 @@ use tokio::sync::{Notify, mpsc};
 use crate::codec::Method;
 use crate::codec::methods::BasicPublish;
 
-/// What a channel receives, in the order in which the client sent it.
+/// An input that a connection passes to one of its channels. Events arrive in the order in which
+/// the client sent them.
 pub enum Event {
     /// Any method other than `basic.publish`, `channel.open`, `channel.close`, `channel.close-ok`
     /// and those of the class `connection`. It may be one that only servers should send.
@@ -25,7 +26,8 @@ pub struct Publish {
     /// The property flags and properties as the client encoded them. They are not validated.
     pub properties: Bytes,
     pub body: Bytes,
-    /// Keep this until the message is stored or refused.
+    /// A guard that counts this message as unprocessed input of its connection. Keep it until the
+    /// message is stored or refused.
     pub held: Held,
 }
 
@@ -37,8 +39,9 @@ pub enum End {
     Closed,
     /// The client disconnected or went silent without closing the connection.
     Lost,
-    /// The client is not the cause, and is expected to reconnect. This host, its store or the
-    /// follower that relays the connection has stopped or failed, or the token has changed.
+    /// The channel ends through no fault of the client, which is expected to reconnect. Either the
+    /// client's token has changed, or a part of the server has stopped or failed: this host, its
+    /// store, or the follower host that relays the connection.
     Interrupted,
 }
 
@@ -78,7 +81,8 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Counts `bytes` until the result is dropped.
+    /// Adds `bytes` to the backlog, and returns a guard that subtracts them again when it is
+    /// dropped.
     pub fn hold(self: &Arc<Self>, bytes: usize) -> Held {
         self.bytes.fetch_add(bytes, Ordering::SeqCst);
         Held {

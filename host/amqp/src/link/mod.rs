@@ -18,7 +18,8 @@ pub use self::inbox::{Backlog, End, Event, Held, Inbox, Publish};
 pub use self::outbox::{Blocked, Outbox, Output};
 use crate::Exception;
 
-/// One channel's side of its connection.
+/// The handles through which a channel's task receives events from its connection and sends frames
+/// to the client.
 pub struct Link {
     /// The channel's number.
     pub number: u16,
@@ -42,18 +43,22 @@ pub struct Client {
     pub accepts_cancel: bool,
     /// Becomes true when the connection can no longer send to the client.
     pub is_gone: watch::Sender<bool>,
-    /// The reason why the connection is ending. Channels normally receive the reason through their
-    /// inboxes. This copy is for a channel that fails before it gets that far, and it stops the
+    /// The reason why the connection is ending, or `None` while it is open. Setting it stops
     /// deliveries on all channels at once.
+    ///
+    /// A channel normally receives the reason as an event in its inbox. A channel that fails before
+    /// it reads that event uses this field instead.
     pub end: RwLock<Option<End>>,
 }
 
 impl Client {
-    /// Calls `take` to take messages for the client, unless the connection is ending.
+    /// Calls `take`, which fetches messages to deliver to the client. Returns `None` without
+    /// calling it if the connection is ending.
     ///
-    /// The channels of a connection end one by one. If a channel could take the messages that
-    /// another has just returned, they would be counted twice, or be lost with `no-ack`. The lock
-    /// is held during the call, so that the connection cannot begin to end after the check.
+    /// The channels of a connection end one by one, and each requeues its unacknowledged messages.
+    /// A channel that is still open must not fetch those messages, because they would be counted
+    /// twice, or be lost with `no-ack`. The lock is held during the call, so that the connection
+    /// cannot begin to end after the check.
     pub(crate) fn unless_ending<T>(&self, take: impl FnOnce() -> T) -> Option<T> {
         let end = self.end.read();
         end.is_none().then(take)

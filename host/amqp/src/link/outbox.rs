@@ -32,10 +32,11 @@ pub struct Output {
 
 #[derive(Default)]
 struct State {
-    /// The frames that precede those in `tail`.
+    /// The older part of the queued output. The newest frames are in the buffer `tail`, and are
+    /// written after these chunks.
     chunks: VecDeque<Bytes>,
     tail: BytesMut,
-    /// The size of the frames that the connection has not taken yet.
+    /// The size of the queued frames that the connection has not started writing to the socket.
     queued: Sizes,
     /// The size of the frames that the connection has taken and is writing.
     writing: Sizes,

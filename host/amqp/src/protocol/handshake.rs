@@ -7,7 +7,8 @@ use crate::codec::methods::{ConnectionTune, ConnectionTuneOk};
 use crate::codec::{self, Frame, FrameKind, Method, ShortStr};
 use crate::{Exception, ReplyCode};
 
-/// The largest frame that a client may negotiate. This and the next two values are RabbitMQ's.
+/// The largest frame size that a client may negotiate, in bytes. This value, `CHANNEL_MAX` and
+/// `HEARTBEAT` are the same as in RabbitMQ.
 pub const FRAME_MAX: u32 = 131_072;
 
 /// The highest channel number that a client may negotiate.

@@ -40,7 +40,8 @@ pub struct ClientProperties {
     pub accepts_blocked: bool,
 }
 
-/// Returns the method with which the server introduces itself.
+/// Returns the `connection.start` method, which announces the server's version, capabilities and
+/// login mechanisms.
 pub(super) fn start() -> ConnectionStart {
     let capabilities = CAPABILITIES.map(|name| (name.to_owned(), FieldValue::Bool(true)));
     let capabilities = FieldValue::Table(FieldTable(capabilities.into()));
@@ -89,7 +90,8 @@ impl Credentials {
         })
     }
 
-    /// Parses the entries of a field table.
+    /// Parses an `AMQPLAIN` login response, which is a field table with the entries `LOGIN` and
+    /// `PASSWORD`.
     fn amqplain(response: &[u8]) -> Option<Self> {
         let table = TableRef::new(response).ok()?;
         Some(Self {

@@ -32,7 +32,7 @@ enum Channel {
     Ending {
         /// Whether the client has sent `channel.close`.
         owes_close_ok: bool,
-        /// The error that this machine found, if any.
+        /// The error that the protocol state machine detected on this channel, if any.
         error: Option<Exception>,
     },
     /// The task has ended and the server has sent `channel.close`. Frames are discarded.
