@@ -28,11 +28,16 @@ api_types! {
         pub auto_ack: bool,
         /// Whether this must be the queue's only consumer.
         pub exclusive: bool,
-        /// A consumer gets messages only while no consumer with a higher priority can take them.
+        /// The consumer's priority. Messages go to this consumer only if no consumer with a higher
+        /// priority can take them.
         pub priority: i32,
-        /// `ready` if the consumer can get a message now. Otherwise the reason why it cannot:
-        /// `at-prefetch`, `not-reading`, `at-share`, `isolating`, `standby` or
-        /// `paused`.
+        /// Whether the consumer can receive a message now (`ready`), or why it cannot.
+        ///
+        /// `at-prefetch` means that it has reached a prefetch limit, and `not-reading` that the
+        /// client is not reading its connection. `at-share` means that its token has used up its
+        /// memory quota. `isolating` means that it is handling a message that was in flight when a
+        /// connection was lost. `standby` means that another consumer is the queue's single active
+        /// consumer. `paused` means that the queue or host is paused, or that gets are disabled.
         pub state: &'static str as String,
         /// When the subscription began.
         pub since: Timestamp as u64,

@@ -54,8 +54,9 @@ api_types! {
         pub name: DatabaseName as String,
         /// The server's version.
         pub version: String,
-        /// Whether the inbox table was checked too. It is checked if a process names the database
-        /// in `grants.database`.
+        /// Whether the ping also checked the inbox table, which records the messages that were
+        /// already handled. The table is checked if a process names the database in
+        /// `grants.database`.
         pub inbox: bool,
         /// How long the check took, in milliseconds.
         pub round_trip: u64,

@@ -66,7 +66,8 @@ api_types! {
         /// What the binding matches, and where it passes messages.
         #[serde(flatten)]
         pub rule: BindingRule,
-        /// Whether the binding survives a restart. It does if both of its ends do.
+        /// Whether the binding survives a restart. This requires both its source exchange and its
+        /// destination to be durable.
         pub durable: bool,
         /// The plugin whose manifest created the binding, if any.
         pub plugin: Option<PluginName> as Option<String>,
@@ -85,7 +86,8 @@ api_types! {
     pub struct BindingChanged {
         /// False if the binding was already there, or was already gone.
         pub changed: bool,
-        /// Present if the binding ends with a non-durable exchange or queue.
+        /// A warning that the binding will not survive a restart. Present if its source exchange or
+        /// its destination is not durable.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub warning: Option<String>,
     }
@@ -104,7 +106,8 @@ api_types! {
     /// One step from an exchange towards a queue.
     #[derive(PartialEq)]
     pub struct RouteStep {
-        /// The binding that matched. For an alternate exchange, the key is empty.
+        /// The binding that matched. If no binding matched and the message went to the alternate
+        /// exchange, this names both exchanges and has an empty key.
         #[serde(flatten)]
         pub rule: BindingRule,
         /// Whether no binding matched, so that the message went to the alternate exchange.
@@ -179,7 +182,7 @@ impl BindingView {
 }
 
 impl RouteStep {
-    /// Describes one hop of a message.
+    /// Converts one routing step, through a binding or to an alternate exchange, to its API form.
     #[must_use]
     pub fn of(hop: Hop<'_>) -> Self {
         match hop {

@@ -72,8 +72,9 @@ impl MoveView {
     }
 }
 
-/// Returns whether the cause of a delay already tells the operator to use `--force`. The other
-/// queue manager sends such a cause only as a finished sentence.
+/// Returns whether `cause`, the reason why a queue's move is delayed, already suggests `--force`.
+/// The text must be searched because the other queue manager sends only an error message, not
+/// structured data.
 fn peer_text_suggests_force(cause: &str) -> bool {
     cause.contains("--force")
 }

@@ -88,7 +88,8 @@ api_types! {
         pub auto_delete: bool,
         /// The arguments that are in effect, such as `x-message-ttl`, with their values as text.
         pub arguments: BTreeMap<String, String>,
-        /// The name of the token against whose quota the queue counts.
+        /// The name of the access token that declared the queue. The queue counts against that
+        /// token's quota.
         pub declared_by: String,
         /// The number of messages that went to the dead-letter exchange since the host started.
         pub dead_lettered: u64,
@@ -200,8 +201,8 @@ api_types! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         #[schema(required = false)]
         pub consumers: Vec<ConsumerJson>,
-        /// The path that the queue's last trigger took, as step numbers of the trigger flowchart
-        /// that the console draws.
+        /// The steps that the trigger rule went through when the trigger last fired. Each number
+        /// identifies a step in the web console's trigger flowchart.
         pub last_trace: Vec<u8>,
         /// The time at which the trigger last fired.
         pub last_fired: Option<Timestamp> as Option<u64>,
@@ -221,7 +222,8 @@ api_types! {
         /// Whether `cause` is the host's error from failing to start a task, rather than the
         /// handler's error. Such an error can contain the name of a secret.
         pub is_start_failure: bool,
-        /// The reason code, if the condition `process-serves` is not met.
+        /// A code for the reason why the queue's process cannot run. It is set if the trigger
+        /// condition `process-serves` is not met.
         pub unserved: Option<&'static str>,
     }
 

@@ -16,7 +16,7 @@ use crate::ExchangeView;
 /// The maximum number of patterns in `subscribers`.
 const MAX_SUBSCRIBERS: usize = 100;
 
-/// The arguments of a declaration whose values are strings.
+/// The names of the queue declaration arguments that take a string value.
 const TEXT_ARGUMENTS: [&str; 5] = [
     "x-queue-type",
     "x-overflow",
@@ -383,7 +383,8 @@ impl Topology {
         self.exchanges.len() + self.declared.len() + self.bindings.len()
     }
 
-    /// Reads one of the [`Self::TABLES`], and adds its validation errors to `faults`.
+    /// Parses one table of a definitions file into this topology. `table` is one of the names in
+    /// [`Self::TABLES`]. Validation errors are added to `faults`.
     pub fn read(&mut self, table: &str, raw: &Raw, faults: &mut Vec<Fault>) {
         let mut report = |name: &str, result: Parsed<()>| {
             let found = result.err().into_iter().flatten();

@@ -45,8 +45,8 @@ api_types! {
         #[serde(default)]
         #[schema(required = true)]
         pub puts: Vec<PutCount>,
-        /// The path that led to the task's start, as step numbers of the trigger flowchart that the
-        /// console draws.
+        /// The steps that the trigger rule went through to start this task. Each number identifies
+        /// a step in the web console's trigger flowchart.
         pub steps: Vec<u8>,
         /// The time from the event that fired the trigger until the task started, in milliseconds.
         pub start_latency: u64,
