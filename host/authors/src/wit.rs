@@ -96,7 +96,8 @@ pub(crate) fn write(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(written)
 }
 
-/// Returns the paths of the files under `directory` that [`write()`] would replace with other text.
+/// Returns the existing files under `directory` that differ from the built-in copies. [`write()`]
+/// would overwrite them.
 pub(crate) fn differing(directory: &Path) -> Vec<&'static str> {
     let mut found = Vec::new();
     for (path, text) in FILES {
@@ -109,8 +110,9 @@ pub(crate) fn differing(directory: &Path) -> Vec<&'static str> {
     found
 }
 
-/// Returns the text of the file `path` of [`FILES`], with each link to a page that is not copied
-/// replaced by plain text that names the page.
+/// Returns the guide `text` without the links that would be broken in a handler project. A link to
+/// a page outside [`FILES`] becomes plain text that names the page. `path` is the guide's own path,
+/// against which relative links are resolved.
 fn without_dead_links(path: &str, text: &str) -> String {
     let (mut result, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("](../")

@@ -63,7 +63,7 @@ pub struct ReplayArgs {
 pub enum Verdict {
     /// The handler fails again with the same outcome and reason
     SameEnd,
-    /// The handler succeeds with the other version or manifest
+    /// The handler succeeds with the version or manifest given by --plugin or --manifest
     Cured,
     /// The handler ends with a different outcome or reason
     OtherEnd,
