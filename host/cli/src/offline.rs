@@ -24,7 +24,8 @@ use serde_json::json;
 /// are checked one at a time.
 const SLOTS: u32 = 16;
 
-/// The attributes that `plugin check` prints in addition to every grant.
+/// The names of the attributes that `plugin check` prints. The command also prints all of the
+/// handler's permissions (grants).
 const SHOWN: &[&str] = &[
     "fuel",
     "memory",

@@ -44,14 +44,14 @@ pub(crate) enum ChannelCommand {
     Stop(ChannelArg),
     /// Start a stopped channel, or make a retrying channel try again now
     Start(ChannelArg),
-    /// Show the messages that a stopped channel may already have delivered, or resend them or set
-    /// them aside and restart the channel
+    /// Show a stopped channel's messages that may already have been delivered; with --resend or
+    /// --set-aside, resolve them and restart the channel
     Reset(ResetArgs),
     /// Test a channel's address, certificate, token, name and sequence numbers without sending
     /// messages
     Ping(ChannelArg),
-    /// On the receiving queue manager, forget which token name a sender uses, so that the sender
-    /// can switch to another token
+    /// Let a sending queue manager switch to a token with another name; run this on the receiving
+    /// queue manager
     Release(ReleaseArgs),
 }
 

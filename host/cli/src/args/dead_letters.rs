@@ -92,8 +92,8 @@ pub(crate) enum DeadLetterCommand {
 /// The option that restricts a command to one dead-letter or backout queue.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HolderArgs {
-    /// Use only this dead-letter or backout queue [default: all of them, but discard includes
-    /// backout queues only with ids or --from]
+    /// Use only this dead-letter or backout queue [default: all of them; discard skips backout
+    /// queues unless you give message ids or --from]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) queue: Option<QueueName>,
 }
@@ -244,7 +244,8 @@ pub(crate) struct DiscardArgs {
     /// The dead letters to discard.
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
-    /// Discard all dead letters of the dead-letter queue or --queue; directly put messages stay
+    /// Discard all dead letters on the dead-letter queue, or on the queue given by --queue;
+    /// ordinary messages that were put there are kept
     #[arg(long, conflicts_with_all = ["ID", "from", "reason", "detail"])]
     pub(crate) all: bool,
     /// Do not ask for confirmation

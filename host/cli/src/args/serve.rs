@@ -197,7 +197,8 @@ pub(crate) struct ServeArgs {
     /// Open a damaged store and discard the damaged data
     #[arg(long)]
     accept_loss: bool,
-    /// Let a restored shared store take this host's possibly outdated files
+    /// After a shared store is restored, let it use this host's tokens and plugins even if they may
+    /// be outdated
     #[arg(long)]
     accept_stale_files: bool,
     /// OTLP collector to send traces to: http://HOST:PORT or https://HOST:PORT [default: off]

@@ -18,9 +18,11 @@ limits and its circuit breaker.";
 pub(crate) enum TargetCommand {
     /// List targets and their limits, with open circuits first
     List,
-    /// Probe an open circuit with one message now, instead of waiting for the next probe
+    /// Let one trial message through an open circuit breaker now, instead of waiting for the next
+    /// trial
     Probe(TargetArg),
-    /// Close a circuit without probing it, which resumes all of the target's queues
+    /// Close a circuit breaker without a trial message, which resumes all queues that use the
+    /// target
     Close(TargetArg),
 }
 

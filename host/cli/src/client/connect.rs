@@ -31,7 +31,7 @@ pub(super) fn connection_error(error: &Error) -> Option<&Error> {
     }
 }
 
-/// Marks `error` as a connection error.
+/// Wraps `error` to record that no connection was established, so the request was never sent.
 pub(super) fn mark(error: Error) -> Error {
     // The connector calls itself and the resolver to reach a proxy.
     if connection_error(&error).is_some() {
@@ -51,7 +51,7 @@ impl fmt::Display for NotConnected {
 
 impl std::error::Error for NotConnected {}
 
-/// A resolver or connector that marks its errors.
+/// Wraps a DNS resolver or connector so that its errors can be recognised as failures to connect.
 #[derive(Debug)]
 struct Marking<T>(T);
 

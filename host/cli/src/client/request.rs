@@ -161,7 +161,8 @@ impl Request {
         self
     }
 
-    /// Returns whether the request is not marked with [`Self::when_unknown`].
+    /// Returns whether the request is safe to send again after a lost response. Every request is,
+    /// unless it was marked with [`Self::when_unknown`].
     pub(crate) fn is_repeatable(&self) -> bool {
         self.when_unknown.is_none()
     }

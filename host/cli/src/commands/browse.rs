@@ -42,8 +42,8 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
 }
 
 /// Returns the text to print when browsing a queue shows no messages. The queue is not necessarily
-/// empty, because browsing omits expired messages. Those can stay on the queue, for example while
-/// they are in doubt.
+/// empty, because browsing omits expired messages. An expired message can stay on the queue, for
+/// example while the outcome of its database transaction is unknown.
 fn describe_unlisted(context: &Context, name: &str) -> String {
     // The caller may lack the right to see the queue.
     let view = context.client.ask(Request::get(&["queues", name]));

@@ -101,9 +101,11 @@ fn risk_of_repeat(doing: &str) -> &'static str {
     }
 }
 
-/// Returns the words that follow the queue's depth in a progress line. Only clearing a queue uses
-/// "left". For other operations the depth is not the remaining work, because a retry removes no
-/// messages and a filter selects only some.
+/// Returns the label that follows the queue's depth in a progress line: "left" when clearing the
+/// queue, and "on the queue" otherwise.
+///
+/// "Left" would be misleading for other operations, because a retry removes no messages and a
+/// filter selects only some.
 fn depth_label(doing: &str) -> &'static str {
     match doing {
         CLEARING => "left",

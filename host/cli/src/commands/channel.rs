@@ -15,7 +15,8 @@ use super::{Context, attributes, dangling, done, messages};
 use crate::args::channel::{ChannelCommand, DefineArgs, ResetArgs};
 use crate::client::{Request, decode};
 
-/// The steps that replace the messages which a restored receiver has lost.
+/// The instructions for replacing messages that a channel's receiver lost when it was restored from
+/// a backup.
 const AFTER_RESTORE: [&str; 2] = [
     "if the receiver was restored from a backup, run \"oncue channel list\" on the receiver and \
      note the RECEIVED time; messages sent after that time are lost. Do this before the reset, \

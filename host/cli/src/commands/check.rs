@@ -147,9 +147,11 @@ fn failed(failure: &Failure) -> Verdict {
     }
 }
 
-/// Converts the failure of a request that needs the store's owner into a check result. If no host
-/// owns the shared store, the result is critical. Alarms cannot be listed without an owner, so the
-/// cause is read from `/v1/hosts` instead.
+/// Converts a failed request into a Nagios check result. Use it for requests that only the host
+/// that owns the shared store can serve.
+///
+/// If no host owns the store, the result is critical. The cause is then read from `/v1/hosts`,
+/// because listing alarms also needs an owner.
 fn unanswered(context: &Context, failure: &Failure) -> Verdict {
     let mut verdict = failed(failure);
     if failure.code == Some(Code::StoreMoved) {
@@ -258,9 +260,8 @@ fn judge_alarms(AlarmsView { active, mut alarms }: AlarmsView) -> Verdict {
 
 /// Returns the Nagios status for `reason`, the code that says why a queue is not starting tasks.
 ///
-/// The check uses this code because the queue's alarms are not enough to detect an outage. The
-/// alarm may belong to the host or to another object. The reason code, in contrast, is shown to
-/// every caller who may see the queue.
+/// Checking only the queue's alarms could miss an outage, because the alarm may be raised on the
+/// host or on another object. The reason code is available to every caller who may see the queue.
 fn outage_state(reason: &str) -> CheckState {
     match reason {
         "store-stopped" => CheckState::Critical,

@@ -50,8 +50,8 @@ pub(super) fn exchanges_of(context: &Context, queue: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Warns if queues send their dead letters to the deleted `queue` by name, or to one of the
-/// `exchanges` that it was bound to.
+/// Warns if other queues still send their dead letters to `queue`, which has been deleted. They may
+/// name `queue` directly, or use one of the `exchanges` that it was bound to.
 pub(super) fn warn_of_dead_letter_sources(
     context: &Context,
     queue: &str,

@@ -33,9 +33,11 @@ pub(super) fn refuse_other_host(
     Err(Failure::new(Exit::Usage, message))
 }
 
-/// Checks whether the `url` setting may refer to a different host from the one that uses the
-/// configured data directory. If so, returns the setting's origin, such as a flag or the
-/// environment. `is_local` is whether the URL is a loopback address.
+/// Detects that the `url` and `data-dir` settings may refer to two different hosts. If they may,
+/// returns where `url` was set, such as a flag or the environment.
+///
+/// `is_local` is whether the URL is a loopback address. The check is stricter if `effect` says that
+/// the command removes data.
 pub(super) fn conflicting_url(config: &Config, is_local: bool, effect: Effect) -> Option<Origin> {
     let origin = |name: &str| {
         let found = config.all().iter().find(|it| it.setting.name == name);

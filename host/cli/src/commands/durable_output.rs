@@ -36,7 +36,8 @@ fn check_writable(output: BorrowedFd<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the output was synced. Pipes and terminals cannot be.
+/// Syncs the output to disk if it is a regular file, and returns whether it did. Pipes and
+/// terminals cannot be synced.
 fn sync_if_regular(output: BorrowedFd<'_>) -> io::Result<bool> {
     check_writable(output)?;
     let file = File::from(output.try_clone_to_owned()?);

@@ -44,7 +44,8 @@ pub(super) fn run(context: &Context, command: &ExchangeCommand) -> Result<(), Fa
     }
 }
 
-/// Returns an exchange's name for a table.
+/// Returns an exchange's name for display. The default exchange has an empty name and is shown as
+/// `(default)`.
 fn shown(name: &str) -> &str {
     if name.is_empty() { "(default)" } else { name }
 }

@@ -78,7 +78,8 @@ impl DefinitionPatch {
         Ok(Self { body, by_parts })
     }
 
-    /// Describes the effect of an `alter` request with this body.
+    /// Returns the phrase to print after the object's name when `alter` succeeds. It is "is
+    /// altered", unless the request names no attribute.
     pub(super) fn outcome(&self) -> &'static str {
         match self.body.as_object().is_some_and(|body| body.is_empty()) {
             true => "is unchanged, because no attribute was given; pass NAME=VALUE or --reset NAME",
@@ -86,9 +87,10 @@ impl DefinitionPatch {
         }
     }
 
-    /// Prints the host's warnings about a changed definition. Warnings that an attribute lost some
-    /// of its fields are skipped if the user edited that attribute field by field, because the
-    /// removal was then deliberate.
+    /// Prints the host's warnings about a changed definition.
+    ///
+    /// The host warns when an attribute such as `schedule` loses fields. That warning is skipped if
+    /// the user edited the fields individually, because the removal was then deliberate.
     pub(super) fn warn(&self, context: &Context, warnings: &[String]) {
         for warning in warnings {
             let is_about = |name: &&str| host_text_reports_dropped_parts(warning, name);
@@ -105,7 +107,8 @@ fn host_text_reports_dropped_parts(warning: &str, attribute: &str) -> bool {
     warning.starts_with(&dropped_parts_prefix(attribute))
 }
 
-/// Returns whether `--reset RESET` removes the value that `NAME=VALUE` sets.
+/// Returns whether resetting the attribute `reset` also removes the attribute `name`. That is so if
+/// they are the same, or if `reset` is `schedule.properties` and `name` is one of those properties.
 fn removes(reset: &str, name: &str) -> bool {
     // Only a schedule has a nested table. Elsewhere, a dot is an ordinary character of a key.
     reset == name || (reset == "schedule.properties" && name.starts_with("schedule.properties."))

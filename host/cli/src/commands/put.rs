@@ -85,7 +85,7 @@ struct Putter<'a> {
     queue: &'a str,
     fields: Fields,
     put: u64,
-    /// How many of those messages an earlier put had already created.
+    /// The number of sent messages that were duplicates of an earlier put.
     repeated: u64,
     batch_limit: BatchLimit,
 }

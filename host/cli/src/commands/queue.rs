@@ -124,9 +124,9 @@ fn state(queue: &QueueView) -> Cell {
 
 /// Returns the code that explains why a queue starts no task.
 ///
-/// The host reports only one reason, and a disabled trigger takes precedence over a pause. If both
-/// apply, the code is prefixed with `paused`, because a pause also stops AMQP deliveries and a
-/// disabled trigger does not.
+/// If the queue is paused and its trigger is also off, the host reports only the trigger. This
+/// function then adds the prefix `paused`. The pause is worth showing because, unlike the trigger,
+/// it also stops AMQP deliveries.
 pub(super) fn hold_reason(queue: &QueueView) -> Option<String> {
     let reason = match queue.reason.as_deref()? {
         "no-process" if is_for_consumers(queue) => match queue.waiting_inputs {

@@ -82,7 +82,8 @@ fn unknown_properties<'a>(context: &Context, args: &'a ResendArgs) -> Vec<&'a St
     args.unset.iter().filter(is_unknown).collect()
 }
 
-/// Returns whether a publication in its text form has an AMQP header of any type with this name.
+/// Returns whether a message has an AMQP header called `name`, whatever the header's type.
+/// `publication` is the message's AMQP metadata, encoded as text.
 fn has_header(publication: Option<&str>, name: &str) -> bool {
     let publication = publication.and_then(|text| Publication::from_text(text).ok());
     publication.is_some_and(|it| it.header(name).is_some())

@@ -14,7 +14,7 @@ use crate::client::{Request, decode};
 /// its queues is still paused.
 const MAX_CHECKED_QUEUES: usize = 20;
 
-/// The reasons for holding a queue that last until an operator acts.
+/// The reason codes which mean that a queue will start no tasks until an operator acts.
 const LASTING_REASONS: [&str; 10] = [
     "trigger-off-by-operator",
     "trigger-type-none",

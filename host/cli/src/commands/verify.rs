@@ -21,11 +21,11 @@ use crate::args::verify::{RepairArgs, VerifyArgs};
 const REPAIR: &str =
     "restore a backup, or salvage the readable data with: oncue repair --accept-loss";
 
-/// A caveat added to the store's advice on how to recover a queue that has lost its definition.
+/// A warning that is added to the advice on recovering a queue whose definition was lost.
 ///
-/// The store cannot tell whether an AMQP client declared the queue. If an operator defines such a
-/// queue, the client's next declaration may fail, because a defined queue refuses most declaration
-/// arguments.
+/// The store cannot tell whether an AMQP client originally declared the queue. If one did, an
+/// operator should not define the queue by hand. An operator-defined queue refuses most AMQP
+/// arguments, so the client's next declaration could fail.
 const LOST_DECLARATION: &str = "do not define a recovered queue yourself if an AMQP client \
     declares that queue with arguments or auto-delete. Your definition could make the client's \
     declaration fail. Instead, resume, drain and delete the queue, so that the client can declare \

@@ -102,7 +102,9 @@ pub(in crate::commands) fn run(
     Ok(())
 }
 
-/// Removes the tokens that a shared store's backup lists as revoked from the tokens file in `data`.
+/// Removes revoked access tokens from the data directory `data` during the restore of a shared
+/// store. The backup lists those tokens in `versions`.
+///
 /// Also warns if the tokens and plugins in `data` may be older than the backup. Warnings are
 /// printed even with `--quiet`.
 fn check_shared_files(context: &Context, data: &Path, versions: &FileVersions) {

@@ -96,8 +96,10 @@ fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Fa
     whole.report(context, &format!("backed up to \"{shown}\""))
 }
 
-/// Describes the target file of a failed backup. With `--force`, that file still contains the
-/// earlier backup, which may be the only way to recover a damaged store.
+/// Returns a note on the state of the output file after a failed backup.
+///
+/// If `--force` was to overwrite an earlier backup, the note says that the file is unchanged. That
+/// backup may be the only way to recover a damaged store.
 fn describe_unfinished(target: &Path) -> String {
     let shown = target.display();
     if target.exists() {

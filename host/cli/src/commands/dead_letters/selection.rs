@@ -41,8 +41,8 @@ pub(super) fn explain_unmatched_detail(context: &Context, filter: &FilterArgs) {
     }
 }
 
-/// Prints a hint that a filter is compared with a dead letter's stored error message, and not with
-/// the shortened form in tables. `subject` starts the sentence and names the option.
+/// Prints a hint that filters match a dead letter's stored error message, which can differ from the
+/// shortened text in tables. `subject` names the filter option in the hint.
 pub(super) fn explain_stored_text(context: &Context, subject: &str) {
     context.screen.say(&format!(
         "hint: {subject} matches the stored text of the error, which this command's output may \

@@ -89,8 +89,11 @@ pub(super) fn settle_all(
     }
 }
 
-/// Fails unless every id was settled or `--max` was reached. In any other case, a queue that was
-/// skipped may hold selected dead letters.
+/// Checks that a redrive or discard is complete even though it had to skip a queue. `settled` is
+/// the number of dead letters that it moved or deleted.
+///
+/// Succeeds if that number covers all requested ids or reaches `--max`. Otherwise it fails, because
+/// the skipped queue may hold more matches.
 fn require_exhausted(selection: &SelectionArgs, settled: u64, verb: &str) -> Result<(), Failure> {
     let ids: BTreeSet<String> = selection.id.iter().map(ToString::to_string).collect();
     let has_all_ids = !ids.is_empty() && settled >= ids.len() as u64;
@@ -155,7 +158,8 @@ fn count_of(answer: &Value, name: &str) -> u64 {
     at(answer, name).as_u64().unwrap_or_default()
 }
 
-/// Adds to `failure` how many dead letters earlier requests had redriven or discarded.
+/// Adds a note to `failure` that the command had already redriven or discarded `settled` dead
+/// letters before it failed.
 fn after_progress(mut failure: Failure, settled: u64, verb: &str) -> Failure {
     if settled > 0 {
         let count = messages(settled);
@@ -190,8 +194,11 @@ fn warn_of_unmatched_ids(context: &Context, args: &SelectionArgs, matched: u64) 
     }
 }
 
-/// Removes the counts of messages that stayed on the queue from a response, and returns them. The
-/// next request for that queue reports the same messages, so they would otherwise be counted twice.
+/// Removes the counts of skipped dead letters from a redrive or discard response, and returns those
+/// counts.
+///
+/// The skipped messages stay on the queue, so the next response counts them again. Summing the
+/// responses unchanged would count them twice.
 fn take_remainder(answer: &mut Value) -> Value {
     let mut remainder = json!({});
     for name in ["stayed", "held-back", "skipped-expired", "skipped-resent"] {

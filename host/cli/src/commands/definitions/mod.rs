@@ -85,7 +85,8 @@ pub(super) struct HostDefinition {
     pub(super) effective: Vec<(AttributeEntry, String)>,
     /// Whether this definition is a process that has a plugin file, with or without a manifest.
     has_plugin: bool,
-    /// The queue's entry in the table `declared`, if a client declared the queue.
+    /// The queue's AMQP declaration, as written in the `declared` table of a definitions file. It
+    /// is `None` unless an AMQP client declared the queue.
     declaration: Option<Value>,
 }
 

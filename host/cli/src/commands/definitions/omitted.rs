@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::Context;
 
-/// The maximum number of queues that the warning names.
+/// The maximum number of queues named in the warning about queues that an export leaves out.
 const NAMED: usize = 5;
 
 /// The objects that exist on the host but not in its export.
@@ -23,7 +23,7 @@ pub(super) struct Omitted {
 }
 
 impl Omitted {
-    /// Records a declared queue that is left out.
+    /// Records that the export leaves out this queue, which an AMQP client declared.
     pub(super) fn add_queue(&mut self, queue: &Value) {
         if queue["declaration"]["durable"] == true {
             self.server_named.push(plain(&queue["name"]));
@@ -32,8 +32,8 @@ impl Omitted {
         }
     }
 
-    /// Prints what is left out. Only durable queues get a warning, because clients and plugins
-    /// create the other objects again.
+    /// Prints which objects the export leaves out. Only durable queues cause a warning, because
+    /// clients and plugins recreate the other objects themselves.
     pub(super) fn report(&self, context: &Context) {
         if !self.server_named.is_empty() {
             let mut names = Vec::from_iter(self.server_named.iter().take(NAMED).cloned());

@@ -15,7 +15,7 @@ use oncue_core::exchange::{
 use oncue_core::names::QueueName;
 use serde::Serialize;
 
-/// The lists that hold the definitions that can be converted.
+/// The keys of the lists in a RabbitMQ definitions export that oncue can import.
 const CONVERTED: [&str; 3] = ["exchanges", "queues", "bindings"];
 
 /// The lists in a RabbitMQ export that have no equivalent in oncue. Each tuple holds the list's
@@ -65,20 +65,21 @@ const DUPLICATE: &str = "an earlier entry has the same name but other settings, 
 const NO_DEFAULT_TYPE: &str = "oncue has no default queue type. If a client declares an imported \
     quorum queue without x-queue-type, the declaration is refused; have clients pass x-queue-type";
 
-/// A definition that was left out.
+/// A definition in a RabbitMQ export that was not imported, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Skipped {
     pub(super) what: String,
     pub(super) name: String,
     pub(super) reason: String,
-    /// A binding that lacks only these exchanges, which the host may have.
+    /// The skipped binding and the names of its missing exchanges, if it was skipped only because
+    /// the file does not define them. It can still be imported if the host has those exchanges.
     #[serde(skip)]
     pending: Option<(Binding, Vec<String>)>,
 }
 
 impl Skipped {
-    /// Returns whether this entry only reports an exchange as missing from the export, and that
-    /// exchange is in `exchanges`.
+    /// Returns whether this entry reports an exchange that the RabbitMQ export lacks but
+    /// `exchanges` contains. Such a report is no longer needed.
     fn is_resolved_by(&self, exchanges: &BTreeSet<String>) -> bool {
         self.reason == NOT_EXPORTED && exchanges.contains(&self.name)
     }
@@ -101,14 +102,16 @@ pub(super) fn resolve(
     });
 }
 
-/// The result of a conversion.
+/// The result of converting a RabbitMQ export: the definitions to import, and those that were
+/// skipped.
 #[derive(Debug, Default)]
 pub(super) struct Import {
     pub(super) topology: Topology,
     pub(super) skipped: Vec<Skipped>,
 }
 
-/// Returns whether a file has RabbitMQ's format. No table of oncue's own has any of these names.
+/// Returns whether a definitions file was exported by RabbitMQ. It looks for top-level keys that
+/// oncue's own format never uses, such as `rabbit_version`.
 pub(super) fn is_export(file: &Raw) -> bool {
     let has_list = |name: &&str| matches!(file.get(name), Some(Raw::List(_)));
     file.get("rabbit_version").is_some() || CONVERTED.iter().chain(&["vhosts"]).any(has_list)
@@ -128,7 +131,8 @@ fn text<'a>(entry: &'a Raw, name: &str) -> Option<&'a str> {
     }
 }
 
-/// Reads a boolean, which a generated file may have in quotes.
+/// Reads the boolean field `name`, or returns `default` if it is missing or null. The strings
+/// `"true"` and `"false"` are accepted too, because generated files may quote them.
 fn flag(entry: &Raw, name: &str, default: bool) -> Result<bool, String> {
     let invalid = || format!("its \"{name}\" is not a boolean; use true or false");
     match entry.get(name) {
@@ -353,7 +357,8 @@ impl Import {
         }
     }
 
-    /// Lists the dead-letter and alternate exchanges that the file does not have.
+    /// Adds an entry to `skipped` for each dead-letter or alternate exchange that the file refers
+    /// to but does not define. The `built_in` exchanges need no definition.
     fn note_missing_exchanges(&mut self, built_in: &ExchangeTable) {
         let Topology {
             exchanges,
@@ -380,7 +385,9 @@ impl Import {
         }
     }
 
-    /// Adds a binding, or lists it as pending if the file does not define one of its exchanges.
+    /// Adds a binding to the import. If one of its exchanges is neither in the file nor `built_in`,
+    /// the binding goes into `skipped` instead. It can still be imported later if the host has that
+    /// exchange.
     fn add_binding(&mut self, built_in: &ExchangeTable, name: String, binding: Binding) {
         let mut ends = vec![&binding.source];
         if let Destination::Exchange(destination) = &binding.destination {
@@ -404,7 +411,8 @@ impl Import {
         });
     }
 
-    /// Reads a binding. Returns `None` if it needs no import.
+    /// Parses a binding from a RabbitMQ export. Returns `None` for a binding of the default
+    /// exchange, which reaches every queue without bindings.
     fn read_binding(&self, entry: &Raw) -> Result<Option<Binding>, String> {
         let topology = &self.topology;
         let exchange = |field: &str| {

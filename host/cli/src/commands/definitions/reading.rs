@@ -36,10 +36,12 @@ pub(super) struct FileDefinition {
 /// The content of a definitions file.
 #[derive(Debug)]
 pub(super) struct DefinitionsFile {
-    /// The definitions that consist of attributes, sorted by kind (processes first) and name.
+    /// The process, queue, channel and database definitions, sorted by kind (processes first) and
+    /// name.
     pub(super) objects: Vec<FileDefinition>,
     pub(super) topology: Topology,
-    /// What cannot be imported, if the file is an export of RabbitMQ.
+    /// The definitions that cannot be imported from a RabbitMQ export. It is `None` if the file has
+    /// oncue's own format.
     pub(super) skipped: Option<Vec<Skipped>>,
 }
 

@@ -13,7 +13,8 @@ use serde_json::{Map, Value, json};
 use super::omitted::Omitted;
 use super::{Context, HostDefinition, ObjectKind, is_unknown_route};
 
-/// Fetches a list that older hosts do not have.
+/// Fetches the API collection `name`, such as `exchanges`. Returns an empty list if the host is too
+/// old to have that endpoint.
 fn list(context: &Context, name: &str) -> Result<Vec<Value>, Failure> {
     match context.client.list(name, &[], None) {
         Err(failure) if is_unknown_route(&failure) => Ok(Vec::new()),
@@ -29,14 +30,16 @@ fn pick(view: &Value, fields: &[&str]) -> Value {
     Value::Object(found.collect())
 }
 
-/// Returns whether a client declared a queue as transient, or let the host name it.
+/// Returns whether a queue was declared by an AMQP client and is either non-durable or has a
+/// server-generated name.
 pub(super) fn is_temporary(queue: &Value) -> bool {
     let declaration = &queue["declaration"];
     declaration["durable"] == false
         || (declaration.is_object() && plain(&queue["name"]).starts_with("amq."))
 }
 
-/// Returns a declared queue's entry for the table `declared`.
+/// Converts a queue's AMQP declaration from the API's JSON to an entry of the `declared` table in a
+/// definitions file. Returns `None` unless an AMQP client declared the queue.
 pub(super) fn declaration_of(queue: &Value) -> Option<Value> {
     let declaration = &queue["declaration"];
     let arguments = declaration["arguments"].as_object()?.iter();
@@ -105,12 +108,12 @@ pub(super) fn fetch(
     Err(Failure::new(Exit::Failed, message))
 }
 
-/// Copies settings that were added on the host into the exchanges of an imported RabbitMQ export.
-/// Each exchange keeps its `subscribers`, and keeps its alternate exchange unless the file names
-/// one. Otherwise, importing the export a second time would remove the bindings of plugins, and
-/// drop the unroutable messages that an operator chose to keep.
+/// Copies the host's current exchange settings into `topology`, so that importing a RabbitMQ export
+/// again does not erase them. Returns the names of the host's durable exchanges.
 ///
-/// Returns the names of the host's durable exchanges.
+/// Each exchange keeps its `subscribers`, because plugins would otherwise lose their bindings. It
+/// also keeps its alternate exchange unless the file names one, because unroutable messages would
+/// otherwise be dropped.
 pub(super) fn keep_additions(
     context: &Context,
     topology: &mut Topology,
@@ -156,7 +159,8 @@ pub(super) fn warn_of_defined_queues(context: &Context, topology: &Topology) {
     }
 }
 
-/// Returns the tables of a topology as JSON.
+/// Converts exchanges, AMQP queue declarations and bindings to the tables of a definitions file.
+/// Yields each table's name and JSON value.
 pub(super) fn tables(topology: &Topology) -> impl Iterator<Item = (String, Value)> + use<> {
     let tables = topology.to_tables().into_iter();
     tables.map(|(name, raw)| (name.to_owned(), json!(raw)))

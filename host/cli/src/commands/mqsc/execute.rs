@@ -324,8 +324,10 @@ fn resets(
 }
 
 /// Returns a note that lists the attributes left unchanged by `DEFINE ... REPLACE`, or an empty
-/// string if there are none. `spared` lists the candidates. Any that the command sets anyway (in
-/// `set`, through `LIKE`) are left out.
+/// string if there are none.
+///
+/// `spared` holds the attributes that were not reset, because MQSC has no keyword for them. `LIKE`
+/// can still copy such an attribute, so the note omits those that the command has `set`.
 fn keeps(mut spared: Vec<&str>, set: &[AttributeEntry]) -> String {
     spared.retain(|name| set.iter().all(|(known, _)| known != name));
     if spared.is_empty() {

@@ -232,7 +232,7 @@ fn not_shown(count: u64, thing: &str, command: &str) -> String {
     }
 }
 
-/// Returns the number of running tasks that the table of tasks lacks.
+/// Returns how many running tasks are not shown in the task table of `oncue top`.
 fn omitted_tasks(snapshot: &TopSnapshot) -> u64 {
     let running = snapshot.tasks.iter().filter(|task| task.outcome.is_none());
     let fetched = running.count() as u64;
