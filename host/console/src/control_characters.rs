@@ -78,8 +78,9 @@ pub(super) fn mark_field(text: &str, stored: &str) -> String {
         .fold(text.to_owned(), |text, it| text.replace(it, &mark_of(it)))
 }
 
-/// Converts visible marks such as `⟨U+202E⟩` in submitted form text back to the control characters
-/// that they stand for, and line endings back to those of `stored`. This reverses [`mark_field`].
+/// Reverses [`mark_field`] for the text of a submitted form field. Visible marks such as `⟨U+202E⟩`
+/// become control characters again. Line endings are converted to the style of `stored`, the
+/// field's saved value.
 pub(super) fn restore_field(text: &str, stored: &str) -> String {
     let text = with_lf(text).replace('\n', line_ending(stored).unwrap_or("\n"));
     hidden_in(stored)

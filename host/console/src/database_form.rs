@@ -19,7 +19,8 @@ use super::viewer::Viewer;
 
 const NAME: &str = "name";
 
-/// The attributes whose invalid values may contain a password, and so are never sent back.
+/// The attributes whose invalid input is never sent back to the browser, because it may contain a
+/// password.
 const SENSITIVE: [&str; 2] = ["url", "password-secret"];
 
 /// The state of the form, together with the current definition if the form alters a database.

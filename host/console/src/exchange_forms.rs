@@ -47,7 +47,8 @@ fn exchange(viewer: &Viewer, form: &Form) -> Result<ExchangeName, PageError> {
     Ok(named(form)?)
 }
 
-/// Returns a digest of an exchange's attributes, which the Alter form submits in the field `was`.
+/// Returns a digest of an exchange's attributes. The form that edits the exchange submits it in the
+/// field `was`, so that a concurrent change can be detected.
 pub(super) fn attributes_digest(view: &ExchangeView) -> String {
     let alternate = view.alternate.as_ref().map(ExchangeName::as_str);
     digest_of(&format!(

@@ -71,16 +71,18 @@ struct ExchangesPage {
 struct ExchangePage {
     frame: Frame,
     view: ExchangeView,
-    /// The digest of the attributes that the Alter form shows.
+    /// A digest of the exchange's current attributes. The edit form submits it, so that a
+    /// concurrent change can be detected.
     was: String,
     bindings: Vec<BindingRow>,
     next: Option<String>,
     diagram: Diagram,
     is_diagram_cut: bool,
-    /// The routing key and the properties that the user tried, as typed.
+    /// The routing key that the user typed to test the exchange's routing. The next field holds the
+    /// typed properties.
     key: String,
     properties: String,
-    /// Where that message would go.
+    /// The result of the routing test: where a message with the typed key and properties would go.
     verdict: Option<String>,
     defines: bool,
     subscribes: bool,

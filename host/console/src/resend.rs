@@ -158,7 +158,8 @@ pub(super) async fn send(id: Result<IdPath, Problem>, it: OnQueue) -> PageResult
     Ok(not_done(response, &error))
 }
 
-/// Sends the copy. Returns its queue, the put's result, and whether the original is a dead letter.
+/// Sends the edited copy of message `id` that the resend form describes. Returns the copy's queue,
+/// the put's result, and whether the original is a dead letter.
 async fn send_form(it: &OnQueue, id: MessageId) -> Result<(QueueName, PutAnswer, bool), PageError> {
     let (message, text) = original(&it.viewer, &it.queue, id).await?;
     let form = it.form.clone();
