@@ -301,9 +301,11 @@ impl Ledger {
         )
     }
 
-    /// Puts a queue on this machine's waiting list if this machine lacks the resources for its
-    /// task. Use it after another machine has refused the task. The refusal is not counted again
-    /// here.
+    /// Makes a queue wait for this machine's resources too, after another machine has refused its
+    /// task. The queue is added to the waiting list only if this machine's budget has no room for
+    /// `demand`. The refusal is not counted again.
+    ///
+    /// Set `is_first` if the queue has no running task.
     pub fn line_up(&mut self, queue: &QueueName, demand: Demand, is_first: bool, now: Timestamp) {
         match self.lacks(queue, demand, is_first, now) {
             None | Some(Shortage::Headroom { .. }) => self.forget(queue),

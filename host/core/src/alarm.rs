@@ -83,13 +83,14 @@ pub struct Now {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watch {
     raised: u16,
-    /// Whether the queue's waiting messages may date from before the host started, and their
-    /// earlier waiting time has not yet been recorded in `carried`.
+    /// Whether `carried` has yet to be computed. That field records how long the queue's messages
+    /// had already waited before the host started.
     inherited: bool,
-    /// How many seconds the queue's oldest message had already waited when the host started. This
-    /// is added to the waiting time that alarms measure, so that a restart does not reset them.
+    /// How many seconds the queue's oldest message had already waited when the host started. Alarms
+    /// add this to the waiting time that they measure, so that a restart does not reset them.
     ///
-    /// It stays zero unless the queue's tasks cannot start until an operator acts.
+    /// It is set only for a queue that needs an operator's action before tasks can start. For other
+    /// queues it is zero.
     carried: u32,
     /// When the queue last made progress, as host uptime ([`Now::ran`]). Progress means that a
     /// message was taken, or that no message was waiting. The value is zero before the first alarm

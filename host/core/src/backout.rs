@@ -133,7 +133,8 @@ pub enum Decision {
 }
 
 impl Decision {
-    /// Applies [`inheriting`] to the decision's disposition.
+    /// Preserves the first failure of `message` if this decision gives it a new dead-letter record.
+    /// See [`inheriting`].
     #[must_use]
     pub fn inheriting(self, message: &Message) -> Self {
         match self {
@@ -150,7 +151,8 @@ impl Decision {
     }
 }
 
-/// Keeps the first failure of `message`, if the disposition replaces its dead-letter record.
+/// Preserves the original failure of a message that is dead-lettered again. If `disposition` gives
+/// `message` a new dead-letter record, that record inherits the first failure from the old one.
 #[must_use]
 pub fn inheriting(mut disposition: Disposition, message: &Message) -> Disposition {
     if let Disposition::Move {

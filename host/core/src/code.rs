@@ -73,15 +73,15 @@ codes! {
     // Queues and messages.
     /// No queue of that name is defined.
     UnknownQueue = "unknown-queue", Absent;
-    /// The queue's home is another queue manager, and this operation is not forwarded.
+    /// Another queue manager stores the queue, and this operation cannot be forwarded to it.
     HomeElsewhere = "home-elsewhere", Conflict;
-    /// The queue's home cannot be reached, and nothing was done.
+    /// The queue manager that stores the queue cannot be reached. Nothing was done.
     HomeUnreachable = "home-unreachable", Unavailable;
-    /// Queue managers disagree on the queue's home.
+    /// Queue managers disagree about which of them stores the queue.
     HomeDisputed = "home-disputed", Conflict;
-    /// The queue is moving to another home, and nothing was done.
+    /// The queue is moving to another queue manager. Nothing was done.
     QueueMoving = "queue-moving", Unavailable;
-    /// The queue cannot be moved to that home in its current state.
+    /// In its current state, the queue cannot be moved to that queue manager.
     MoveRefused = "move-refused", Conflict;
     /// The queue holds as many messages as its max-depth allows.
     QueueFull = "queue-full", Refused;
@@ -89,8 +89,8 @@ codes! {
     QueueNotEmpty = "queue-not-empty", Conflict;
     /// The queue is in use, for example by a task, a lease, a consumer, a channel or a move.
     QueueInUse = "queue-in-use", Conflict;
-    /// The queue is exclusive to another connection, or is not exclusive although the client
-    /// declared it so.
+    /// Another connection has exclusive use of the queue, or the client declared an existing
+    /// non-exclusive queue as exclusive.
     QueueLocked = "queue-locked", Conflict;
     /// The queue exists with other flags or arguments than the client declared.
     InequivalentDeclaration = "inequivalent-declaration", Conflict;
@@ -163,14 +163,14 @@ codes! {
     NotSupported = "not-supported", Refused;
     /// No process definition of that name exists.
     UnknownProcess = "unknown-process", Absent;
-    /// No queue has a target of that name.
+    /// No queue has a target (an external service that its handler calls) of that name.
     UnknownTarget = "unknown-target", Absent;
     /// Queues are bound to the process, or it is running.
     ProcessInUse = "process-in-use", Conflict;
     /// The queue names no process that could be started.
     NoProcess = "no-process", Refused;
-    /// The trigger cannot be set that way, because of its type, disabled gets or an operator's
-    /// setting.
+    /// The requested trigger setting conflicts with the trigger's type, with gets being disabled,
+    /// or with an operator's setting.
     TriggerRefused = "trigger-refused", Refused;
     /// The task needs more than the host's total capacity, so it could never start.
     OverCapacity = "over-capacity", Refused;
@@ -202,7 +202,7 @@ codes! {
     QueueClaimed = "queue-claimed", Conflict;
     /// No earlier good version of the plugin is kept.
     NoPreviousVersion = "no-previous-version", Conflict;
-    /// The plugin has no version in rollout to promote.
+    /// No new version of the plugin is being rolled out, so there is nothing to promote.
     NoRollout = "no-rollout", Conflict;
     /// The plugin's state has no such key, or the key has expired.
     UnknownStateKey = "unknown-state-key", Absent;
@@ -241,9 +241,11 @@ codes! {
     // Databases.
     /// No database of that name is defined.
     UnknownDatabase = "unknown-database", Absent;
-    /// A process has a grant for the database, or messages are in doubt about a commit there.
+    /// A process is granted access to the database, or the outcome of a commit to the database is
+    /// still unknown.
     DatabaseInUse = "database-in-use", Conflict;
-    /// The database cannot be reached, refuses the connection, or has no usable inbox table.
+    /// The database cannot be reached or refuses the connection, or its inbox table of processed
+    /// messages is unusable.
     DatabaseFailed = "database-failed", Refused;
     // Channels.
     /// There is no channel to or from a queue manager of that name.

@@ -25,7 +25,9 @@ pub fn open<'a>(list: &[&str], cursor: &'a str) -> Option<&'a str> {
     (seal(list, place) == cursor).then_some(place)
 }
 
-/// Computes an FNV-1a hash of all parts, each followed by a terminator, reduced to 32 bits.
+/// Computes the checksum of a pagination cursor from the list's identifiers and the position
+/// `place`. It is an FNV-1a hash of these strings, each followed by a terminator, reduced to 32
+/// bits.
 fn check(list: &[&str], place: &str) -> u32 {
     const START: u64 = 0xcbf2_9ce4_8422_2325;
     const FACTOR: u64 = 0x0100_0000_01b3;

@@ -28,8 +28,8 @@ struct Account {
 /// The position of a ready queue in the scheduling order.
 #[derive(Clone, Copy, Debug)]
 struct LinePosition {
-    /// The scheduling round in which the queue will have a positive fuel balance again, or 0 if its
-    /// balance is positive now.
+    /// The scheduling round in which the queue will have CPU allowance (fuel) again, or 0 if it has
+    /// some left now.
     due: u64,
     /// The order in which the queue became ready.
     arrival: u64,
@@ -46,8 +46,8 @@ pub struct Fairness {
     ready: BTreeMap<QueueName, LinePosition>,
     /// Ready queues with a positive fuel balance, in the order in which they became ready.
     solvent: BTreeSet<(u64, QueueName)>,
-    /// Ready queues that have overspent their fuel, ordered by the round in which their balance
-    /// recovers.
+    /// The ready queues that have used up their CPU allowance (fuel). They are ordered by the
+    /// scheduling round in which they will have fuel again.
     debtors: BTreeSet<(u64, u64, QueueName)>,
     /// The remaining fuel allowance of each queue. A queue without an entry has its full allowance.
     accounts: BTreeMap<QueueName, Account>,

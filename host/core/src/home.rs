@@ -182,8 +182,8 @@ pub struct Precautions {
     /// Whether the operator allows the plugin to reuse old state that still exists at the
     /// destination queue manager.
     pub reuses_state: bool,
-    /// Whether a client declared the queue at the source, so that rejected messages are already
-    /// discarded there.
+    /// Whether the queue on the source manager was declared by an AMQP client. Such a queue already
+    /// discards rejected messages, so the destination's queue may do the same.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_declared: bool,
 }

@@ -217,8 +217,11 @@ pub struct DeadLetter {
     /// message twice.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resent: bool,
-    /// The record of the first failure, if the message was already a dead letter when it failed on
-    /// `queue`. A redrive to `queue` restores that record. It never has a `first` of its own.
+    /// The original dead-letter record, if the message was already a dead letter of another queue.
+    ///
+    /// For example, a message fails on queue A, is moved to queue B, and fails there too. This
+    /// field then describes the failure on A, and a redrive to B makes it the message's record
+    /// again. The nested record's own `first` is always `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<Box<Self>>,
 }
@@ -227,7 +230,8 @@ impl DeadLetter {
     /// The maximum length of the error message in [`Self::first`], in bytes.
     const MAX_FIRST_DETAIL: usize = 1024;
 
-    /// Keeps the first failure and the resent mark of the record that this record replaces.
+    /// Copies the original failure and the `resent` flag from `earlier`, the message's previous
+    /// dead-letter record. Call it when a dead letter fails again.
     #[cold]
     pub fn inherit(&mut self, earlier: &Self) {
         self.resent |= earlier.resent;
@@ -241,8 +245,12 @@ impl DeadLetter {
         }
     }
 
-    /// Returns the record that the message has after a redrive, if it returns to a backout queue.
-    /// The record is dated `now`, so that the same command does not redrive it a second time.
+    /// Returns the dead-letter record that the message keeps after a redrive, which is usually
+    /// `None`.
+    ///
+    /// A message that failed again on a backout queue returns there with its original record. That
+    /// record's time is set to `now`, so that the same command does not redrive the message a
+    /// second time.
     #[must_use]
     pub fn after_redrive(&self, now: Timestamp) -> Option<Box<Self>> {
         let mut first = self.first.clone()?;

@@ -27,7 +27,8 @@ pub fn exchanges(text: &str, is_visible: impl Fn(&ExchangeName) -> bool) -> Stri
     hide_after("exchange ", text, &is_hidden)
 }
 
-/// Replaces each hidden name that follows `label` in quotes.
+/// Redacts names in `text`. Wherever `label` is followed by a quoted name, the name is replaced
+/// with a placeholder if `is_hidden` returns true for it.
 fn hide_after(label: &str, text: &str, is_hidden: &dyn Fn(&str) -> bool) -> String {
     let mut parts = text.split(label);
     let mut shown = parts.next().unwrap_or_default().to_owned();

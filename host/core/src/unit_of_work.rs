@@ -203,24 +203,30 @@ pub struct IdempotencyKey {
     pub until: Timestamp,
 }
 
-/// Replaces the end of a key's digest if the sender asked for a non-persistent message.
+/// The marker for a put whose sender asked for a non-persistent message. It overwrites the last
+/// bytes of the digest that is stored with the put's idempotency key.
 const NON_PERSISTENT_MARK: &[u8; 8] = b"volatile";
 
-/// The number of bytes of a digest that precede [`NON_PERSISTENT_MARK`].
+/// The offset of [`NON_PERSISTENT_MARK`] within a 32-byte digest.
 const MARK_START: usize = 32 - NON_PERSISTENT_MARK.len();
 
 impl IdempotencyKey {
-    /// Records that the sender asked for a non-persistent message, so that no persistent put can
-    /// pass as its repeat. A queue's default must not cause this mark, because the default may
-    /// change before a retry.
+    /// Records that the sender explicitly asked for a non-persistent message. A later persistent
+    /// put with the same key is then rejected instead of being treated as a duplicate.
+    ///
+    /// Do not call this if the message is non-persistent only by the queue's default, because the
+    /// default may change before the sender retries.
     pub fn mark_non_persistent(&mut self) {
         if let Some(digest) = &mut self.body_digest {
             digest[MARK_START..].copy_from_slice(NON_PERSISTENT_MARK);
         }
     }
 
-    /// Returns whether a put with this key is no repeat of the put that stored the digest `first`.
-    /// Either their contents differ, or this put `is_persistent` and the first asked not to be.
+    /// Returns whether this put reuses an idempotency key for a different message. `first` is the
+    /// digest of the original put with that key.
+    ///
+    /// The puts conflict if their contents differ, or if this put is persistent and the original
+    /// was explicitly non-persistent. Returns `false` if either digest is missing.
     #[must_use]
     pub fn conflicts_with(&self, first: Option<[u8; 32]>, is_persistent: bool) -> bool {
         let Some((first, own)) = first.zip(self.body_digest) else {

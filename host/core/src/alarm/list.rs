@@ -186,7 +186,8 @@ alarms! {
     UnplannedTakeover = "unplanned-takeover",
         "find the cause in the logs of the database and of the host that owned the store before \
          the failover; this alarm clears after an hour";
-    /// A host cannot exchange plugin files or tokens with the others.
+    /// A host cannot synchronize plugin files or access tokens with the other hosts of its shared
+    /// store.
     FilesUnshared = "files-unshared",
         "read that host's log to find the cause, then fix the file or the disk that the log names";
     /// A host has a problem that would keep it from serving properly if it took over the shared
@@ -248,8 +249,8 @@ alarms! {
          not reading, find it with oncue consumer list. Otherwise fix the queue's dead-letter \
          exchange and that exchange's bindings. This alarm clears an hour after the last dropped \
          message";
-    /// A schedule puts no messages, because of a pause or because its queue was deleted while a
-    /// manifest still declares it.
+    /// A schedule has stopped putting messages. Either the queue or the host is paused, or the
+    /// queue was deleted while a plugin's manifest still declares it.
     ScheduleStopped = "schedule-stopped",
         "resume the queue or the host if it is paused; if the queue was deleted, run oncue queue \
          define {name}, or remove the schedule from the plugin's manifest";

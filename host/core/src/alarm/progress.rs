@@ -67,8 +67,9 @@ impl Stall {
         self.pending_since.map(|since| ran.saturating_sub(since))
     }
 
-    /// Records that a message expired after failed attempts. It leaves no dead letter, so nothing
-    /// else would show that the queue is failing.
+    /// Records that a message expired after failed attempts. `ran` is the host's uptime. An expired
+    /// message does not become a dead letter, so this record is the only sign that the queue is
+    /// failing.
     pub fn failed_message_expired(&mut self, ran: Millis) {
         self.first_failure.get_or_insert(ran);
         self.last_expiry = Some(ran);

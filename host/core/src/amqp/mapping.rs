@@ -141,17 +141,17 @@ pub fn correlation_bytes(text: &str) -> Cow<'_, [u8]> {
 }
 
 impl Publication {
-    /// Returns the text properties that stand for this publication. See [`text_properties`].
+    /// Returns this AMQP metadata as the name-value properties that handlers and HTTP clients see.
+    /// See [`text_properties`].
     #[must_use]
     pub fn text_properties(&self) -> Vec<(String, String)> {
         merged(&[], self)
     }
 
-    /// Returns a copy with changes to its text properties applied to the corresponding AMQP headers
-    /// and basic properties. A value of `None` removes the property.
+    /// Returns a copy with edited AMQP headers and basic properties. `changes` is keyed by the
+    /// property names that handlers and HTTP clients see. A value of `None` removes the property.
     ///
-    /// If a value does not fit its basic property, for example because it is too long, that
-    /// property is removed.
+    /// A basic property is also removed if its new value is invalid for it, for example too long.
     #[must_use]
     pub fn with_text_properties(&self, changes: &BTreeMap<&str, Option<&str>>) -> Self {
         let (mut properties, mut headers) = (self.properties(), Vec::new());
@@ -255,7 +255,8 @@ fn put_header(table: &mut Vec<u8>, name: &str, value: &[u8]) {
 struct Overflow<'t>(&'t mut Vec<u8>);
 
 impl Overflow<'_> {
-    /// Returns the value if it fits a short string, and otherwise adds it as the header `name`.
+    /// Returns `value` if it fits an AMQP short string (255 bytes). Otherwise, adds it to the
+    /// headers table under `name` and returns `None`.
     fn bytes<'v>(&mut self, name: &str, value: Option<&'v [u8]>) -> Option<&'v [u8]> {
         if value?.len() <= MAX_SHORT {
             return value;

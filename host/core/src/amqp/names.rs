@@ -60,7 +60,8 @@ pub fn decode(name: &str) -> Cow<'_, str> {
     Cow::Owned(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Returns whether `text` contains an escape and is the encoding of an AMQP name.
+/// Returns whether `text` is a correctly escaped AMQP name with at least one escape, such as
+/// `celery~40host` for `celery@host`.
 pub(crate) fn is_encoded(text: &str) -> bool {
     text.len() <= 3 * MAX_AMQP_NAME && text.contains(ESCAPE) && {
         let name = decode(text);

@@ -3,7 +3,7 @@
 use super::cursor::{Cursor, Malformed, put_long, put_short};
 use super::table::TableRef;
 
-/// The flags that belong to no property of the basic class.
+/// The bits of the AMQP property flags that no basic property uses.
 const UNUSED_FLAGS: u16 = 0b11;
 
 /// A message's basic properties, borrowed from their encoded form. Strings are bytes, because
@@ -52,7 +52,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Writes properties in order, and collects their flags.
+/// A sequential encoder of AMQP basic properties. `flags` has one bit per property, which says
+/// whether that property is present.
 struct Writer {
     flags: u16,
     out: Vec<u8>,

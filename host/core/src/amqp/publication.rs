@@ -17,7 +17,7 @@ use super::value::FieldValue;
 /// default frame size, and properties must fit into one frame.
 pub const MAX_ENCODED_PROPERTIES: usize = 128 << 10;
 
-/// The header whose values are further routing keys.
+/// The name of the AMQP header that lists additional routing keys for a message.
 pub const CC: &str = "CC";
 
 /// The AMQP header that lists additional routing keys like [`CC`], but is hidden from consumers. It
@@ -28,7 +28,7 @@ pub const BCC: &str = "BCC";
 /// The header that sets the idempotency key of a publish.
 pub const IDEMPOTENCY_KEY: &str = "oncue-idempotency-key";
 
-/// The ASCII characters that are escaped in the text form.
+/// The ASCII characters that are percent-encoded when a publication is written as text.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'"').add(b'\\');
 
 /// The exchange and routing key of a published message, and its AMQP properties exactly as the
@@ -87,7 +87,7 @@ impl Publication {
         Some(Self(stored.into()))
     }
 
-    /// Returns the stored form.
+    /// Returns the exchange, routing key and properties in the binary encoding that the store uses.
     #[must_use]
     pub fn as_stored(&self) -> &[u8] {
         &self.0
@@ -204,7 +204,7 @@ impl Publication {
         Self::validated(&percent_decode_str(text).collect::<Vec<u8>>())
     }
 
-    /// Returns the text form, which JSON documents contain.
+    /// Returns the publication's binary encoding as percent-encoded text, for use in JSON.
     #[must_use]
     pub fn to_text(&self) -> String {
         percent_encode(&self.0, ESCAPED).to_string()
@@ -245,7 +245,7 @@ impl<'de> Deserialize<'de> for Publication {
     }
 }
 
-/// Accepts the text form or the stored form.
+/// A serde visitor that reads a `Publication` from either percent-encoded text or raw bytes.
 struct EitherForm;
 
 impl Visitor<'_> for EitherForm {

@@ -107,8 +107,8 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Creates the record of a channel stop that was not caused by the two ends disagreeing about
-    /// batch numbers.
+    /// Creates a record of why a channel stopped. It holds no batch numbers, so do not use it for a
+    /// stop caused by the two ends disagreeing about them.
     #[must_use]
     pub fn new(cause: StopCause, detail: String, since: Timestamp) -> Self {
         Self {
@@ -203,10 +203,11 @@ impl Progress {
             .is_some_and(|batch| batch.position == position)
     }
 
-    /// Resynchronizes the sender with the last batch that the receiver reports.
+    /// Resynchronizes a channel's sender with the last batch that the receiver reports (`theirs`).
+    /// `origin` is the id of the sender's store.
     ///
-    /// If the report matches the sender's records, the sender keeps its unconfirmed batch, so that
-    /// the batch is delivered exactly once.
+    /// The sender may have a batch that is not confirmed yet. It keeps that batch if the report
+    /// matches its own records, so that the batch is delivered exactly once.
     pub fn accept(&mut self, origin: u32, theirs: &ReceiverPosition) {
         self.origins = Some(Origins {
             sender: origin,

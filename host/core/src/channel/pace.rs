@@ -78,10 +78,11 @@ impl FullTargets {
         used_up.map(|(target, _)| target.clone()).collect()
     }
 
-    /// Resets the retry counts after a delivery.
+    /// Resets the retry counts of full destination queues after a delivery.
     ///
-    /// If the delivery stopped early, `cut_at` is the full queue that stopped it. In that case, any
-    /// other queue that has used up its retries keeps its count.
+    /// If the whole batch was delivered, `cut_at` is `None` and all counts are reset. Otherwise,
+    /// `cut_at` is the full queue that stopped the delivery. The other queues then keep their
+    /// counts if they have reached the limit, `retries`.
     pub fn delivered(&mut self, cut_at: Option<&QueueName>, retries: u32) {
         match cut_at {
             Some(cut_at) => self

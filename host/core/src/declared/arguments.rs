@@ -30,7 +30,8 @@ const CLASSIC_ONLY: [&str; 4] = [
     "x-queue-master-locator",
 ];
 
-/// The arguments of streams, of consumer timeouts and of RabbitMQ's deduplication plugin.
+/// The queue arguments that oncue does not support. In RabbitMQ, they configure streams, consumer
+/// timeouts and the deduplication plugin.
 const UNSUPPORTED: [&str; 6] = [
     "x-max-age",
     "x-stream-max-segment-size-bytes",
@@ -76,7 +77,7 @@ impl QueueKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Overflow {
-    /// The next message to be delivered becomes a dead letter.
+    /// The message at the head of the queue is dead-lettered to make room for the new one.
     DropHead,
     /// The new message is refused.
     RejectPublish,
@@ -98,7 +99,8 @@ impl Overflow {
     }
 }
 
-/// The arguments of a declaration that have an effect.
+/// The parsed arguments of an AMQP queue declaration, such as `x-message-ttl`. Arguments that have
+/// no effect are not kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Arguments {
@@ -124,7 +126,8 @@ pub struct Arguments {
     /// Whether a dead letter that no destination accepts must be kept (`x-dead-letter-strategy`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub at_least_once: bool,
-    /// The declared limit. [`super::Declaration::delivery_limit`] returns the effective one.
+    /// The redelivery limit exactly as the client gave it in `x-delivery-limit`.
+    /// [`super::Declaration::delivery_limit`] returns the limit in effect.
     pub delivery_limit: Option<i64>,
 }
 
@@ -289,8 +292,11 @@ impl Arguments {
         self.overflow.is_some_and(|it| it != Overflow::DropHead)
     }
 
-    /// Returns whether dead letters that cannot be delivered are kept. This requires a queue that
-    /// rejects publishes, because a `drop-head` limit would otherwise not bound the storage used.
+    /// Returns whether the queue keeps dead letters that no destination accepts.
+    ///
+    /// Besides `at_least_once`, this requires the queue to reject publishes at its length limit. A
+    /// `drop-head` queue would keep accepting messages, so its dead letters could use unbounded
+    /// storage.
     #[must_use]
     pub fn keeps_dead_letters(&self) -> bool {
         self.at_least_once && self.rejects_publishes()

@@ -17,7 +17,7 @@ const LAST: [&str; 3] = [
     "x-last-death-exchange",
 ];
 
-/// The event that makes a message a dead letter.
+/// The details of one dead-lettering: the queue that the message leaves, the reason and the time.
 #[derive(Clone, Copy, Debug)]
 pub struct Death<'a> {
     /// The AMQP name of the queue that the message leaves.
@@ -25,11 +25,11 @@ pub struct Death<'a> {
     pub reason: DeathReason,
     /// The wall-clock time.
     pub time: Timestamp,
-    /// Whether the message arrived on this queue through a dead-letter exchange, so that its
-    /// `x-death` history is genuine.
+    /// Whether the message's `x-death` header, which lists its earlier dead-letterings, can be
+    /// trusted. It can if the message reached this queue through a dead-letter exchange.
     ///
-    /// Otherwise, any `x-death` header was copied by a client that republished the message. That
-    /// header is replaced, so that a deliberate retry is not mistaken for a dead-letter cycle.
+    /// Otherwise, any such header was copied by a client that republished the message. That header
+    /// is replaced, so that a deliberate retry is not mistaken for a dead-letter cycle.
     pub has_history: bool,
 }
 
@@ -37,9 +37,10 @@ pub struct Death<'a> {
 #[derive(Debug)]
 pub struct Republished {
     pub publication: Publication,
-    /// The routing keys. The first is the publication's own.
+    /// The keys by which the message is routed. The first is its main routing key.
     pub keys: Vec<String>,
-    /// One entry for each pair of queue and reason, the most recent first.
+    /// The entries of the `x-death` header, which records where and why the message was
+    /// dead-lettered. There is one entry per queue and reason, the most recent first.
     history: Vec<FieldTable>,
 }
 
@@ -114,7 +115,8 @@ impl Death<'_> {
         })
     }
 
-    /// Returns the message's history with this death at its front.
+    /// Returns the entries of the message's `x-death` header, updated to record this dead-lettering
+    /// in the first entry.
     fn history(&self, message: &Publication, keys: &[String]) -> Vec<FieldTable> {
         let earlier = items(message.header(HISTORY).filter(|_| self.has_history));
         let mut history = Vec::from_iter(earlier.into_iter().filter_map(|entry| match entry {

@@ -21,12 +21,12 @@ impl Length {
 }
 
 impl Arguments {
-    /// Returns how many of the `ready` messages must be removed to meet the queue's length limits.
-    /// `credit` is the number of messages that consumers are about to take, and those are not
+    /// Returns the minimum number of `ready` messages to remove in order to meet the queue's length
+    /// limits. `credit` is the number of messages that consumers are about to take, which are not
     /// counted.
     ///
-    /// The result is a lower bound. Exceeding the limit in bytes accounts for only one message, so
-    /// check again after removing the messages.
+    /// Individual message sizes are unknown here, so an exceeded byte limit asks for only one
+    /// removal. Call this again after removing the messages.
     #[must_use]
     pub fn excess(&self, ready: Length, credit: u64) -> u64 {
         let waiting = ready.messages.saturating_sub(credit);

@@ -27,10 +27,12 @@ pub const SERVER_PREFIX: &str = "amq.";
 /// The number of times that a quorum queue redelivers a message, unless it is declared otherwise.
 const DEFAULT_DELIVERY_LIMIT: u32 = 20;
 
-/// The lowest priority that a quorum queue treats as high. All high priorities are stored as this.
+/// The lowest priority that a quorum queue treats as high. Any higher priority is lowered to this
+/// value when the message is stored.
 const QUORUM_HIGH_PRIORITY: u8 = 5;
 
-/// The highest `x-max-priority` whose range is divided evenly among the store's priorities.
+/// The highest `x-max-priority` for which AMQP priorities are scaled linearly to the store's ten
+/// levels. A wider range uses a scale that gives more levels to small priorities.
 const MAX_EVEN_PRIORITY: u8 = 20;
 
 /// The flags and arguments with which a client declared a queue.
@@ -80,7 +82,8 @@ impl DeathReason {
     }
 }
 
-/// The first difference between a queue and a later declaration of it.
+/// The error for redeclaring an existing queue with different flags or arguments. It describes the
+/// first difference.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("received {received} but current is {current}")]
 pub struct Inequivalence {
@@ -144,14 +147,16 @@ impl Declaration {
         Self::new(durable, exclusive, auto_delete, arguments)
     }
 
-    /// Returns whether the queue deletes itself sooner or later.
+    /// Returns whether the queue is eventually deleted automatically, because it is non-durable, is
+    /// auto-delete or expires when unused.
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         !self.durable || self.auto_delete || self.arguments.expires.is_some()
     }
 
-    /// Returns whether a message stays on the queue until a client takes it. A backout queue must
-    /// guarantee this.
+    /// Returns whether the queue keeps every message until a client takes it. That is false if the
+    /// queue is temporary, or if it expires or drops waiting messages. Only a queue that keeps its
+    /// messages may be a backout queue.
     #[must_use]
     pub fn retains_messages(&self) -> bool {
         !self.is_temporary() && !self.arguments.discards_waiting_messages()

@@ -42,8 +42,9 @@ pub struct DatabaseAttributes {
     pub max_bytes: u64,
     /// How long the inbox table keeps the row that records a message as processed, in milliseconds.
     pub inbox_retention: u64,
-    /// The hexadecimal id of a restored store. An operator sets it to release the queues held after
-    /// a restore, and so accepts that their messages may be applied to this database twice.
+    /// An operator's permission to resume the queues that are held after a restore from a backup.
+    /// Its value is the restored store's id in hexadecimal. Setting it accepts the risk that
+    /// restored messages are applied to this database twice.
     pub accept_restore: String,
 }
 

@@ -66,8 +66,8 @@ pub fn list_faults(faults: &[Fault]) -> String {
     format!("{} [{}]", texts.join(NEXT_FAULT), Code::InvalidDefinition)
 }
 
-/// Splits a text that joins several errors with [`NEXT_FAULT`]. The API and the compiler
-/// process carry the reason for a plugin's refusal only in that form.
+/// Splits a string of errors at the separator [`NEXT_FAULT`]. This is needed because the API and
+/// the compiler process report all errors of a refused plugin as one string.
 #[must_use]
 pub fn split_joined_faults(text: &str) -> Vec<&str> {
     text.split(NEXT_FAULT).collect()

@@ -21,7 +21,8 @@ const PROPERTIES: &str = "properties";
 /// entries.
 const MAX_NAMED: usize = 20;
 
-/// Splits a name such as `schedule.cron` into the attribute and the part.
+/// Splits a name such as `schedule.cron` into a table attribute (`schedule`) and a key in that
+/// table (`cron`). Returns `None` for any other name.
 #[must_use]
 pub fn split_part(name: &str) -> Option<(&'static str, &str)> {
     TABLES

@@ -66,8 +66,9 @@ impl Pattern {
             || (self.matches_name(queue) && (!queue.is_remote() || pattern.contains(&b'@')))
     }
 
-    /// Returns whether the pattern matches a name that is not a queue's, such as an exchange's.
-    /// Characters that a queue name does not allow are written as escapes in the pattern.
+    /// Returns whether the pattern matches an arbitrary name, such as an exchange name. The name is
+    /// first escaped like an AMQP queue name, so the pattern must use the same escapes, such as
+    /// `~40` for `@`.
     #[must_use]
     pub fn matches_text(&self, name: &str) -> bool {
         QueueName::from_amqp(name).is_ok_and(|name| self.0 == "*" || self.matches_name(&name))

@@ -314,7 +314,8 @@ impl ProcessAttributes {
 /// not given tasks of a process that sets an attribute from a later revision.
 pub const ATTRIBUTES_REVISION: u32 = 2;
 
-/// The attributes that revision 0 does not have.
+/// The process attributes that were added after revision 0 of the attribute set. Older versions of
+/// oncue may not recognise them.
 const ADDED_LATER: [&str; 5] = [
     "path",
     "grants.database",

@@ -23,15 +23,15 @@ pub struct TargetAttributes {
     pub rate: Option<Rate>,
     /// Whether the target has a circuit breaker. The fields below configure it.
     pub breaker: bool,
-    /// The number of failed messages that opens the circuit.
+    /// The number of recent messages that must fail for the circuit breaker to open.
     pub failures: u32,
-    /// The time from opening the circuit to the first probe.
+    /// How long the circuit breaker stays open before the first trial delivery.
     pub pause: Millis,
-    /// The longest time between two probes while the circuit breaker is open.
+    /// The longest time between two trial deliveries while the circuit breaker is open.
     pub max_pause: Millis,
-    /// How long a failing message is kept from becoming a dead letter while it is unclear whether
-    /// the message or the external service is at fault. During this time, its last allowed attempt
-    /// is not counted.
+    /// How long a failing message keeps being retried during a suspected outage of the external
+    /// service. During this time, its last allowed attempt is not counted, so it does not become a
+    /// dead letter.
     pub grace: Millis,
 }
 

@@ -119,13 +119,13 @@ words! {
         Trigger = "trigger",
         /// `wasi:cli/run`: the body on stdin, the result on stdout.
         Command = "command",
-        /// `wasmcloud:messaging/handler`.
+        /// The host calls the component through `wasmcloud:messaging/handler`.
         WasmcloudMessaging = "wasmcloud-messaging",
-        /// `wasi:messaging/incoming-handler`.
+        /// The host calls the component through `wasi:messaging/incoming-handler`.
         WasiMessaging = "wasi-messaging",
-        /// Spin's SQS trigger.
+        /// The host calls the component through the interface of the Spin framework's SQS trigger.
         SpinSqs = "spin-sqs",
-        /// `wasi:http/incoming-handler`.
+        /// The host calls the component through `wasi:http/incoming-handler`.
         WasiHttp = "wasi-http",
     }
 }

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::amqp::{FieldTable, FieldValue, TableRef};
 use crate::definition::Raw;
 
-/// The argument that selects how the other arguments are compared.
+/// The name of the binding argument that selects whether all or any of the other arguments must
+/// match a message's headers.
 const MODE: &str = "x-match";
 
 /// The magnitude from which an `f64` can no longer represent every integer.
@@ -23,7 +24,8 @@ pub enum Argument {
     Void,
     Boolean(bool),
     Integer(i64),
-    /// The bits of a number that is not whole. Create it with [`Argument::number`].
+    /// A number with a fractional part, stored as the bits of an `f64`. Create it with
+    /// [`Argument::number`].
     Float(u64),
     Text(String),
     /// Any other value, such as a table, in its AMQP encoding.
@@ -55,9 +57,9 @@ impl Argument {
         Self::Encoded(FieldTable::from_iter([("", value)]).encode())
     }
 
-    /// Validates `bytes` and wraps them in an [`Argument::Encoded`]. Returns `None` unless they are
-    /// exactly the form in which some AMQP value is stored, because the argument could otherwise
-    /// never match a header.
+    /// Wraps an encoded AMQP value in an [`Argument::Encoded`]. Returns `None` if decoding and
+    /// re-encoding the value does not give the same bytes. Encoded values are compared byte by
+    /// byte, so such an argument could never match a header.
     #[must_use]
     pub fn of_encoded(bytes: Vec<u8>) -> Option<Self> {
         let argument = Self::of_field(TableRef::new(&bytes).ok()?.get("")?);
@@ -139,8 +141,8 @@ impl Argument {
 /// Strips the double quotes from a quoted number, boolean or null, such as `"5"`. Returns `None`
 /// for any other text.
 ///
-/// On the command line, such a value must be quoted to make a binding argument a string. A message
-/// property written with the same quotes must therefore match that argument.
+/// On the command line, users write `"5"` to make a binding argument a string instead of a number.
+/// They may quote a message property in the same way, and it must still match that argument.
 fn quoted_literal(text: &str) -> Option<&str> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     let is_literal = matches!(inner, "true" | "false" | "null") || inner.parse::<f64>().is_ok();
@@ -183,7 +185,8 @@ pub trait Headers {
 #[serde(transparent)]
 pub struct Arguments(pub BTreeMap<String, Argument>);
 
-/// The meaning of `x-match`.
+/// The parsed `x-match` argument of a binding, which selects whether all or any of its other
+/// arguments must match a message's headers.
 #[derive(Clone, Copy)]
 struct Mode {
     needs_all: bool,

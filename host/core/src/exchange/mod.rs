@@ -28,10 +28,10 @@ pub use self::table::{BindingEntry, Creator, Exchange, ExchangeEntry, ExchangeTa
 use crate::definition::cut_text;
 use crate::names::QueueName;
 
-/// The prefix of the name of the store's record that holds an exchange.
+/// The name prefix of the store records that hold exchange definitions.
 pub const EXCHANGE_ROW: &str = "exchange/";
 
-/// The prefix of the name of the store's record that holds a binding.
+/// The name prefix of the store records that hold bindings.
 pub const BINDING_ROW: &str = "binding/";
 
 /// The rule by which an exchange selects the bindings that match a message.
@@ -114,7 +114,8 @@ impl ExchangeDefinition {
         }
     }
 
-    /// Returns each attribute's name and value, as errors about AMQP declarations show them.
+    /// Returns each attribute's name and value, formatted for the error message of an AMQP exchange
+    /// declaration.
     #[must_use]
     pub fn attributes(&self) -> [(&'static str, String); 5] {
         let alternate = self.alternate.as_ref();

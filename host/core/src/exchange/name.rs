@@ -11,7 +11,8 @@ use crate::code::Code;
 use crate::definition::cut_text;
 use crate::names::QueueName;
 
-/// The name prefix of the queue that collects an exchange's messages in a handler test.
+/// The prefix of the queue name `exchange.NAME`. In a handler test, that queue collects the
+/// messages published to the exchange `NAME`.
 const STAND_IN: &str = "exchange.";
 
 /// The maximum length of an exchange name, a routing key or a binding key, in bytes.
@@ -64,8 +65,9 @@ impl ExchangeName {
         self.0.is_empty()
     }
 
-    /// Returns the queue `exchange.NAME`, which receives the exchange's messages in a handler test
-    /// or a replay. A name that is too long for that is truncated.
+    /// Returns the name of the queue that replaces this exchange in handler tests and replays. For
+    /// example, messages published to `orders` go to the queue `exchange.orders`. The result is
+    /// truncated to the maximum name length.
     #[must_use]
     pub fn stand_in(&self) -> QueueName {
         let mut name = format!("{STAND_IN}{}", self.0);
@@ -75,7 +77,8 @@ impl ExchangeName {
         QueueName::from_amqp(&name).expect("the name has 1 to 255 bytes")
     }
 
-    /// Returns the exchange for which a queue would stand in. See [`Self::stand_in`].
+    /// Returns the exchange `NAME` for a queue called `exchange.NAME`, or `None` for any other
+    /// queue. This is the inverse of [`Self::stand_in`].
     #[must_use]
     pub fn of_stand_in(queue: &QueueName) -> Option<Self> {
         Self::new(queue.to_amqp().strip_prefix(STAND_IN)?).ok()

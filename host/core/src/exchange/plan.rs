@@ -106,7 +106,8 @@ impl Edits {
     }
 }
 
-/// A series of validated changes to a table.
+/// A set of changes to exchanges and bindings that have been validated but not yet applied to the
+/// [`ExchangeTable`].
 pub struct Plan<'a> {
     table: &'a ExchangeTable,
     edits: Edits,
@@ -344,7 +345,7 @@ impl<'a> Plan<'a> {
         self.sizes.get(name).copied().unwrap_or_else(before)
     }
 
-    /// Returns the bindings to a destination. The plan may already have removed some of them.
+    /// Returns all bindings to `destination`, including those that this plan adds or removes.
     fn bindings_to(&self, destination: &Destination) -> Vec<Binding> {
         let edited = self.edits.bindings.keys();
         let edited = edited.filter(|it| it.destination == *destination);

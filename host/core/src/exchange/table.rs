@@ -76,7 +76,7 @@ impl ExchangeEntry {
     }
 }
 
-/// What the table knows about a binding besides its identity.
+/// The metadata of a binding: who created it, and where it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindingEntry {
     /// The number of the store's record, or `None` if the binding does not survive a restart.

@@ -32,7 +32,8 @@ pub struct Need<'a> {
     pub secrets: &'a [String],
     pub digest: &'a str,
     pub demand: Demand,
-    /// The [`ProcessAttributes::revision`] of the process.
+    /// The lowest version of the process attribute set that the machine must support. See
+    /// [`ProcessAttributes::revision`].
     pub attributes_revision: u32,
 }
 

@@ -44,7 +44,8 @@ pub struct Offer {
     /// Whether the worker is shutting down. Its tasks then end after their current unit of work,
     /// and its departure raises no alarm.
     pub is_leaving: bool,
-    /// The worker's [`ATTRIBUTES_REVISION`]. Older workers do not report one.
+    /// The version of the process attribute set that the worker supports ([`ATTRIBUTES_REVISION`]).
+    /// It is 0 for older workers, which do not report it.
     #[serde(default)]
     pub attributes_revision: u32,
 }

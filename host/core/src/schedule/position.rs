@@ -26,9 +26,9 @@ const MAX_SETBACKS: usize = 4;
 pub struct Position {
     /// The time of the last completed run, or the time when the schedule was created.
     pub last: Timestamp,
-    /// The values that `last` had each time the clock was recently set back, in ascending order. If
-    /// the clock is later set forward again, the schedule resumes from such a value instead of
-    /// repeating runs.
+    /// How far the schedule had run before each recent backward clock jump, in ascending order. If
+    /// the clock is later set forward again, the schedule resumes from one of these times instead
+    /// of repeating runs.
     #[serde(default)]
     setbacks: [Option<Timestamp>; MAX_SETBACKS],
 }
@@ -82,12 +82,13 @@ impl Position {
             .filter(|first| begins_anew && *first <= now)
     }
 
-    /// Returns the latest time in `setbacks` that the clock has reached again, so that the schedule
-    /// can resume from there instead of repeating runs.
+    /// Returns the time from which a schedule should resume after the clock was set back and has
+    /// caught up again. Resuming there avoids repeating runs. The result is the latest usable entry
+    /// of `setbacks` up to `now`.
     ///
-    /// A time in `setbacks` is either a past run or the schedule's creation time. A creation time
-    /// is used only if the current clock jump of `by` milliseconds skipped over it. If the clock
-    /// reached that time normally, the runs before it are still due.
+    /// An entry that records a past run is always usable. An entry that records the schedule's
+    /// creation is usable only if the current clock jump of `by` milliseconds skipped over it. If
+    /// the clock reached it normally, the runs before it are still due.
     fn regained(self, timetable: &Timetable, now: Timestamp, by: i64) -> Option<Timestamp> {
         let before = Timestamp(now.0.saturating_add_signed(by.saturating_neg()));
         let places = self.setbacks.into_iter().flatten();
@@ -104,11 +105,12 @@ fn was_put(timetable: &Timetable, at: Timestamp) -> bool {
 }
 
 /// Returns whether a schedule should keep `last` as the time of its last run. This is always true
-/// unless the clock has been set back to before `last`.
+/// if `last <= now`.
 ///
-/// In that case, keeping `last` prevents the run from repeating, but pauses the schedule until the
-/// clock catches up. So `last` is kept only if it is a scheduled run time at most one schedule
-/// interval ahead. For fixed times of day, it may also be up to [`MAX_NOT_REPEATED`] ahead.
+/// If the clock was set back, `last` can be in the future. Keeping it avoids repeating a run, but
+/// pauses the schedule until the clock catches up. So it is kept only if it is a scheduled run time
+/// and the pause is short. A pause of up to one schedule interval counts as short. For schedules
+/// with fixed times of day, so does a pause of up to [`MAX_NOT_REPEATED`].
 fn holds(timetable: &Timetable, last: Timestamp, now: Timestamp) -> bool {
     if last <= now {
         return true;

@@ -33,7 +33,7 @@ pub const TURN: Millis = 100;
 /// The messages that a task asks permission to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// Up to this many messages, to begin a unit of work.
+    /// The task is starting a new unit of work, and wants up to this many messages for it.
     NewUnit(usize),
     /// One more message for the open unit of work.
     OneMore,

@@ -33,7 +33,8 @@ pub enum ConditionSource {
     /// The condition depends on the queue's process definition, and on whether its last task could
     /// be started.
     Process,
-    /// The condition depends on the resources that were free when a task was last due to start.
+    /// The condition depends on the free memory, fuel and task slots, as of the last attempt to
+    /// start a task.
     Ledger,
     /// The condition depends on the state of the host and its store.
     Host,

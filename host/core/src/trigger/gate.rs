@@ -290,8 +290,9 @@ impl Gate {
         self.clear_hold();
     }
 
-    /// Undoes [`Self::set_control`] after the change could not be persisted. `record` is the state
-    /// to go back to. If that state has a fired depth trigger, the trigger asks for a new task.
+    /// Restores the trigger's on/off state to `record`. Call it to undo [`Self::set_control`] if
+    /// the change could not be persisted. If that call cancelled a pending task start, the task is
+    /// requested again.
     pub fn put_control_back(&mut self, record: ControlRecord, attributes: &QueueAttributes) {
         self.write_control(record.control, record.start_owed);
         self.control_changed = false;
@@ -307,11 +308,11 @@ impl Gate {
         self.clear_hold();
     }
 
-    /// Turns a depth trigger back on if it turned itself off and would otherwise stay off by
-    /// mistake.
+    /// Turns the trigger back on if it is stuck in the off state that a depth trigger enters when
+    /// it fires.
     ///
-    /// That is the case if the trigger type is no longer `depth`. It is also the case if `rearm` is
-    /// `auto` but no task is outstanding whose end would turn the trigger on.
+    /// The trigger is stuck if its type is no longer `depth`. With `rearm` set to `auto`, the end
+    /// of the triggered task normally turns it on, so it is also stuck if there is no such task.
     fn fit_control(&mut self, attributes: &QueueAttributes) {
         if self.control != Control::OffByDepth {
             return;

@@ -164,11 +164,12 @@ pub enum HoldReason {
     DatabaseUnavailable(String),
     /// The queue's messages are stored at this other queue manager.
     HomeElsewhere(ManagerName),
-    /// The store was restored from a backup, and the named queue may have moved to another queue
-    /// manager since. It delivers no messages until its home is confirmed.
+    /// The named queue delivers no messages until it is confirmed which queue manager stores it.
+    /// This happens after a restore, because the queue may have moved to another manager since the
+    /// backup.
     ///
-    /// This reason applies to the named queue itself, and to every queue whose process may get
-    /// messages from the named queue.
+    /// This reason also blocks every other queue whose process may get messages from the named
+    /// queue.
     HomeUnconfirmed(QueueName),
     /// The queue is being moved from or to this queue manager.
     Moving,

@@ -58,7 +58,8 @@ pub enum Cause {
     /// The queue's trigger is `first` and a message is ready for delivery. No consumer has the
     /// queue open, and every running task has already made its first get.
     First,
-    /// There are more eligible messages than starting tasks.
+    /// The trigger type is `every`, which starts one task per message, and there are more eligible
+    /// messages than tasks that are already starting.
     Every,
     /// The number of eligible messages has reached the trigger depth.
     DepthReached,

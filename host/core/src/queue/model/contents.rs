@@ -222,8 +222,10 @@ impl Contents {
         entry
     }
 
-    /// Records which task or consumer holds a message, or that none does. Returns the properties
-    /// that the store-wide indexes track, from before and after the change.
+    /// Marks a message as taken by `holder`, or releases it if `holder` is `None`.
+    ///
+    /// Returns the message's deadline and crash-retry status, before and after the change. The
+    /// caller uses them to update the indexes that cover all queues.
     pub(super) fn hold(
         &mut self,
         sequence: Sequence,

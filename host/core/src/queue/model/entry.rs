@@ -12,13 +12,15 @@ use crate::unit_of_work::{LeaseToken, OwnerId, Wait};
 #[derive(Clone, Debug)]
 pub(super) struct MessageEntry {
     pub(super) message: Message,
-    /// The state that the message has when no unit of work holds it.
+    /// Whether the message is available, waiting, leased or parked. This applies only while
+    /// `holder` is `None`.
     pub(super) location: Location,
     /// The unit of work that has taken the message, if any.
     pub(super) holder: Option<OwnerId>,
 }
 
-/// The state of a message while no unit of work holds it.
+/// Whether a message is available, waiting, leased or parked. Whether a unit of work has taken the
+/// message is tracked separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Location {
     Free,

@@ -14,7 +14,8 @@ pub(super) enum MemberState {
     Free,
     /// The message is held by a task or the queue manager, or is leased to a consumer.
     InFlight(Holder),
-    /// The message is waiting or parked, and blocks later messages of its group.
+    /// The message is waiting for a delay to end or for an operator to act. It blocks the later
+    /// messages of its group.
     SetBack,
 }
 
