@@ -75,8 +75,9 @@ pub(super) fn amqp_limit(config: &Config) -> usize {
     usize::try_from(wanted.min(allowed)).unwrap_or(usize::MAX)
 }
 
-/// Returns the number of file descriptors that a client's connection can need. A follower opens one
-/// connection to the owner for each client connection.
+/// Returns the number of file descriptors to allow per client connection. This is 1 with a local
+/// store. It is 2 with a shared store, because the host may have to proxy the connection to the
+/// host that owns the store.
 fn files_each(config: &Config) -> u64 {
     config.optional("store").map_or(1, |_| 2)
 }

@@ -15,11 +15,15 @@ use crate::home::WITNESS;
 
 const FILE: &str = "store-place";
 
-/// Where the files of a data directory were copied from.
+/// Whether a data directory is the original, a copy that replaced the original, or a copy in
+/// another location.
 #[derive(PartialEq)]
 enum Origin {
-    /// The files are the originals. This is also assumed if `store-high-water` is a link to another
-    /// volume, because that file then detects an outdated copy by itself.
+    /// The data directory is not a copy.
+    ///
+    /// This is assumed without checking if the `store-high-water` file is a link to another volume.
+    /// That file records how far the store has been written, so it already reveals an outdated
+    /// copy.
     Original,
     SamePlace,
     OtherPlace,
@@ -91,7 +95,9 @@ fn origin(data: &Path) -> io::Result<Origin> {
     })
 }
 
-/// Returns the creation time and the place that the file records.
+/// Parses the marker file that is used to detect a copied data directory. Returns the two values
+/// stored in it: the file's original creation time in nanoseconds, and the data directory's
+/// location.
 fn read(path: &Path) -> io::Result<(u128, String)> {
     let text = fs::read_to_string(path)?;
     let (time, place) = text.split_once('\n').unwrap_or_default();

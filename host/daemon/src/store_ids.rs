@@ -24,12 +24,14 @@ const FILE: &str = "store-ids";
 /// first.
 const MAX_IDS: usize = 256;
 
-/// The contents of a file that lists stores.
+/// The parsed contents of a `store-ids` file, which lists the ids of a data directory's current and
+/// earlier stores.
 #[derive(Default)]
 struct List {
-    /// The ids that could be read, starting with the current store.
+    /// The store ids that could be parsed from the file. The current store's id comes first.
     ids: Vec<u32>,
-    /// The reason why ids may be missing.
+    /// A description of the problem if the file is damaged or unreadable. `ids` may then be
+    /// incomplete.
     fault: Option<String>,
 }
 

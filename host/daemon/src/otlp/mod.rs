@@ -52,7 +52,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long shutdown waits for the remaining spans to be exported.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The minimum time between two warnings about partial successes.
+/// The minimum time between two log warnings about OTLP "partial success" responses, in which the
+/// collector reports rejected spans or a warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The standard environment variables for the collector's endpoint, in order of precedence. The
@@ -380,7 +381,8 @@ impl Sender {
         }
     }
 
-    /// Logs a partial success, at most once per [`WARNING_INTERVAL`].
+    /// Logs the rejected spans or the warning that a collector reported, at most once per
+    /// [`WARNING_INTERVAL`].
     fn warn_of_partial_success(&mut self, partial: &PartialSuccess) {
         let is_due = self
             .warned_at

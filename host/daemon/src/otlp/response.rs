@@ -56,7 +56,8 @@ impl HttpClient for RecordingClient {
     }
 }
 
-/// A collector's report on a request that it accepted. The default value is a full success.
+/// The `partial_success` field of an OTLP response, which reports the spans that the collector
+/// rejected. The default value means that all spans were accepted.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PartialSuccess {
     /// The number of rejected spans.

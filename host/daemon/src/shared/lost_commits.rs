@@ -21,7 +21,8 @@ use crate::home::{COPY, Home};
 use crate::host::{open_failure, store_options};
 use crate::notify;
 
-/// The number of steps without progress after which the comparison is abandoned.
+/// The number of polls without progress after which the host gives up comparing its local replica
+/// with the database.
 const MAX_IDLE_STEPS: u32 = 20;
 
 /// Returns whether the local copy has commits that the database lacks. Fails if the copy could not
@@ -83,16 +84,17 @@ fn compare(
     }
 }
 
-/// The result of applying the database's log to the copy.
+/// The result of comparing this host's local replica with the shared store's log in the database.
 enum Comparison {
     CaughtUp,
-    /// The copy has commits that the database lacks.
+    /// The local replica has commits that are missing from the database.
     Diverged,
-    /// The follower made no progress, for example because the database is unavailable.
+    /// The local replica could not catch up, for example because the database is unavailable.
     Stalled,
 }
 
-/// Applies the database's log to the copy.
+/// Replays the shared store's log from the database into the local replica. Stops when the replica
+/// has caught up, turns out to have diverged, or makes no more progress.
 fn catch_up(follower: &mut Follower, probe: &Member) -> Result<Comparison, OpenError> {
     let mut idle_steps = 0;
     while idle_steps < MAX_IDLE_STEPS {

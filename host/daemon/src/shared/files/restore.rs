@@ -51,7 +51,7 @@ pub(super) fn admit_all(files: &mut Files) -> io::Result<()> {
     files.record_fact(FACT, "", true)
 }
 
-/// The terms on which a host joins a store.
+/// The result of a successful check that this host may join a shared store.
 #[derive(Clone, Copy)]
 pub(in crate::shared) struct Admission {
     /// The id of the store.

@@ -36,7 +36,7 @@ pub(in crate::shared) struct VersionTracker {
 }
 
 struct State {
-    /// The versions that the host is using.
+    /// The versions of the access tokens and plugin files that the host is currently using.
     in_effect: FileVersions,
     /// The versions of the tokens and plugin files on this host's disk. They are older than
     /// `in_effect` while a file cannot be updated.
@@ -69,7 +69,8 @@ impl VersionTracker {
         })
     }
 
-    /// Records that the host is using the tokens `set`, which it has just read as `revision`.
+    /// Records that the host now uses `revision` of the access tokens, whose contents are `set`.
+    /// `is_on_disk` says whether the local tokens file has this revision too.
     pub(super) fn note_tokens(&self, revision: &str, set: &TokenSet, is_on_disk: bool) {
         let seen = self.member.database_now().unwrap_or_default();
         self.update(is_on_disk, |versions| {
@@ -81,7 +82,9 @@ impl VersionTracker {
         });
     }
 
-    /// Records that the host is using the plugin files `version`, which were current at `seen`.
+    /// Records that the host now uses `version` of the shared plugin files. `seen` is a time at
+    /// which that version was current. `is_on_disk` says whether the local files have this version
+    /// too.
     pub(super) fn note_plugins(&self, version: &str, seen: Timestamp, is_on_disk: bool) {
         self.update(is_on_disk, |it| advance(&mut it.plugins, version, seen));
     }
@@ -101,7 +104,9 @@ impl VersionTracker {
         Ok(())
     }
 
-    /// Applies `change`, which returns whether it changed anything.
+    /// Applies `change` to the record of the file versions in use. If `is_on_disk` is set, also
+    /// applies it to the record of the versions on disk. `change` must return whether it modified
+    /// the record.
     fn update(&self, is_on_disk: bool, change: impl Fn(&mut FileVersions) -> bool) {
         let mut state = self.state.lock();
         if change(&mut state.in_effect) {
