@@ -33,7 +33,8 @@ impl Mismatch {
     }
 }
 
-/// The error of a request, with the mismatch that caused it, if any.
+/// The error of a failed request. `mismatch` is set if the client's configuration does not fit the
+/// server, for example if the server does not speak TLS.
 #[derive(Debug)]
 pub struct CallError {
     pub error: LinkError,

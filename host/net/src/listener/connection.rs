@@ -36,9 +36,10 @@ pub struct Connection {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Input {
     Nothing,
-    /// Bytes were read, and the protocol may be about to start a request.
+    /// Bytes were read that may be a request which the server has not started to process.
     Read,
-    /// Closing was postponed once to let the protocol start a request.
+    /// The idle connection was due to close, but closing was postponed once in case the bytes that
+    /// were read are a request.
     Overdue,
 }
 
