@@ -148,7 +148,9 @@ impl TlsSettings {
         Ok(())
     }
 
-    /// Builds a connector that also negotiates TLS, for a socket that the caller has opened.
+    /// Builds a TLS connector for a connection that the caller has opened. Unless direct TLS is
+    /// configured, the connector itself asks the server for TLS before the handshake. `is_socket`
+    /// is true for a Unix-domain socket, which never uses TLS.
     pub(crate) fn negotiating_connector(&self, is_socket: bool) -> io::Result<Connector> {
         let negotiate = match is_socket {
             true => Some(Mode::Disable),

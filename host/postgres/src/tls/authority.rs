@@ -22,7 +22,8 @@ pub(super) fn may_issue(root: &[u8], now: UnixTime) -> bool {
     check(root, now.as_secs().cast_signed()).unwrap_or(false)
 }
 
-/// Returns `None` if the certificate lacks a required field.
+/// Returns whether the DER certificate `root` may issue certificates and is valid at the Unix time
+/// `now`. Returns `None` if the certificate lacks a required field.
 fn check(root: &[u8], now: i64) -> Option<bool> {
     let mut fields = elements(contents(contents(root)?)?).peekable();
     let is_version_1 = fields.next_if(|(tag, _)| *tag == VERSION_TAG).is_none();
