@@ -173,7 +173,8 @@ impl Loaded {
             .expect("a component without a style is not loaded")
     }
 
-    /// Returns the handler for `style` in the first pool, if the component exports one.
+    /// Returns the component's handler for the interface `style`, if it exports one. Each instance
+    /// pool has a copy of the component, and this uses the first copy.
     pub(crate) fn bound(&self, style: Style) -> Option<(&'static StyleDef, &Bound)> {
         self.in_pool(0).bound(style)
     }

@@ -31,7 +31,7 @@ const MAX_SLOTS: u32 = 10_000;
 const MIN_SLOTS: u32 = 16;
 /// The number of memory mappings that one live instance uses.
 const MAPS_PER_SLOT: u64 = 6;
-/// The number of memory mappings reserved for the rest of the process.
+/// The number of memory mappings that are set aside for uses other than WebAssembly instances.
 const SPARE_MAPS: u64 = 5_000;
 /// The value assumed for `vm.max_map_count` if it cannot be read.
 const USUAL_MAPS: u64 = 65_530;
@@ -58,7 +58,8 @@ pub(crate) const TABLE_ELEMENTS: usize = 1_000_000;
 const KEEP_MEMORY: usize = 2 << 20;
 /// The bytes of table memory that stay resident when a slot is freed.
 const KEEP_TABLE: usize = 64 << 10;
-/// The number of unused slots, in all pools together, that keep their memory resident.
+/// The number of free instance slots whose memory stays resident for reuse. This is the total for
+/// all instance pools.
 const WARM_SLOTS: u32 = 100;
 /// The number of freed slots that are decommitted in one batch if `PAGEMAP_SCAN` is unavailable.
 const DECOMMIT_BATCH: usize = 16;
@@ -339,7 +340,8 @@ impl<'a> PoolSlot<'a> {
         }
     }
 
-    /// Returns the index of the slot's pool, which selects the copy of the component to use.
+    /// Returns the index of the instance pool that this slot belongs to. Each pool has its own copy
+    /// of a component, and the instance must use that copy.
     pub(crate) fn number(&self) -> usize {
         self.number
     }

@@ -15,7 +15,7 @@ use wasmtime::{Store, StoreContextMut, UpdateDeadline, WasmBacktrace};
 use crate::interfaces::Guest;
 use crate::pool::BACKTRACE_FRAMES;
 
-/// The number of samples after which the distance between samples doubles.
+/// The number of stack samples after which the profiler halves its sampling rate.
 const SAMPLES_PER_STRIDE: u64 = 8_192;
 
 /// How much fuel a profiled guest may consume before it must update the wasmtime store's fuel
@@ -47,7 +47,8 @@ pub struct FunctionFuel {
     pub total: u64,
 }
 
-/// The fuel of a run, by function.
+/// A profile that shows how much fuel (wasmtime's measure of executed instructions) each guest
+/// function consumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
     /// The fuel that the profile covers. It omits the last instructions of each call.
@@ -119,7 +120,8 @@ impl Profiler {
 /// because a component can contain several modules.
 type FunctionKey = (u32, Option<usize>, Option<String>);
 
-/// The sums of all samples. Stacks are not kept, so the number of functions bounds the size.
+/// The per-function totals of all profiling samples. Individual stacks are not kept, so memory use
+/// depends only on the number of functions.
 #[derive(Debug, Default)]
 struct Samples {
     positions: HashMap<FunctionKey, usize>,
@@ -130,11 +132,13 @@ struct Samples {
     truncated_weight: u64,
 }
 
-/// A captured stack whose fuel is not known yet.
+/// A call stack that the profiler has captured. The fuel to attribute to it is known only at the
+/// next epoch callback.
 struct Sample {
     /// The positions in [`Samples::functions`], innermost first.
     stack: Vec<usize>,
-    /// The number of points that this sample represents.
+    /// The number of epoch callbacks that this sample represents. Not every callback is sampled, so
+    /// the sample's fuel is multiplied by this number.
     stride: u64,
 }
 
@@ -166,7 +170,8 @@ impl Samples {
         Sample { stack, stride }
     }
 
-    /// Attributes `fuel` to the functions of `sample`.
+    /// Adds `fuel`, scaled by the sampling interval, to the total of each function on the sample's
+    /// call stack.
     fn add(&mut self, mut sample: Sample, fuel: u64) {
         let weight = fuel.saturating_mul(sample.stride);
         let innermost = sample.stack.first().copied();
@@ -200,12 +205,12 @@ fn demangled_name(backtrace: &WasmBacktrace, depth: usize) -> Option<String> {
 /// The sampling state of one instance.
 struct Sampler {
     profiler: Profiler,
-    /// The remaining fuel at the previous point.
+    /// The guest's remaining fuel at the previous epoch callback.
     fuel_left: Option<u64>,
     /// The fuel that the instance has consumed.
     fuel: u64,
     pending: Option<Sample>,
-    /// The number of points to pass before the next sample.
+    /// The number of epoch callbacks to skip before the next stack sample.
     skip: u64,
     /// The state of a xorshift generator. The seed is fixed, so that profiles are repeatable.
     random: u64,

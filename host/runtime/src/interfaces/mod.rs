@@ -81,7 +81,10 @@ pub(crate) struct Guest {
 }
 
 impl Guest {
-    /// Creates the state for one instance of a task.
+    /// Creates the host-side state of one WebAssembly instance.
+    ///
+    /// If `refills` is true, the fuel and the deadline are reset when the guest gets a new message.
+    /// `message` is the first message to handle, with the `Caller` that configures WASI for it.
     pub(crate) fn new(
         session: Option<Arc<TaskSession>>,
         limits: &Limits,

@@ -39,8 +39,8 @@ pub(super) enum Step<'a> {
 pub(super) struct Cut {
     /// The index of the first definition that needs an export of the merged module.
     pub(super) step: usize,
-    /// The number of `canon` functions that are defined before this position. The merged module can
-    /// import only those.
+    /// The number of functions that the component defines with `canon`, such as lowered imports,
+    /// before it instantiates the merged module. The merged module can import only these.
     canonicals: u32,
 }
 

@@ -36,7 +36,8 @@ struct Sections {
 
 /// The function index space of the merged module, in which the imports come first.
 struct Functions {
-    /// The ids of the imported canonical functions, in ascending order.
+    /// The ids of the functions that the merged module imports, in ascending order. The enclosing
+    /// component defines them with `canon`.
     imported: Vec<u32>,
 }
 
@@ -52,7 +53,8 @@ impl Functions {
     }
 }
 
-/// Returns the merged module, which exports `exports`.
+/// Encodes the modules in `linker` as one WebAssembly module that exports the items in `exports`.
+/// Returns `None` if a module cannot be re-encoded.
 pub(super) fn write(linker: &Linker<'_>, exports: &BTreeSet<Item>) -> Option<Vec<u8>> {
     let functions = Functions {
         imported: linker.imports.keys().copied().collect(),

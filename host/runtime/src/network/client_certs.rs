@@ -18,7 +18,7 @@ use super::tls::{Server, read_certificates, read_pem_file};
 
 pub(crate) const SETTING: &str = "handler-client-certs";
 
-/// The maximum size of the file, in bytes.
+/// The maximum size of the client certificate configuration file, in bytes.
 const MAX_FILE: u64 = 1 << 20;
 
 #[derive(Deserialize)]
@@ -40,7 +40,8 @@ struct Entry {
     socket_hosts: Vec<String>,
 }
 
-/// A valid entry of the file, with resolved paths.
+/// A validated entry of the client certificate configuration file. It has the resolved paths of a
+/// certificate and its key, and the processes and servers that they are for.
 #[derive(Clone, PartialEq)]
 pub(super) struct Assignment {
     pub(super) cert: PathBuf,
@@ -95,7 +96,8 @@ fn parse(path: &Path) -> Result<Document, NetworkError> {
     })
 }
 
-/// Returns the paths of the private keys that the file names.
+/// Returns the paths of the private keys listed in the client certificate configuration file at
+/// `path`.
 pub(crate) fn key_files(path: &Path) -> Result<Vec<PathBuf>, NetworkError> {
     let folder = path.parent().unwrap_or(Path::new(""));
     let entries = parse(path)?.certificate.into_iter();

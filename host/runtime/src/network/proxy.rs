@@ -10,7 +10,8 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
 use super::NetworkError;
 
-/// The value of the setting that selects the standard environment variables.
+/// The value of the `handler-proxy` setting that means that the proxy is read from standard
+/// environment variables such as `HTTPS_PROXY`.
 const FROM_ENVIRONMENT: &str = "env";
 
 /// The proxies for HTTP and HTTPS, and the hosts that bypass them.

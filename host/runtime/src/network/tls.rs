@@ -27,7 +27,7 @@ const CA_SETTING: &str = "handler-ca-file";
 /// The maximum size of a PEM file, in bytes.
 const MAX_PEM: u64 = 4 << 20;
 
-/// The minimum interval between two reads of the operator's files.
+/// The minimum interval between two reloads of the configured CA file and client certificates.
 const REREAD_TIME: Duration = Duration::from_secs(1);
 
 /// The root certificates that are trusted by default: Mozilla's and the system's. The variables
@@ -64,12 +64,13 @@ pub(crate) struct Tls {
 struct Loaded {
     configs: Arc<TlsConfigs>,
     read_at: Instant,
-    /// The errors of the last read, which have been logged.
+    /// The errors from the last reload of the certificate files. They have already been logged.
     problems: Vec<String>,
     list_modified: Option<SystemTime>,
 }
 
-/// The result of one read of the operator's files.
+/// The TLS configurations and errors that result from reading the configured certificate files
+/// once.
 struct Reading {
     configs: Arc<TlsConfigs>,
     problems: Vec<NetworkError>,
@@ -148,8 +149,11 @@ impl Paths {
         self.ca_file.is_some() || self.client_certs.is_some()
     }
 
-    /// Reads each of the operator's files independently, so that an invalid file cannot delay the
-    /// withdrawal or renewal of another. Reuses `previous` if nothing has changed.
+    /// Builds the TLS configurations from the configured CA file and client certificates. Reuses
+    /// `previous` if nothing has changed.
+    ///
+    /// Each file is read independently, so that one invalid file cannot delay the withdrawal or
+    /// renewal of another certificate.
     fn load(&self, previous: Option<&Arc<TlsConfigs>>) -> Result<Reading, NetworkError> {
         let mut problems = Vec::new();
         let (mut authorities, mut assignments, mut list_modified) = (Vec::new(), Vec::new(), None);
@@ -219,7 +223,8 @@ fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, Network
     Ok(authorities)
 }
 
-/// The TLS client configurations for one version of the operator's files.
+/// The TLS client configurations that were built from one snapshot of the configured certificate
+/// files.
 pub(crate) struct TlsConfigs {
     /// A counter that increases when the certificate files change, so that connections made with
     /// older certificates are not reused.

@@ -40,9 +40,11 @@ pub(crate) struct ArchivedVersion {
     /// stays in the archive so that its failures can be replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) rolled_back: bool,
-    /// Whether the operator went back to this earlier version by naming its component file in the
-    /// manifest again. A rollback from this version is refused, because the version that ran before
-    /// it is the newer one that the operator has just left.
+    /// Whether the operator returned to this earlier version by naming its component file in the
+    /// manifest again.
+    ///
+    /// A rollback from such a version is refused. For example, after the operator goes from v2 back
+    /// to v1, a rollback would run the abandoned v2 again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) reinstated: bool,
 }
@@ -93,7 +95,8 @@ pub(crate) struct Record {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) removed: bool,
     /// Whether all of the plugin's files were removed during a rollback or rollout, and no version
-    /// has been loaded since. If so, a different version ends the rollout instead of joining it.
+    /// has been loaded since. If so, deploying a different version ends the rollout. Normally the
+    /// rollout would continue with that version as its new one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) uninstalled: bool,
 }

@@ -18,7 +18,8 @@ use crate::crashes::VersionTag;
 use crate::engine::{self, InstantiationCost, Loaded, Sandbox};
 use crate::error::PluginError;
 
-/// Returns the compatibility hash of this build's engine, as 64 hexadecimal digits.
+/// Returns a hash that identifies which precompiled code this build's wasmtime engine can load, as
+/// 64 hexadecimal digits.
 pub(crate) fn compatibility() -> Result<String, PluginError> {
     engine::compile_compatibility()
 }

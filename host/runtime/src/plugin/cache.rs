@@ -25,7 +25,8 @@ const CHECK: &str = "sha256";
 #[derive(Debug)]
 pub(crate) struct Cache {
     folder: PathBuf,
-    /// The engine's compatibility hash, which is part of each file name.
+    /// A hash that identifies which precompiled code the wasmtime engine can load. It is part of
+    /// each cached file's name.
     engine: String,
     /// The maximum total size of the cached files, in bytes.
     max_bytes: u64,

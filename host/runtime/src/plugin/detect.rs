@@ -38,11 +38,13 @@ impl DetectedStyle {
     }
 }
 
-/// Checks that a component can be called in the style `wanted`. [`Style::Auto`] selects the first
-/// style that fits.
+/// Checks that a component has the exports for the handler style `wanted`, such as `message` or
+/// `trigger`. [`Style::Auto`] selects the first style whose exports are present. `file` is the
+/// component's name for messages.
 ///
 /// # Errors
-/// Returns one refusal that covers both unknown imports and a missing handler export.
+/// Fails if the component has unknown imports or lacks the handler export. If both apply, one error
+/// reports both.
 pub(crate) fn detect_style(
     interfaces: &Interfaces,
     wanted: Style,

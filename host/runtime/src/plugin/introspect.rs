@@ -48,7 +48,8 @@ pub(crate) struct Interfaces {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Import {
     pub(crate) name: String,
-    /// Whether the import has functions or resources. Plain types need no implementation.
+    /// Whether the host must implement the import, because it has functions or resources. An import
+    /// of plain types needs no implementation.
     pub(crate) acts: bool,
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct Loader {
     /// The compile cache, or `None` if nothing is cached.
     pub(crate) cache: Option<Cache>,
     pub(crate) compiler: Compiler,
-    /// The engine's compatibility hash.
+    /// A hash that identifies which precompiled code the wasmtime engine can load.
     pub(crate) engine: String,
     pub(crate) bounds: CompileBounds,
     pub(crate) cancelled: Cancelled,

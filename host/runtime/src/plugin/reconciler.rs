@@ -333,7 +333,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
         self.reconcile().await;
     }
 
-    /// Sets the value that overrides the manifest's `rollout.share`.
+    /// Sets the operator's override of the manifest's `rollout.share`, the percentage of messages
+    /// that a new version gets during a rollout. `None` removes the override.
     pub(crate) fn override_share(&mut self, plugin: &PluginName, share: Option<u8>) {
         self.catalog.override_share(plugin, share);
     }
@@ -384,7 +385,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), Refusal>> Reconciler<T> {
         Ok(())
     }
 
-    /// Performs the catalog's actions until there are none left, then releases unused components.
+    /// Brings the plugins to their desired state by performing the actions that the catalog
+    /// requests, until it requests no more. Then unloads unused components.
     async fn reconcile(&mut self) {
         for _ in 0..MAX_ROUNDS {
             let actions = self.catalog.decide();

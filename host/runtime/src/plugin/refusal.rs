@@ -21,7 +21,8 @@ impl Refusal {
         Self::from(message).or_code(code)
     }
 
-    /// Wraps a message that already ends with its code.
+    /// Creates an error from a message that already ends with an error code, such as
+    /// `[plugin-refused]`.
     pub(crate) fn verbatim(message: String) -> Self {
         Self {
             faults: vec![message],
@@ -29,7 +30,8 @@ impl Refusal {
         }
     }
 
-    /// Combines messages that have no code. Returns `None` if there are none.
+    /// Combines error messages that do not end with an error code. Returns `None` if `faults` is
+    /// empty.
     pub(crate) fn list(faults: Vec<String>) -> Option<Self> {
         (!faults.is_empty()).then_some(Self {
             faults,
@@ -75,7 +77,7 @@ impl Refusal {
         self
     }
 
-    /// Makes the file the subject of the first message.
+    /// Prefixes the first error message with the file's name in quotes.
     pub(crate) fn of_file(self, file: &str) -> Self {
         self.prefixed(&format!("\"{file}\" "))
     }
@@ -103,7 +105,7 @@ impl Refusal {
 }
 
 impl From<String> for Refusal {
-    /// Wraps a message that has no code.
+    /// Creates an error from a message that does not end with an error code.
     fn from(message: String) -> Self {
         Self {
             faults: vec![message],

@@ -8,7 +8,8 @@ use super::introspect::{ExportKind, Interfaces};
 use crate::repair::{self, contains};
 use crate::style::unawaited::{INIT_EXPORT, WARNING_END};
 
-/// The name of the module that componentize-py adds to the interpreter.
+/// The name of the runtime module that componentize-py adds to the Python interpreter. It
+/// identifies components that were built with that tool.
 const PYTHON_MARKER: &[u8] = b"componentize_py_runtime";
 
 /// The name of the library that identifies the supported Python version in a component. The host's

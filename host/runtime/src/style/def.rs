@@ -8,7 +8,8 @@ use crate::contract::Function;
 use crate::interfaces::Guest;
 use crate::interfaces::caller::Caller;
 
-/// The definition of a handler style: how to detect, link and call it.
+/// Describes one handler style, which is a calling convention such as `message` or `trigger`. It
+/// defines how to detect, link and call handlers of that style.
 pub(crate) struct StyleDef {
     pub(crate) style: Style,
     /// The name of the style's WIT world, for use in messages.

@@ -71,7 +71,8 @@ pub(super) async fn reply_empty(
     }
 }
 
-/// Converts a failure to put the output into a deferral or a retry of the input message.
+/// Decides what happens to the input message when the handler's output cannot be put. A full queue
+/// defers the message, and other errors cause a retry.
 ///
 /// # Errors
 /// As [`put`].

@@ -37,7 +37,8 @@ pub(super) async fn put(guest: &mut Guest, mut request: PutRequest) -> wasmtime:
 /// The result of a put that the guest requested.
 pub(super) type Sent = Result<(), PortError>;
 
-/// Separates errors that are returned to the guest (inner) from those that terminate it (outer).
+/// Sorts a host call's error by severity. An error that the guest can handle, such as a full queue,
+/// becomes `Ok(Err(_))`. Any other error becomes `Err(_)`, which terminates the guest.
 pub(super) fn refusal<T>(answer: Result<T, PortError>) -> wasmtime::Result<Result<T, PortError>> {
     match answer {
         Ok(value) => Ok(Ok(value)),

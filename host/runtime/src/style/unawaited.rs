@@ -26,8 +26,9 @@ pub(crate) const INIT_EXPORT: (&str, &str) = ("exports", "init");
 /// The end of Python's warning about a coroutine that was never awaited.
 pub(crate) const WARNING_END: &str = "' was never awaited";
 
-/// Converts `caller` to a [`Bound`] handler. For a Python component, each call is followed by a
-/// [`check`] for unawaited coroutines.
+/// Wraps `caller`, which invokes a component's handler, as a [`Bound`] handler that is called for
+/// each message. For a Python component, each successful call is followed by a [`check`] for
+/// unawaited coroutines.
 pub(super) fn bind_checked(pre: &InstancePre<Guest>, caller: impl Caller + 'static) -> Bound {
     match is_python(pre) {
         true => Bound::EachMessage(Box::new(Checked(caller))),
@@ -35,7 +36,8 @@ pub(super) fn bind_checked(pre: &InstancePre<Guest>, caller: impl Caller + 'stat
     }
 }
 
-/// Wraps a caller, and runs [`check`] for unawaited Python coroutines after each successful call.
+/// A wrapper that calls a Python handler and, if the call succeeds, runs [`check`] to detect
+/// coroutines that were never awaited.
 struct Checked<C>(C);
 
 impl<C: Caller> Caller for Checked<C> {

@@ -73,7 +73,8 @@ struct LiveInstance<'a> {
 }
 
 impl<'a> EachMessage<'a> {
-    /// Creates the handler for a component of the style `def`.
+    /// Prepares to call the component `loaded` once for each message of a task. `def` describes how
+    /// its handler is called.
     pub(super) fn new(run: Run, sandbox: &'a Sandbox, loaded: &'a Loaded, def: &StyleDef) -> Self {
         Self {
             version: Version::new(&run, loaded, def),
@@ -98,7 +99,9 @@ impl<'a> EachMessage<'a> {
         self.run
     }
 
-    /// Returns the previous instance if it may be reused, or else a store for a new instance.
+    /// Returns the instance that will handle `message`. The previous call's instance is reused if
+    /// allowed. Otherwise the result has a new wasmtime store, in which the first call creates the
+    /// instance.
     fn take(&mut self, message: &Arc<Delivered>) -> Result<LiveInstance<'a>, CallEnd> {
         let failed = |error: wasmtime::Error| CallEnd::HostFailed(error.to_string());
         if let Some(mut live) = self.live.take() {

@@ -15,7 +15,8 @@ use crate::interfaces::caller::CallResult;
 use crate::loaded::Linked;
 use crate::style::Bound;
 
-/// Calls the handler, then lets the session commit or back out the unit of work that is still open.
+/// Runs a trigger-style handler, which gets messages from its queue itself. Then commits or backs
+/// out any unit of work that the handler left open.
 pub(super) async fn run(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) {
     let report = call(run, sandbox, loaded).await;
     trigger_style::end(&run.session, report).await;

@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 /// The run time after which a task moves to the low-priority run queue, in microseconds.
 const HIGH_LANE: u64 = 5_000;
 
-/// The maximum average run time per message, in microseconds, for a long-running task to keep high
-/// priority. The current message must also have run for no longer than [`HIGH_LANE`].
+/// The average run time per message, in microseconds, up to which a long-running task stays in the
+/// high-priority run queue. The task still loses its priority while its current message has run for
+/// longer than [`HIGH_LANE`].
 const SHORT_MESSAGE: u64 = 1_000;
 
 /// Measures the time that a task has run on executor threads, excluding time spent waiting.

@@ -97,7 +97,8 @@ impl CheckError {
     }
 }
 
-/// An effect that the catalog asks its caller to perform. Actions must be performed in order.
+/// A side effect, such as loading a plugin version or writing a file, that the plugin catalog
+/// leaves to its caller. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
     /// Load and smoke-test a version, then call [`super::Catalog::checked`].

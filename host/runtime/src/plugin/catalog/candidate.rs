@@ -156,11 +156,11 @@ impl Candidate {
         })
     }
 
-    /// Returns the plugin's desired state during a rollout, in which the old `version` keeps
-    /// running. As in [`Self::with_version`], the old version's embedded manifest is used.
+    /// Returns the plugin's desired state while the old `version` runs alongside a new one in a
+    /// gradual rollout. As in [`Self::with_version`], the old version's embedded manifest is used.
     ///
-    /// If that manifest does not enable rollouts (`rollout.share` is 0) but the new version's
-    /// manifest does, the `rollout.*` attributes are taken from the new manifest.
+    /// There is one exception. If only the new manifest enables rollouts (`rollout.share` above 0),
+    /// the `rollout.*` attributes come from the new manifest.
     pub(crate) fn during_rollout(
         &self,
         plugin: &PluginName,
@@ -401,9 +401,11 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, unsettled: &BTreeSet<S
     derived
 }
 
-/// Returns the new plugins whose component or manifest is still being written. A new component is
-/// left out while any other plugin's manifest is being written, because it may turn out to belong
-/// to that plugin.
+/// Returns the new plugins whose component or manifest is still being written. `unsettled` lists
+/// the files that are being written, and `named` the components that manifests refer to.
+///
+/// A new component is left out while another plugin's manifest is being written, because that
+/// manifest may turn out to refer to it.
 fn arriving(
     files: &BTreeMap<String, FileState>,
     unsettled: &BTreeSet<String>,

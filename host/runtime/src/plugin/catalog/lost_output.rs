@@ -53,10 +53,11 @@ impl PluginEntry {
         Some(Refusal::new(Code::PluginRefused, text))
     }
 
-    /// Checks whether the version in the plugins directory would discard its output because its
-    /// manifest has disappeared (see [`Self::lost_output`]). That version is checked even if a
-    /// rollback or rollout keeps an older one running. Returns `None` until it has been loaded and
-    /// smoke-tested.
+    /// Returns an error if the version in the plugins directory has lost its manifest and would
+    /// therefore discard its output (see [`Self::lost_output`]).
+    ///
+    /// The check applies even while a rollback or rollout keeps an older version running. Returns
+    /// `None` until the directory's version has been loaded and smoke-tested.
     pub(super) fn lost_output_of_file(&self, plugin: &PluginName) -> Option<Refusal> {
         let VersionCheck::Passed(passed) = self.checks.get(&self.file_key()?)? else {
             return None;

@@ -10,8 +10,9 @@ use super::entry::{PluginEntry, VersionCheck};
 use super::{Action, Catalog, FileState};
 
 impl Catalog {
-    /// Removes the entry of a plugin whose files are gone. If it has a rollback or rollout, returns
-    /// the action that keeps its history, because a deployment may copy the same files back.
+    /// Removes the entry of a plugin whose files are gone. If a rollback or rollout was in effect,
+    /// returns an action that saves the plugin's version history. The history is needed again if a
+    /// deployment copies the same files back.
     pub(super) fn uninstall(&mut self, plugin: &PluginName) -> Option<Action> {
         let entry = self.entries.remove(plugin);
         let mut record = entry.filter(|it| it.record.pin.is_some())?.record;
@@ -41,12 +42,11 @@ impl Catalog {
         actions
     }
 
-    /// Marks plugins as removed if they were uninstalled from a shared store while no host that
-    /// owned the store was watching. `with_removals` names the plugins that have a file which the
-    /// store lists as removed.
+    /// Records plugin removals from a shared store that the store's owner did not see when they
+    /// happened. `with_removals` names the plugins for which the store lists a removed file.
     ///
-    /// Call this after [`Self::decide`]. Before that, the unclaimed version histories that this
-    /// method examines still include plugins that have files.
+    /// Call this after [`Self::decide`]. This method examines the version histories that are not
+    /// matched to any files, and `decide` does that matching.
     pub(crate) fn mark_uninstalled(&mut self, with_removals: &BTreeSet<String>) -> Vec<Action> {
         let mut actions = Vec::new();
         for (plugin, record) in &mut self.records {
@@ -98,11 +98,11 @@ impl Catalog {
             .collect()
     }
 
-    /// Removes one item from the archive of old plugin versions to free disk space. Returns `None`
-    /// if nothing can be removed.
+    /// Frees disk space in the archive of old plugin versions, and returns the action that saves
+    /// the change. Returns `None` if nothing can be removed.
     ///
-    /// The first choice is the oldest version of the plugin that has the most versions. The second
-    /// is the whole history of a plugin that has no files.
+    /// It picks the plugin with the most versions and removes that plugin's oldest version. If no
+    /// version may be removed, it deletes the whole history of a plugin whose files are gone.
     pub(crate) fn evict_oldest(&mut self) -> Option<Action> {
         let entries = self
             .entries

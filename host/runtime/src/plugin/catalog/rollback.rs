@@ -111,9 +111,12 @@ impl PluginEntry {
         Ok(())
     }
 
-    /// Ends the plugin's rollback if its component file has been replaced by a version that passes
-    /// its check. Also fails a requested rollback if the older version cannot run, or if the
-    /// plugin's files are gone.
+    /// Ends or cancels the plugin's rollback if it no longer applies, and returns the resulting
+    /// actions.
+    ///
+    /// A rollback in effect ends once a new component file has loaded and passed its smoke test. A
+    /// pending rollback request fails if the older version cannot run, or if the plugin's files are
+    /// gone.
     pub(super) fn settle_pin(&mut self, plugin: &PluginName) -> Vec<Action> {
         let mut actions = Vec::new();
         let Some(pin) = &self.record.pin else {
@@ -167,11 +170,11 @@ impl PluginEntry {
         actions
     }
 
-    /// Ends a rollback or rollout. The old version that it kept running moves to the front of the
-    /// plugin's history, which is ordered newest first.
+    /// Ends a rollback or rollout, and makes the old version that was kept running the newest in
+    /// the plugin's history.
     ///
-    /// The versions that it overtakes are marked as rolled back. Without the mark, their new
-    /// position would make them look like older versions.
+    /// For example, after a rollback to v1, the history `[v3, v2, v1]` becomes `[v1, v3, v2]`. v3
+    /// and v2 are marked as rolled back, because they would otherwise look older than v1.
     fn unpin(&mut self) {
         let Some(pin) = self.record.pin.take() else {
             return;
@@ -223,7 +226,9 @@ impl PluginEntry {
         Some(Action::Answer(waiting.id, Err((code, why))))
     }
 
-    /// Returns the reply to a pending rollback, once the manager has accepted the resulting update.
+    /// Returns the reply to a pending rollback request, or `None` if there is no result yet. The
+    /// rollback succeeds once the queue manager has the older version as ready. It fails if the
+    /// plugin is quarantined instead.
     pub(super) fn answer_waiting(&mut self) -> Option<Action> {
         let (waiting, published) = (self.waiting.as_ref()?, self.published.as_ref()?);
         match &published.state {

@@ -39,9 +39,9 @@ impl Catalog {
         }
     }
 
-    /// Adds the plugin's rollout counters and its pinned version to an update for the manager. They
-    /// are added last, just before sending, so that a change in only these values does not trigger
-    /// an update.
+    /// Completes an update for the queue manager with the plugin's current rollback or rollout, and
+    /// the rollout's counters. Call this just before sending. If these values were added earlier, a
+    /// change in them alone would trigger an update.
     pub(crate) fn with_record(&self, mut update: Update) -> Update {
         update.pin = self.pin_to_store(&update.plugin);
         let entry = self.entries.get(&update.plugin);
@@ -72,8 +72,8 @@ impl Catalog {
         (record != entry.record).then_some(record)
     }
 
-    /// Returns the plugin's version history with the rollout's new version promoted. The new
-    /// version's digest must start with `version`.
+    /// Returns a copy of the plugin's version history in which the rollout is complete and the new
+    /// version is active. `version` is a digest prefix that the new version must match.
     pub(crate) fn promoted(
         &self,
         plugin: &PluginName,
@@ -268,10 +268,12 @@ impl PluginEntry {
         })
     }
 
-    /// Determines the status of a plugin that has two versions: an older one that a rollout or
-    /// rollback keeps running, and a new one in the plugins directory. Returns the plugin's overall
-    /// status, the new version's state, and a job if the new version must still be loaded and
-    /// tested.
+    /// Determines a plugin's status while a rollout or rollback keeps an older version running.
+    /// `current` is the status of that older version.
+    ///
+    /// Returns the plugin's overall status and the state of the new version in the plugins
+    /// directory. The third value is a job to load and test the new version, if that is still
+    /// needed.
     pub(super) fn with_next(
         &self,
         plugin: &PluginName,

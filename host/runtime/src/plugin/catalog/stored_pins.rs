@@ -51,9 +51,9 @@ impl Catalog {
 }
 
 impl PluginEntry {
-    /// Returns whether the rollback or rollout saved in the store, `stored`, is missing from the
-    /// local version history and still applies. `file` is the digest of the plugin's current
-    /// component file.
+    /// Returns whether `stored`, a rollback or rollout that was saved in the store, must be copied
+    /// to the local version history. It must if it is missing there and still applies. `file` is
+    /// the digest of the plugin's current component file.
     fn lacks(&self, stored: &Pin, file: &Digest) -> bool {
         let newest = self.record.versions.first();
         let has_served = newest.is_some_and(|version| version.component == *file);

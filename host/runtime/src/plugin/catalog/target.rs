@@ -174,8 +174,9 @@ impl PluginEntry {
         (!is_refused).then_some(update)
     }
 
-    /// Returns a plan to send `update` to the manager. If the manager has already rejected that
-    /// update, the plan is to quarantine the plugin instead.
+    /// Returns a plan to send the plugin's new state, `update`, to the queue manager. If the
+    /// manager has rejected the same update before, returns a plan to quarantine the plugin
+    /// instead. `conflict` returns an error if another plugin claims one of the given queues.
     fn unless_refused(
         &self,
         plugin: &PluginName,
@@ -195,9 +196,11 @@ impl PluginEntry {
         }
     }
 
-    /// Returns the next steps for a plugin whose current files cannot run. An earlier good version
-    /// keeps running if there is one. If there is none and `unbound` is true, the plugin also gives
-    /// up its queues.
+    /// Returns a plan to quarantine a plugin whose current files cannot run because of `reason`.
+    ///
+    /// An earlier working version keeps running if there is one. Otherwise, if `unbound` is true,
+    /// the plugin is detached from its queues. `conflict` returns an error if another plugin claims
+    /// one of the given queues.
     fn refused(
         &self,
         plugin: &PluginName,

@@ -34,9 +34,8 @@ pub(super) enum Found {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Newer,
-    /// The local file matches an earlier version of the shared file. It is normally treated as
-    /// stale, and replaces the shared file only if another file of the same plugin has a local
-    /// change to upload.
+    /// The local file matches an earlier version of the shared file, so it is probably stale. It is
+    /// uploaded only if another file of the same plugin has a local change to upload.
     Earlier,
     /// Another host changed the file first.
     Conflict,

@@ -53,7 +53,8 @@ impl Local {
         }
     }
 
-    /// Scans the directory once. `expected` names the files that were present before.
+    /// Scans the local plugins directory once. `expected` names the previously known files, so that
+    /// the first scan can also record which files were already missing at start-up.
     pub(super) fn scan<'a>(
         &mut self,
         expected: impl Iterator<Item = &'a String>,

@@ -47,9 +47,10 @@ pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct View {
     pub(super) files: BTreeMap<String, Digest>,
-    /// The plugins that have a file which the shared store explicitly lists as removed. A file that
-    /// is simply not listed does not count, because the store may have been restored from a backup
-    /// and the file not yet uploaded again.
+    /// The plugins for which the shared store explicitly lists a file as removed.
+    ///
+    /// A file that is merely absent from the list does not count. The store may have been restored
+    /// from a backup, and the file may not have been uploaded again yet.
     pub(super) with_removals: BTreeSet<String>,
     /// The digest of each file in the version archive, by path.
     kept: BTreeMap<String, Digest>,

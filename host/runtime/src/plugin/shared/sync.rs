@@ -35,9 +35,9 @@ pub(super) struct Synchronizer {
     revision: String,
     /// The latest revision of the shared file list for which this host has downloaded the files.
     fetched: Option<String>,
-    /// A digest of the shared plugin files as of revision `fetched`. The revision also changes when
-    /// the store gets a new owner or the archive of old plugin versions changes, but this digest
-    /// does not.
+    /// A digest of the shared plugin files at the database revision in `fetched`. Unlike the
+    /// revision, it is not affected by a change of the store's owner or of the archive of old
+    /// plugin versions.
     version: Digest,
     /// The digests of each file's local and shared copies when they were last compared, by file
     /// name. An entry with neither digest means that the file was removed.
@@ -195,9 +195,11 @@ impl Synchronizer {
         self.store.synchronized(self.version.as_str(), is_complete)
     }
 
-    /// Returns whether every shared plugin file could be compared with this host's local copy. An
-    /// unreadable local file is ignored if its plugin was never shared, because it does not mean
-    /// that this host is out of date.
+    /// Returns whether this host could compare all of its plugin files with their copies in the
+    /// shared database.
+    ///
+    /// An unreadable file does not count if its plugin has never been in the database, because this
+    /// host cannot be out of date for that plugin.
     fn is_complete(&self) -> bool {
         let held = self.local.held();
         let is_held =
@@ -258,13 +260,15 @@ impl Synchronizer {
         known.chain(here).filter(is_free).cloned().collect()
     }
 
-    /// Returns the files whose shared state overrode this host's local copy, but which the store no
-    /// longer lists.
+    /// Returns the shared file changes that this host still uses but that the store has lost, by
+    /// file name.
     ///
-    /// If the plugins directory is read-only, a shared update or removal cannot be written to it,
-    /// so the host uses the shared state in place of its local file. Restoring the store from a
-    /// backup can then drop that file from the list. A plugin is left out if any of its local files
-    /// has changed since the last comparison.
+    /// A host with a read-only plugins directory cannot apply another host's update or removal to
+    /// its own file. It uses the shared state instead. If the store is then restored from a backup,
+    /// the store may no longer list that file.
+    ///
+    /// A plugin is left out if any of its local files has changed since the last comparison with
+    /// the store.
     fn overridden(&self) -> BTreeMap<String, Seen> {
         let stem = |name: &str| plugin_file(name).map(|(stem, _)| stem.to_owned());
         let is_unchanged = |name: &String| {

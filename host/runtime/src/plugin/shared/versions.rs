@@ -80,8 +80,9 @@ pub(super) fn lay_out(
     unwanted.try_for_each(|path| remove(&folder.join(path)))
 }
 
-/// Returns the version that is rolled back in the history file `local`, if that version runs
-/// according to the history `shared`.
+/// Detects a rollback that the shared version history would undo. Returns the digest of the version
+/// that the history file `local` has rolled back, if the history `shared` would run that version
+/// again.
 fn undone_rollback(local: &Path, shared: &[u8]) -> Option<Digest> {
     let local: Record = serde_json::from_slice(&fs::read(local).ok()?).ok()?;
     let withdrawn = local.pin.filter(|pin| !pin.is_open_rollout())?.instead_of;

@@ -34,7 +34,7 @@ pub(super) struct Runtime<'a> {
     pub(super) imported_globals: u32,
 }
 
-/// A function that the runtime defines.
+/// A function that is defined, not imported, in the QuickJS runtime module.
 struct Function {
     index: u32,
     signature: FuncType,
@@ -50,7 +50,8 @@ struct Marks {
     selects_promise_state: bool,
     has_xorshift: bool,
     has_double_one: bool,
-    /// The offset of the first field that the function accesses through its first parameter.
+    /// The offset of the first struct field that the function accesses, treating its first
+    /// parameter as a pointer to the struct.
     first_field: Option<u64>,
 }
 
@@ -89,7 +90,8 @@ impl<'a> Runtime<'a> {
         u32::try_from(globals.position(|it| it.name == "__stack_pointer")?).ok()
     }
 
-    /// Finds `fulfill_or_reject_promise(ctx, promise, value, is_reject)`.
+    /// Returns the index of the QuickJS function `fulfill_or_reject_promise(ctx, promise, value,
+    /// is_reject)`.
     pub(super) fn settle(&self) -> Option<u32> {
         let candidates = self.with_signature(&[I32, I64, I64, I32], &[]);
         only(candidates.filter(|it| it.marks.selects_promise_state)).map(|it| it.index)
@@ -113,7 +115,8 @@ impl<'a> Runtime<'a> {
         only(candidates.filter(|it| !it.callees.is_disjoint(&helpers))).map(|it| it.index)
     }
 
-    /// Finds `js_math_random(ctx, ...)` and the offset of `random_state` in `JSContext`.
+    /// Returns the index of `js_math_random(ctx, ...)`, the QuickJS function behind `Math.random`.
+    /// Also returns the offset of the generator's state, `random_state`, in the struct `JSContext`.
     pub(super) fn random(&self) -> Option<(u32, u64)> {
         let generator = only(self.functions.iter().filter(|it| it.marks.has_xorshift))?.index;
         let candidates = self.with_signature(&[I32, I64, I32, I32], &[I64]);

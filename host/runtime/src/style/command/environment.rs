@@ -40,7 +40,8 @@ pub(super) fn variables(spec: &TaskSpec, message: &Delivered) -> Vec<(String, St
     all
 }
 
-/// Returns the variable name for a property.
+/// Returns the name of the environment variable that holds the message property `name`. For
+/// example, `order-id` becomes `ONCUE_PROPERTY_ORDER_ID`.
 fn property(name: &str) -> String {
     PROPERTY.chars().chain(mapped(name)).collect()
 }

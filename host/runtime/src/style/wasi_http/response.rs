@@ -123,7 +123,8 @@ pub(super) async fn gather(
     Ok(HandlerResponse::Complete(status, headers, kept.into()))
 }
 
-/// Converts the response to the message's outcome, and puts the body of a successful response.
+/// Decides from an HTTP handler's response whether `message` succeeded, is retried or is rejected.
+/// On success, the response body is put as the handler's output message.
 pub(super) async fn settle(
     guest: &mut Guest,
     message: &Delivered,

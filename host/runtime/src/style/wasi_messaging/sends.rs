@@ -105,7 +105,7 @@ impl<E: Into<Error>> From<SendError<E>> for CallError {
     }
 }
 
-/// Marks an error as one that is returned to the guest.
+/// Wraps an error that is returned to the guest instead of terminating it.
 struct SendError<E>(E);
 
 fn answer<T>(result: Result<T, CallError>) -> Reply<T> {
