@@ -32,7 +32,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// Creates a problem, appending the code to its message.
+    /// Creates an error response whose message is `detail` followed by the error code in brackets.
     pub fn new(code: Code, detail: impl std::fmt::Display) -> Self {
         Self {
             code,
@@ -100,7 +100,7 @@ impl Problem {
         &self.faults
     }
 
-    /// Returns a response that the console will render as a page.
+    /// Converts the error to a response that the web console will render as an HTML page.
     pub fn into_page(self) -> Response {
         (Extension(AsPage), self).into_response()
     }
@@ -167,8 +167,9 @@ pub(crate) fn status_of(code: Code) -> StatusCode {
     }
 }
 
-/// Returns whether a client may retry the request unconditionally. If the outcome is unknown, a
-/// retry is safe only with an idempotency key, so the client must decide.
+/// Returns whether a request that failed with `code` is always safe to retry. `commit-unknown` is
+/// excluded, because the request may have succeeded. Retrying it is safe only with an idempotency
+/// key, so the client must decide.
 fn is_repeatable(code: Code) -> bool {
     code != Code::CommitUnknown
         && matches!(

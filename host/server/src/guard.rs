@@ -124,8 +124,9 @@ impl Service<Request> for Api {
     }
 }
 
-/// Handles one request: assigns its id, admits it, runs the route, audits it and renders any
-/// problem.
+/// Handles one HTTP request. Assigns its id, checks its credentials and limits, runs the route,
+/// writes the audit entry and renders any error. `put` is the destination queue if the request is a
+/// simple put, which bypasses the router.
 async fn answer(
     api: &Api,
     endpoint: Endpoint,
@@ -245,7 +246,7 @@ async fn routed(
     Ok(response)
 }
 
-/// Logs a problem, and renders it as JSON or as a page.
+/// Logs a request's error, and renders it as JSON or as an HTML page.
 fn write_problem(
     app: &App,
     session: &Session,

@@ -88,7 +88,8 @@ pub async fn serve(
         .await
 }
 
-/// An HTTP server that has not started yet, so that other front ends can share its service.
+/// An HTTP server that has not started yet. Creating it is a separate step, so that other front
+/// ends, such as AMQP, can share its `Service`.
 pub struct Server(App);
 
 impl Server {
@@ -184,7 +185,8 @@ where
     }
 }
 
-/// Returns a complete raw HTTP 503 response for a rejected connection.
+/// Returns the raw bytes of an HTTP 503 response for a rejected connection. `fact` says which limit
+/// was reached, and `setting` names the setting that raises it.
 async fn response(fact: &str, setting: &str) -> Bytes {
     let detail = format!("{fact}, so the request was not processed; try again, or raise {setting}");
     let problem = Problem::new(Code::TooManyRequests, detail);

@@ -116,7 +116,7 @@ pub trait Pages: std::fmt::Debug + Send + Sync {
     /// Returns the redirect to the login page for a caller that asked for `path` without a session.
     fn login_first(&self, path: &str) -> Response;
 
-    /// Renders a problem as a page.
+    /// Renders an error as an HTML page.
     fn error_page(&self, session: &Session, problem: &Problem) -> Response;
 
     /// Renders the page that says that the store has no owner.

@@ -14,7 +14,8 @@ use oncue_service::operations::Discarded;
 
 use super::MetricsPage;
 
-/// A snapshot of the host-wide figures.
+/// A snapshot of the host-wide metrics for client connections, consumers, and discarded and
+/// unroutable messages.
 #[derive(Debug)]
 pub(crate) struct Clients {
     connections: Vec<ConnectionView>,

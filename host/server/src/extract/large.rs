@@ -33,7 +33,9 @@ impl LargeBatches {
         ))
     }
 
-    /// Returns whether a batch exceeds `body-limit` and comes from a caller that may send batches.
+    /// Returns whether a batch from another queue manager should use the memory pool for large
+    /// batches. The batch must exceed `body-limit`, and its sender must have the right to send
+    /// batches.
     pub(crate) fn takes(options: &ServerOptions, parts: &Parts) -> bool {
         let is_large = |length| length > options.body_limit as u64 && length <= MAX_REQUEST_BYTES;
         let sender = || {

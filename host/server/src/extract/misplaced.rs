@@ -159,9 +159,9 @@ fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.split('&').filter_map(|pair| pair.split_once('='))
 }
 
-/// Returns whether a parameter that was sent in a header or body can be ignored without changing
-/// the request's meaning. This is the case if the query string has the same value, or if the
-/// parameter is `force=false` (the default) and the query string does not set `force`.
+/// Returns whether a parameter that was mistakenly sent in a header or body can safely be ignored.
+/// It can if the query string sets the same value. `force=false` can also be ignored if the query
+/// string omits `force`, because that is the default.
 fn is_redundant(query: &str, name: &str, value: &str) -> bool {
     match pairs(query).find(|(given, _)| *given == name) {
         Some((_, given)) => given == value,
@@ -169,7 +169,8 @@ fn is_redundant(query: &str, name: &str, value: &str) -> bool {
     }
 }
 
-/// Rejects each `oncue-` header that looks like a parameter of the operation.
+/// Rejects parameters that were mistakenly sent as `oncue-` headers, such as `oncue-wait` instead
+/// of `?wait=` in a get.
 fn check_headers(operation: Operation, query: &str, headers: &HeaderMap) -> Result<(), Problem> {
     let mut faults = Faults::default();
     for (name, value) in headers {
@@ -188,7 +189,8 @@ fn check_headers(operation: Operation, query: &str, headers: &HeaderMap) -> Resu
         .map_err(|faults| Problem::with_faults(Code::InvalidParameter, faults))
 }
 
-/// Returns the fix for a parameter in a header or body, or `None` if ignoring it is harmless.
+/// Returns advice for a client that mistakenly sent the parameter `field` in a header or body.
+/// Returns `None` if the field can safely be ignored.
 fn parameter_hint(operation: Operation, field: &str, value: &str) -> Option<&'static str> {
     const IN_QUERY: &str = "pass it as a query parameter, without the prefix \"oncue-\"";
     const AS_DOCUMENTED: &str = "see /openapi.json for the parameters that this request takes";

@@ -232,8 +232,8 @@ fn lacks_lease(response: &Response) -> bool {
     response.extensions().get::<Code>() == Some(&Code::UnknownLease)
 }
 
-/// Attaches the permit to the connection if the response is an event stream. The permit is then
-/// held until the connection closes.
+/// Keeps the request's concurrency permit until the connection closes, if the response is an event
+/// stream. For any other response, the permit is released now.
 fn occupying(response: Response, request: &Buffered, permit: Option<Share>) -> Response {
     match permit.filter(|_| body::is_event_stream(request, &response)) {
         Some(permit) => {

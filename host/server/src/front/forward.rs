@@ -20,8 +20,8 @@ use super::proof::{FORWARDED, Forwarded, Greeting};
 use super::request::{Buffered, remove_hop_headers};
 use crate::watched::Watched;
 
-/// The response header that reports the outcome of a forwarded request to the host that forwarded
-/// it. Its value is an error code, or one of the constants below.
+/// The response header that tells a forwarding host how its forwarded request ended. Its value is
+/// an error code or a status such as `not-done` or `interrupted`.
 const OUTCOME: &str = "oncue-outcome";
 const NOT_DONE: &str = "not-done";
 const INTERRUPTED: &str = "interrupted";
@@ -95,7 +95,8 @@ impl Front {
         Ok(())
     }
 
-    /// Forwards a request to the owner. Nothing is sent after `deadline`.
+    /// Forwards a request to the host that owns the store. Nothing is sent after `deadline`. `puts`
+    /// supplies the identifier by which the owner recognises a retry of this request.
     pub(super) async fn forward(
         self: &Arc<Self>,
         owner: Arc<Process>,
@@ -209,7 +210,9 @@ impl Front {
             .await;
     }
 
-    /// Resolves when a response from the owner can no longer be expected.
+    /// Resolves when this host should stop waiting for a response from the store's owner. That is
+    /// either `grace` after the owner was replaced, or at the deadline of a request that arrived at
+    /// `since`.
     pub(super) async fn lost(&self, owner: &Process, since: Instant, grace: Duration) {
         tokio::select! {
             () = self.replaced(owner) => tokio::time::sleep(grace).await,

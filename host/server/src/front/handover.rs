@@ -213,9 +213,9 @@ impl Front {
 
     /// Delays the exit of a host that has released the store, so that no request is lost.
     ///
-    /// First waits until a new owner can take this host's pending requests. Then waits for the rest
-    /// of the period in which other hosts may reuse an open connection to this host without a
-    /// handshake (see [`FRESH`]).
+    /// First waits until a new owner can take this host's pending requests. Other hosts may still
+    /// send requests on recently used connections without checking this host's status. The call
+    /// therefore also waits until that period has passed (see [`FRESH`]).
     pub async fn await_successor(&self) {
         let quiet = Instant::now() + FRESH * 2;
         let track = async {

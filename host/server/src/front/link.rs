@@ -28,7 +28,8 @@ pub(super) const FRESH: Duration = Duration::from_millis(250);
 /// How long an unused connection is kept.
 const UNUSED: Duration = Duration::from_secs(10);
 
-/// The total timeout for connecting, the TLS handshake and the hello handshake.
+/// The total timeout for opening a connection to another host, including the TLS handshake and the
+/// hosts' mutual authentication.
 const GREETING_TIME: Duration = Duration::from_secs(3);
 
 /// A connection to another host.
@@ -98,7 +99,8 @@ impl Links {
         describe_failure(to, opened).map(|link| link.state.greeting)
     }
 
-    /// Opens a new connection and performs the hello handshake.
+    /// Opens a new connection to another host, and performs the handshake in which the two hosts
+    /// authenticate each other.
     async fn connect(&self, to: &Process) -> Result<Link, DialError> {
         let url: Uri = to.identity.url.parse()?;
         let remote = Remote {

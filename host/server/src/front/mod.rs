@@ -315,7 +315,8 @@ impl Front {
         found.ok()
     }
 
-    /// Returns the reason why this host's own routes are not accepting requests.
+    /// Returns a message that explains why this host cannot handle requests itself, for example
+    /// because another host owns the store.
     fn why_unserved(&self) -> String {
         let role = self.member.role().borrow().clone();
         match role {

@@ -76,7 +76,8 @@ impl Front {
         }
     }
 
-    /// Answers the readiness probe on a follower (a host that does not own the store).
+    /// Answers the readiness probe on a follower, which is a host that does not own the store. A
+    /// follower can be ready only if `any_role` is set (`?role=any`).
     ///
     /// During a failover, a follower stays ready for as long as a request would wait for a new
     /// owner. Otherwise the load balancer would drop every host at once. The errors contain no host

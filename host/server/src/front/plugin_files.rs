@@ -23,9 +23,9 @@ pub(super) struct PluginFiles {
 }
 
 impl Front {
-    /// Sets the function that waits, with a timeout, until this host's plugin files are uploaded to
-    /// the database. `wait` takes a plugin's name, or none for all plugins, and fails if the upload
-    /// is still incomplete.
+    /// Sets the callback `wait`, which blocks until this host's plugin files are uploaded to the
+    /// shared database. Its argument is a plugin's name, or `None` for all plugins. It must return
+    /// an error if the upload does not finish within its timeout.
     pub fn await_files_with(
         &self,
         wait: impl Fn(Option<&str>) -> Result<(), (Code, String)> + Send + Sync + 'static,

@@ -115,7 +115,8 @@ impl Secret {
         self.sign(&format!("request {to} {method} {}", uri.path()), &words)
     }
 
-    /// Returns the signed header that asks the given process for a tunnel.
+    /// Returns the signed header that asks another host to accept a relayed AMQP connection from
+    /// `client`. `to` is the random id of that host's process.
     pub(super) fn tunnel(&self, to: u64, client: SocketAddr) -> HeaderValue {
         self.sign(&format!("tunnel {to}"), &client.to_string())
     }

@@ -126,7 +126,8 @@ impl FrontService {
         }
     }
 
-    /// Returns the response header for a valid hello handshake from another host.
+    /// Answers the `oncue-hello` challenge with which hosts authenticate each other. Returns a
+    /// signed header with this host's status, or `None` if the request has no valid challenge.
     fn greet(&self, parts: &mut Parts) -> Option<HeaderValue> {
         let (front, hello) = (&self.front, parts.headers.remove(HELLO)?);
         let greeting = Greeting {
@@ -150,8 +151,12 @@ impl FrontService {
         self.front.secret.read_forwarded(request, &header)
     }
 
-    /// Reads the request's body. While an unauthenticated client sends its body, the connection
-    /// counts as idle and holds no permit.
+    /// Reads the request's body. `known` identifies the client's quota, or is `None` if this host
+    /// cannot authenticate the client.
+    ///
+    /// For an authenticated request other than a read, this also acquires and returns a concurrency
+    /// permit. While an unauthenticated client sends its body, the connection counts as idle and
+    /// holds no permit.
     async fn receive(
         &self,
         parts: &Parts,
@@ -200,9 +205,12 @@ impl FrontService {
         ))
     }
 
-    /// Returns the user whose memory quota a large console form counts against. Only the host that
-    /// owns the store knows the login sessions, so this asks that host. Otherwise the form would
-    /// compete for memory with unauthenticated requests.
+    /// Identifies the logged-in user who submitted a large console form, so that the body counts
+    /// against that user's memory quota. Otherwise the form would compete for memory with
+    /// unauthenticated requests.
+    ///
+    /// The lookup goes to the host that owns the store, because only that host knows the login
+    /// sessions.
     async fn session_holder(&self, parts: &Parts, kind: Effect, client: Peer) -> Option<Holder> {
         let is_form = kind != Effect::Read && !parts.headers.contains_key(header::AUTHORIZATION);
         if !is_form || Payload::is_short(parts) || !parts.headers.contains_key(header::COOKIE) {

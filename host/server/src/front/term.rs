@@ -43,8 +43,8 @@ pub struct Term {
     upkeep: AbortHandle,
 }
 
-/// A guard for a request in flight. The owner waits for it to be dropped before releasing the
-/// store.
+/// A guard for a request in flight. This host waits for the guard to be dropped before it gives up
+/// ownership of the store.
 pub(super) struct Admitted {
     term: Arc<Term>,
     counted: watch::Receiver<()>,

@@ -28,14 +28,16 @@ const PROTOCOL: &str = "oncue-amqp";
 /// The pause between two attempts to reach an owner.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves a connection that a follower relays, given the original client's address.
+/// A callback that serves an AMQP connection which another host relays to this one. It receives the
+/// original client's address.
 pub type TunnelHandler = Box<
     dyn Fn(Service, Box<dyn ByteStream>, SocketAddr) -> Pin<Box<dyn Future<Output = ()> + Send>>
         + Send
         + Sync,
 >;
 
-/// The way to the host that owns the store.
+/// How to reach the host that owns the store: directly if it is this host, or else through a
+/// tunnel.
 pub enum Owner {
     Here(Service),
     Elsewhere(Tunnel),

@@ -279,7 +279,8 @@ impl<'a> Forward<'a> {
         })
     }
 
-    /// Converts the home's refusal to the error that this host's client gets.
+    /// Converts an error from the remote queue manager that stores the queue into the error for
+    /// this host's client.
     fn translate(&self, refusal: Refusal) -> Problem {
         let Refusal {
             code,

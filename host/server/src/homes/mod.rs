@@ -28,7 +28,8 @@ use crate::wire::{lease, text};
 
 pub(crate) mod forward;
 
-/// The header that a forwarding manager sets if its client may read a handler's error message.
+/// The header that a queue manager adds to a forwarded `explain` request if the original client may
+/// read handlers' error messages.
 const CAUSE: &str = "x-oncue-cause";
 
 /// The maximum size of a remote queue manager's response to an `explain` request, in bytes.

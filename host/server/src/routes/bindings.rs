@@ -89,8 +89,8 @@ async fn add_binding(
 
 /// Removes a binding, if it exists.
 ///
-/// The key and the arguments must be the same as when the binding was added, and so must the
-/// token's rights.
+/// Give the same key and arguments as when the binding was added. The token needs the same rights
+/// as for adding the binding.
 #[utoipa::path(
     post, path = "/v1/bindings/remove", tag = "exchanges",
     request_body = BindingRequest,

@@ -214,9 +214,10 @@ async fn ping_channel(
     json(&session.channels().ping(&name).await?)
 }
 
-/// Unbinds a sending queue manager's name from its token.
+/// Lets a sending queue manager switch to another token.
 ///
-/// The sender's sequence numbers are kept.
+/// Only one token may send under a queue manager's name. After this request, that is the next token
+/// that uses the name. The sender's sequence numbers are kept.
 #[utoipa::path(
     post, path = "/v1/senders/{sender}/release", tag = "channels",
     params(("sender" = String, Path, description = "A queue manager that sends to this one")),

@@ -35,7 +35,8 @@ pub(super) fn routes() -> Routes {
         .api(Operation::LookAtDefinitions, routes!(look_at_definitions))
 }
 
-/// The complete set of operator-defined attributes for each named object.
+/// A set of definitions, such as queues and processes, by name. Each definition lists all of the
+/// attributes that an operator has set on it.
 #[derive(ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = Definitions)]
@@ -60,10 +61,12 @@ pub(super) struct DefinitionsSchema {
 
 /// Applies a set of definitions atomically.
 ///
-/// Each named definition gets exactly the given attributes. Other attributes that an operator had
-/// set revert to the manifest's value or the default. Definitions that are not named are unchanged.
-/// The format is that of `oncue export -o json`, with up to 10 000 definitions. Five bindings
-/// count as one.
+/// Each definition in the request gets exactly the given attributes. Other attributes that an
+/// operator had set revert to the manifest's value or the default. Definitions that the request
+/// omits are unchanged.
+///
+/// The format is that of `oncue export -o json`. A request may have up to 10 000 definitions. For
+/// this limit, five bindings count as one definition.
 #[utoipa::path(
     post, path = "/v1/definitions", tag = "queues",
     request_body(content = Option<DefinitionsSchema>,

@@ -98,9 +98,10 @@ async fn list_schedules(session: Session, query: Query) -> RouteResult<Json<Sche
     page_of(&session, &page).await.map(Json)
 }
 
-/// Puts a schedule's message now, regardless of `overlap`.
+/// Puts a schedule's message now.
 ///
-/// The next scheduled time does not change.
+/// The message is put even if the previous one is still on the queue, regardless of `overlap`. The
+/// next scheduled time does not change.
 #[utoipa::path(
     post, path = "/v1/schedules/{queue}/run", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),

@@ -28,7 +28,10 @@ async fn list_targets(session: Session, _: NoQuery) -> RouteResult<Json<Value>> 
     json(&session.host().targets().await?)
 }
 
-/// Lets the next available message probe a target whose circuit is open.
+/// Lets one trial message through a target's open circuit breaker.
+///
+/// A target is an external service that handlers call. The next available message tests whether it
+/// has recovered.
 #[utoipa::path(
     post, path = "/v1/targets/{target}/probe", tag = "triggering",
     params(("target" = String, Path, description = "The target")),
@@ -47,9 +50,10 @@ async fn probe_target(
     )
 }
 
-/// Closes a target's circuit without a probe.
+/// Closes a target's circuit breaker without a trial message.
 ///
-/// The circuit opens again if messages keep failing.
+/// A target is an external service that handlers call. The breaker opens again if messages keep
+/// failing.
 #[utoipa::path(
     post, path = "/v1/targets/{target}/close", tag = "triggering",
     params(("target" = String, Path, description = "The target")),

@@ -29,7 +29,9 @@ pub(super) fn routes() -> Routes {
 
 /// Explains why a queue does or does not start a task now.
 ///
-/// For a queue of another manager, this explains the transmission queue if the caller may see it.
+/// For a name of the form `QUEUE@MANAGER`, this explains the local transmission queue, in which
+/// messages wait to be sent to that manager. The caller must be allowed to see the transmission
+/// queue.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/explain", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),
@@ -61,7 +63,8 @@ async fn explain_queue(
 
 /// Turns a queue's trigger on or off.
 ///
-/// Turning it on also re-arms a trigger that is `off by depth`.
+/// Turning it on also re-enables a depth trigger that turned itself off when it fired (the state
+/// `off by depth`).
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/trigger", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),

@@ -57,7 +57,8 @@ pub(crate) const RESPONSE_ONLY: [&str; 11] = [
     DEAD_LETTER_QUEUE,
 ];
 
-/// Returns the header name for a field of a put.
+/// Returns the name of the HTTP header that carries a message field, such as `oncue-priority` for
+/// `priority`.
 pub(crate) fn of(field: &str) -> String {
     match field {
         "idempotency-key" | "content-type" => field.to_owned(),

@@ -63,7 +63,9 @@ pub(super) struct MessageFields<'a> {
 }
 
 impl<'a> MessageFields<'a> {
-    /// Reads the object at `path`, whose field `queue_field` names the queue.
+    /// Parses the JSON object `raw` as a message. `queue_field` is the name of the field that holds
+    /// the destination queue. `room` is the remaining memory budget for properties, in bytes.
+    /// Validation errors are added to `faults` under `path`.
     pub(super) fn read(
         raw: &'a Raw,
         queue_field: &'static str,

@@ -30,10 +30,12 @@ pub(crate) struct SettlementSchema {
     puts: Option<Vec<PutSchema>>,
 }
 
-/// The leases whose tokens name their queue, because it may be stored on another queue manager.
+/// The lease tokens that were given as `TOKEN.QUEUE`, each with its queue. The name is needed
+/// because the queue may be stored on another queue manager.
 type Origins = Vec<(LeaseToken, QueueName)>;
 
-/// Parses a settlement.
+/// Parses a request to acknowledge, return or reject leased messages and to put new ones. Also
+/// returns the queue names that were appended to its lease tokens.
 ///
 /// # Errors
 /// Returns all validation errors, with paths such as `ack.3`.

@@ -210,12 +210,12 @@ fn config_error(url: &str, failed: &CallError) -> Option<(Code, String)> {
     })
 }
 
-/// Returns whether the text of a `not-permitted` error means that the host is too old to have the
-/// API route for workers.
+/// Returns whether a `not-permitted` error really means that the host is too old to support
+/// workers.
 ///
-/// A host answers a request for an unknown route by demanding the right `admin`. Matching on that
-/// text is safe, because only versions that are already released lack the route, and their text
-/// cannot change.
+/// Such a host lacks the workers' API route, and answers unknown routes by demanding the right
+/// `admin`. Matching on the error text is safe, because those versions are already released and
+/// their text cannot change.
 fn released_text_means_unknown_route(refusal: &str) -> bool {
     refusal.contains("right \"admin\"")
 }
