@@ -21,7 +21,7 @@ use crate::operation::{Admission, Effect, Operation};
 use crate::service::Service;
 use crate::session::Session;
 
-/// A request in progress. It holds the caller's permit until it is dropped.
+/// A request in progress. It counts against the limit on concurrent requests until it is dropped.
 pub struct Call {
     session: Session,
     operation: Operation,
@@ -71,8 +71,9 @@ impl Call {
         }
     }
 
-    /// Authenticates the caller, applies its rate limit, checks the operation's right on `object`,
-    /// and takes a permit.
+    /// Decides whether the request may proceed. Authenticates the caller, applies its rate limit,
+    /// and checks that it may perform the operation on `object`, such as a queue. Then acquires a
+    /// concurrency permit.
     ///
     /// # Errors
     /// `not-authorized`, `foreign-origin`, `rate-limited`, `not-permitted`, `too-many-requests`.

@@ -30,7 +30,7 @@ pub(crate) struct Registry {
 }
 
 struct Entry {
-    /// The fields that never change.
+    /// The details of the connection that never change, such as the client's address.
     view: ConnectionView,
     counters: ConnectionCounters,
     /// The handle that tracks this connection's exclusive queues, which no other connection may
@@ -50,7 +50,8 @@ pub struct ClientInfo {
     pub heartbeat: u16,
 }
 
-/// The figures that a front end keeps up to date for operators.
+/// The live statistics of one client connection. The protocol server updates them, and operators
+/// see them in the list of connections.
 #[derive(Default)]
 pub struct ConnectionCounters {
     pub channels: AtomicU32,
@@ -92,7 +93,8 @@ impl Registry {
         entries.into_iter().map(view).collect()
     }
 
-    /// Returns an open connection as the owner of its exclusive queues.
+    /// Returns the handle that tracks the exclusive queues of connection `id`, or `None` if that
+    /// connection is not open.
     pub(crate) fn owner_of(&self, id: u64) -> Option<Connection> {
         self.open.borrow().get(&id).map(|it| it.owner.clone())
     }
@@ -231,7 +233,7 @@ impl Registration {
         self.entry.view.id
     }
 
-    /// Returns the connection's figures.
+    /// Returns the connection's live statistics, such as the bytes sent and received.
     pub fn counters(&self) -> &ConnectionCounters {
         &self.entry.counters
     }

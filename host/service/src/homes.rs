@@ -18,9 +18,11 @@ use crate::operation::{AtHome, Effect, Operation};
 use crate::redaction::errors;
 use crate::session::{Session, Subject};
 
-/// How long a forwarded get may continue after this manager has begun to drain. A get that has
-/// already leased a message needs time to return it, because an abandoned lease counts as a failed
-/// attempt. A get that is still waiting must end soon, because it holds up a handover.
+/// How long a forwarded get request may continue after this queue manager has begun to shut down.
+///
+/// A get that has already leased a message needs time to respond, because an abandoned lease counts
+/// as a failed attempt. A get that is still waiting for a message must end soon, because it delays
+/// handing the store to another host.
 const DRAIN_GRACE: Duration = Duration::from_secs(1);
 
 /// The remote queue manager that stores a queue's messages (its home), to which a request is

@@ -10,7 +10,8 @@ use tokio::sync::Mutex;
 /// How long a request waits for the database before it uses the last known list of hosts.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Ensures that at most one thread waits for the database on behalf of requests.
+/// A lock that lets only one request at a time read the list of hosts from the database, so that at
+/// most one thread is blocked on it.
 static REFRESH_LOCK: Mutex<()> = Mutex::const_new(());
 
 /// Returns the list of hosts, freshly read from the database so that it reflects a handover that

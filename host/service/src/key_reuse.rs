@@ -41,7 +41,7 @@ const MIN_MEMORY: Millis = 600_000;
 pub(crate) struct KeyReuse {
     callers: Mutex<HashMap<String, Mismatches>>,
     hasher: RandomState,
-    /// Limits the warnings about keys that a queue does not remember.
+    /// Rate-limits the warning that a caller sends idempotency keys to a queue that ignores them.
     ignored_keys: Throttle,
 }
 
@@ -88,8 +88,11 @@ impl Session {
         identity.may_on(Right::Browse, queue) || identity.may_on(Right::Get, queue)
     }
 
-    /// Checks that the caller may learn whether its put matched the earlier put with the same key.
-    /// A front end that forwards a put calls this before it passes such a response on.
+    /// Checks that the caller may be told whether its put equals an earlier put with the same
+    /// idempotency key. `is_same` is the result of that comparison. Without a limit, a caller that
+    /// may not read the queue could guess the earlier message.
+    ///
+    /// A front end that forwards a put calls this before it relays the response.
     ///
     /// # Errors
     /// Returns `not-permitted` if the caller has reused the key too often.

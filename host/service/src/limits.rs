@@ -25,9 +25,8 @@ pub struct Bounds {
     pub changes: usize,
     /// The maximum number of concurrent waiting gets and event streams.
     pub waiting: usize,
-    /// The total from which each token's queue quota is computed. A token may define only a share
-    /// of this many queues. The quota applies to tokens whose right `define` comes from a grant and
-    /// not from their role.
+    /// The number of queues on which queue quotas are based. Each token may define only a share of
+    /// this number. Tokens whose role includes the right `define` have no quota.
     pub queues: usize,
     /// The maximum size of one request body, in bytes.
     pub body_limit: usize,

@@ -103,7 +103,8 @@ pub(crate) fn unknown_route_refusal(identity: &Identity) -> ApiError {
     ApiError::new(Code::NotPermitted, detail)
 }
 
-/// Returns the error for a missing right on an exchange, or on every exchange for `None`.
+/// Returns the error for a caller that lacks `right` on `exchange`. Pass `None` if the caller does
+/// not have that right on any exchange.
 #[cold]
 pub(crate) fn exchange_refusal(
     identity: &Identity,

@@ -233,7 +233,8 @@ operations! {
     AlterQueue => change(OnQueue(Define), "queue-alter"),
     /// Creates a queue that a client declares. Creating a temporary queue is not audited.
     DeclareQueue => change(OnQueue(Define), "queue-declare"),
-    /// Creates an exclusive queue that the server names. The log records only a refusal.
+    /// Creates an exclusive queue with a server-generated name. The operation appears in the audit
+    /// log only if it is denied.
     DeclarePrivateQueue => change(Identity, "queue-declare"),
     /// Removes the waiting messages of a queue that a client declared.
     PurgeQueue => bulk(OnQueue(Get), "queue-clear").at_home(Refuse),
@@ -345,7 +346,8 @@ operations! {
     ResetChannel => change(Everywhere(Operate), "channel-reset"),
     /// Tests a channel.
     PingChannel => change(Everywhere(Operate), "channel-ping"),
-    /// Unbinds a sending queue manager's name from its token.
+    /// Forgets which access token a sending queue manager uses, so that another token can send
+    /// under that manager's name.
     ReleaseSender => change(Everywhere(Admin), "sender-release"),
     /// Lists the databases that handlers use.
     ListDatabases => read(Everywhere(Observe)),

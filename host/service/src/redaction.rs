@@ -80,8 +80,10 @@ pub(crate) fn event(identity: &Identity, event: &mut HostEvent) {
     }
 }
 
-/// Redacts the host's status in the response to a pause or resume request, whose caller may lack
-/// the right `observe`. Every field is listed, so that a new one is not revealed by default.
+/// Redacts the host's status for a caller without the right `observe`. Such a caller can receive
+/// the status in the response to a pause or resume request.
+///
+/// The code names every field explicitly, so that a field added later is not revealed by accident.
 pub(crate) fn status(identity: &Identity, view: StatusView) -> StatusView {
     if identity.may(Right::Observe) {
         return view;
@@ -163,8 +165,11 @@ pub(crate) fn home(identity: &Identity, mut view: HomeView) -> HomeView {
     view
 }
 
-/// Redacts a target in the response to a probe or close request. The description of an open circuit
-/// names tasks, which may belong to a queue that the identity may not see.
+/// Redacts the status of a target (an external service that handlers call), as returned after
+/// probing or closing its circuit breaker.
+///
+/// The description of an open breaker needs the right `observe`, because it can name tasks of
+/// queues that the identity may not see.
 pub(crate) fn target(identity: &Identity, mut view: TargetView) -> TargetView {
     view.queues.retain(|queue| identity.sees(queue));
     if view.is_open() && !identity.may(Right::Observe) {
@@ -253,8 +258,12 @@ pub(crate) fn reveal_cause(identity: &Identity, failures: Option<&mut FailuresVi
     }
 }
 
-/// Redacts the error of a message's last attempt. `names_no_other` is set for a request that
-/// another queue manager forwarded, because the rights of that manager's client are unknown here.
+/// Hides the queue and exchange names that the identity may not see in the error of a message's
+/// last attempt.
+///
+/// If `names_no_other` is set, all such names except the queue on which the attempt failed are
+/// hidden. Set it for a request that another queue manager forwarded, because the original client's
+/// rights are unknown here.
 pub(crate) fn last_error(identity: &Identity, error: &mut LastFailure, names_no_other: bool) {
     if names_no_other {
         error.words = redact::queues(&error.words, |queue| *queue == error.queue);
@@ -278,7 +287,8 @@ fn hide_names(identity: &Identity, record: &mut DeadLetter) {
     record.hide_exchanges(&|exchange| identity.sees_exchange(exchange));
 }
 
-/// Returns a redactor that hides the same names in dead-letter records as [`message`].
+/// Returns a redactor for dead-letter records. Like [`message`], it hides the names that the
+/// identity may not see.
 pub(crate) fn redactor(identity: &Identity) -> Redactor {
     if identity.may(Right::Observe) {
         return Redactor::default();
@@ -287,8 +297,8 @@ pub(crate) fn redactor(identity: &Identity) -> Redactor {
     Redactor::by(move |record| hide_names(&identity, record))
 }
 
-/// Redacts an explanation. The last failure's error message is included only if the identity may
-/// browse the queue.
+/// Redacts the explanation of why a queue does or does not start a task. The last failure's error
+/// message is included only if the identity may browse the queue.
 pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explanation {
     let is_restricted = view.is_start_failure && !identity.may(Right::Observe);
     if identity.may_on(Right::Browse, &view.queue) && !is_restricted {
@@ -346,8 +356,9 @@ pub(crate) fn dead_letters(identity: &Identity, view: &mut DeadLettersView) {
     }
 }
 
-/// Removes the names of plugins from a redrive's result, unless the identity may see every queue
-/// that received a message. The right to redrive gives no right on those queues.
+/// Removes plugin names from the result of a redrive, unless the identity may see all the
+/// destination queues. Being allowed to redrive dead letters does not imply being allowed to see
+/// the queues that they return to.
 pub(crate) fn redriven(identity: &Identity, done: &mut DeadLettersDone) {
     if !done.origins.iter().all(|queue| identity.sees(queue)) {
         done.compiling.clear();

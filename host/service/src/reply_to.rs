@@ -12,12 +12,14 @@ use crate::error::Result;
 use crate::session::Session;
 
 impl Session {
-    /// Checks that the caller may name `address` as a message's reply-to queue. Otherwise the
-    /// caller could have a handler put a reply on another client's reply queue.
+    /// Checks that the caller may use `address` as a message's reply-to queue. Without this check,
+    /// the caller could make a handler send a reply to another client's reply queue.
+    ///
+    /// Knowing a reply queue's random name is normally sufficient. A caller that could find the
+    /// name by listing queues or browsing messages also needs the right `put` on that queue.
     ///
     /// # Errors
-    /// Returns `not-permitted` if the caller could have looked the address up, and may not put
-    /// there.
+    /// Returns `not-permitted` if the caller needs that right and lacks it.
     pub fn check_reply_to(&self, address: &QueueName) -> Result<()> {
         if !address.is_server_named() {
             return Ok(());
@@ -53,15 +55,18 @@ impl Session {
         })
     }
 
-    /// Returns whether the caller could discover a reply address by listing queues or browsing
-    /// messages, without having the right to get the request. In that case, knowing the address
-    /// does not show that the caller received the request.
+    /// Returns whether the caller could learn the reply queue name `address` by listing queues or
+    /// browsing messages, without being allowed to consume the request.
+    ///
+    /// Knowing the name normally proves that a caller received the request. For such a caller it
+    /// proves nothing.
     pub(crate) fn can_look_up(&self, address: &QueueName) -> bool {
         let identity = self.identity();
         !identity.may(Right::Get) && (identity.sees(address) || self.can_browse_others())
     }
 
-    /// Returns whether the caller may browse a queue from which it may not get.
+    /// Returns whether there is any queue on which the caller has the right `browse` but lacks the
+    /// right `get`.
     fn can_browse_others(&self) -> bool {
         let identity = self.identity();
         if identity.may(Right::Get) {

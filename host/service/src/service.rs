@@ -87,12 +87,12 @@ pub(crate) struct Shared {
     stopping: watch::Sender<bool>,
 }
 
-/// Returns a callback that tests whether a token is only a subscriber of an exchange, which means
-/// that it may neither publish to nor define the exchange. Such a token's queues may not apply back
-/// pressure to publishers.
+/// Returns a callback that tests whether a token lacks the rights both to publish to an exchange
+/// and to define it. Such a token is a mere subscriber, so its queues may not apply back pressure
+/// to the exchange's publishers.
 ///
 /// The callback returns `false` for a revoked token. Otherwise, replacing an administrator's token
-/// would make the queues of the old token start dropping messages.
+/// would make the old token's queues start dropping messages.
 fn subscriber_check(access: Access) -> SubscriberCheck {
     Box::new(move |name: &str, exchange: &ExchangeName| {
         let tokens = access.tokens().map(|(_, all)| all).unwrap_or_default();

@@ -190,7 +190,8 @@ impl Session {
         VisibleQueues::by(move |queue| identity.may_on(right, queue))
     }
 
-    /// Requires a right on a queue, in addition to the operation's own.
+    /// Checks that the caller has `right` on `queue`. Use it when an operation needs a right beyond
+    /// the one in its access rule.
     pub(crate) fn require(&self, right: Right, queue: &QueueName) -> Result<()> {
         let checked = Need::OnQueue(right).check(self.identity(), Scope::Queue(queue));
         checked.or_else(|error| self.unless_private(right, queue, error))
@@ -243,7 +244,8 @@ impl Session {
         Err(ApiError::new(Code::NotPermitted, text))
     }
 
-    /// Requires a right on all queues, in addition to the operation's own.
+    /// Checks that the caller has `right` on all queues. Use it when an operation needs a right
+    /// beyond the one in its access rule.
     pub(crate) fn require_everywhere(&self, right: Right) -> Result<()> {
         Need::Everywhere(right).check(self.identity(), Scope::Unnamed)
     }
@@ -403,7 +405,9 @@ impl Session {
     }
 
     /// Waits until the audit entries written so far are on disk. A failure is only logged, because
-    /// the change has already been made. The future is boxed to keep those of puts and gets small.
+    /// the audited change has already been made.
+    ///
+    /// The future is boxed so that it does not increase the size of the futures for puts and gets.
     #[cold]
     pub fn sync_audit(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let audit = self.config().audit.clone();

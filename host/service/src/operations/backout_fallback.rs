@@ -16,9 +16,11 @@ use crate::error::{Result, internal};
 const ATTRIBUTES: [&str; 4] = ["backout-queue", "default-expiry", "max-depth", "put"];
 
 impl Definitions<'_> {
-    /// Checks that deleting `queue` would not send failed messages that the caller may not read to
-    /// the dead-letter queue, where the caller could read them. This covers later failures on
-    /// `queue` itself, and on the queues that use `queue` as their backout queue.
+    /// Checks that deleting `queue` would not expose failed messages to the caller.
+    ///
+    /// Without a backout queue, failed messages go to the dead-letter queue, which the caller may
+    /// be able to read. The check covers later failures on `queue` itself, and on the queues that
+    /// use it as their backout queue.
     pub(super) fn check_fallback_of_deletion(self, queue: &QueueName) -> Result<()> {
         if !self.gains_from_fallback(queue) {
             return Ok(());
@@ -27,9 +29,9 @@ impl Definitions<'_> {
         self.check_as_backout_queue(queue)
     }
 
-    /// Checks that setting a queue attribute would not send failed messages that the caller may not
-    /// read to the dead-letter queue, where the caller could read them. A null `value` resets the
-    /// attribute.
+    /// Checks that setting a queue attribute would not expose failed messages to the caller. Some
+    /// changes redirect them from a backout queue to the dead-letter queue, which the caller may be
+    /// able to read. A null `value` resets the attribute.
     pub(super) fn check_fallback_of_change(
         self,
         queue: &QueueName,
@@ -74,10 +76,11 @@ impl Definitions<'_> {
             && !self.may_read(queue)
     }
 
-    /// Refuses a change to `queue` if its failed messages now go to a backout queue that the caller
-    /// may not read. Call this only if the caller may not read `queue` either.
+    /// Refuses a change to `queue` unless the caller may read its backout queue. The change could
+    /// redirect failed messages from there to the dead-letter queue, and so expose them. Call this
+    /// only if the caller may not read `queue` itself.
     ///
-    /// The change is allowed if the backout queue does not exist, because the failed messages then
+    /// The change is allowed if the backout queue does not exist, because failed messages then
     /// already go to the dead-letter queue.
     fn check_as_source(self, queue: &QueueName) -> Result<()> {
         let letters = self.handle().dead_letters();
@@ -88,8 +91,9 @@ impl Definitions<'_> {
         }
     }
 
-    /// Refuses a change to `queue` if it is the backout queue of a queue that the caller may not
-    /// read. Call this only if the caller may not read `queue` either.
+    /// Refuses a change to the backout queue `queue` unless the caller may read every queue that
+    /// sends failed messages to it. The change could redirect those messages to the dead-letter
+    /// queue, and so expose them. Call this only if the caller may not read `queue` itself.
     fn check_as_backout_queue(self, queue: &QueueName) -> Result<()> {
         let sources = self.handle().dead_letters().sources_of(queue);
         match sources.iter().all(|source| self.may_read(source)) {

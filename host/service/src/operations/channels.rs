@@ -100,7 +100,8 @@ impl Channels<'_> {
         Ok(redaction::ping(self.identity(), view))
     }
 
-    /// Unbinds a sending manager's name from its token.
+    /// Forgets which access token the sending queue manager `name` uses, so that another token can
+    /// send under that name.
     pub async fn release_sender(self, name: &ManagerName) -> Result<SenderView> {
         let work = self.handle().channels().release_sender(name);
         self.perform(ReleaseSender, OnObject(name.as_str()), work)

@@ -22,7 +22,8 @@ use crate::session::Subject::*;
 facet!(Consumers, consumers, "consumers");
 
 impl Consumers<'_> {
-    /// Opens a receiver for the caller.
+    /// Creates a `Receiver`, through which a client subscribes to queues and acknowledges messages
+    /// with the caller's rights.
     ///
     /// # Panics
     /// Panics if it is called outside an async runtime.
@@ -36,8 +37,8 @@ impl Consumers<'_> {
         }
     }
 
-    /// Returns the number of a queue's consumers, after assigning them the messages that they can
-    /// take. Returns 0 for a queue that the caller may not see.
+    /// Returns the number of a queue's consumers, or 0 if the caller may not see the queue. As a
+    /// side effect, it first assigns waiting messages to the consumers that can take them.
     pub fn count(self, queue: &QueueName) -> u32 {
         let allowed = self.authorize(ShowQueue, OnQueue(queue));
         allowed.map_or(0, |()| self.handle().consumers().count(queue))
@@ -70,7 +71,8 @@ impl Consumers<'_> {
         Ok(self.handle().consumers().totals())
     }
 
-    /// Returns the number of messages that a connection holds.
+    /// Returns the number of messages that were delivered on a connection and are not yet
+    /// acknowledged.
     pub fn unacked_of(self, connection: u64) -> Result<u64> {
         self.authorize(ShowStatus, OnHost)?;
         Ok(self.handle().consumers().unacked_of(connection))
@@ -85,7 +87,8 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Checks the right `get`, and writes a refusal to the audit log.
+    /// Checks that the caller has the right `get` on `queue`. A denial is written to the audit log
+    /// under the name `action`.
     fn authorize(&self, action: &str, queue: &QueueName) -> Result<()> {
         let allowed = self.session.authorize(GetMessages, OnQueue(queue));
         if let Err(error) = &allowed {
@@ -102,7 +105,8 @@ impl Receiver {
         subscribed.map_err(|error| self.session.redact(error))
     }
 
-    /// Ends a subscription. The messages that were already assigned to it are still reported.
+    /// Ends a subscription. [`Self::poll_events`] still delivers the messages that were already
+    /// assigned to it.
     pub fn cancel(&mut self, id: ConsumerId) {
         self.inner.cancel(id);
     }
@@ -122,7 +126,8 @@ impl Receiver {
         self.inner.set_shared_prefetch(prefetch);
     }
 
-    /// Takes one message, and returns how many more are ready.
+    /// Takes the next message from `queue`, if there is one. Returns it with the number of messages
+    /// that are still ready.
     pub fn get(&mut self, queue: &QueueName, auto_ack: bool) -> Result<Option<(Delivery, u64)>> {
         self.authorize("get", queue)?;
         let got = self.inner.get(queue, auto_ack);
@@ -148,7 +153,9 @@ impl Receiver {
         polled
     }
 
-    /// Stages the outcome of one delivery, or of all deliveries up to `tag`.
+    /// Buffers the outcome of the delivery `tag`, such as an acknowledgement. With `multiple`, the
+    /// outcome also applies to all earlier deliveries. It takes effect with the next
+    /// [`Self::flush`] or [`Self::commit`].
     pub fn settle(
         &mut self,
         tag: u64,
@@ -158,12 +165,13 @@ impl Receiver {
         self.inner.settle(tag, multiple, outcome)
     }
 
-    /// Submits the staged outcomes.
+    /// Submits the acknowledgements and rejections that [`Self::settle`] has buffered.
     pub fn flush(&mut self) {
         self.inner.flush();
     }
 
-    /// Resolves when everything that has been flushed is visible to other operations.
+    /// Resolves when the acknowledgements and rejections submitted by [`Self::flush`] are visible
+    /// to other operations.
     pub fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.inner.poll_flushed(cx)
     }
@@ -174,17 +182,20 @@ impl Receiver {
         self.inner.is_stalled()
     }
 
-    /// Returns all unacknowledged messages that have no staged outcome to their queues.
+    /// Returns all unacknowledged messages to their queues, except those for which [`Self::settle`]
+    /// has buffered an outcome.
     pub fn recover(&mut self) {
         self.inner.recover();
     }
 
-    /// Discards the staged outcomes.
+    /// Discards the acknowledgements and rejections that [`Self::settle`] has buffered. Their
+    /// messages count as unacknowledged again.
     pub fn rollback(&mut self) {
         self.inner.rollback();
     }
 
-    /// Commits the staged outcomes and `publishes` in one unit of work.
+    /// Commits `publishes` in one unit of work with the acknowledgements and rejections that
+    /// [`Self::settle`] has buffered.
     pub async fn commit(&mut self, publishes: Vec<Publish>) -> Result<Vec<Published>> {
         for publish in &publishes {
             self.session.exchanges().check_publish(publish)?;

@@ -74,7 +74,8 @@ fn count(done: &DeadLettersDone, entry: &mut Entry) {
 }
 
 impl DeadLetters<'_> {
-    /// Returns a queue's dead letters in groups, and the names of all backout queues.
+    /// Returns a grouped summary of the dead letters on `queue`. The result also lists the names of
+    /// all backout queues.
     pub async fn summary(self, queue: QueueName) -> Result<DeadLettersView> {
         let work = self.blocking(move |handle| handle.dead_letters().summary(&queue, false));
         let mut view = self.perform(ShowDeadLetters, OnHost, work).await?;

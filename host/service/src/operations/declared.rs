@@ -25,7 +25,8 @@ use crate::session::Subject::*;
 
 facet!(Declared, declared, "queues that clients declare");
 
-/// How often a declaration is tried while other clients create and delete the same queue.
+/// The maximum number of attempts to declare a queue. Retries are needed if other clients create
+/// and delete the same queue concurrently.
 const DECLARE_ATTEMPTS: usize = 16;
 
 /// The name of a queue that is being declared.
@@ -34,7 +35,8 @@ pub enum QueueChoice {
     Named(QueueName),
     /// The server chooses a name that starts with `amq.gen-`.
     ServerNamed,
-    /// The server chooses a direct reply-to address.
+    /// The server generates a name that starts with `amq.rabbitmq.reply-to.`, for RabbitMQ's direct
+    /// reply-to feature.
     DirectReply,
 }
 
@@ -72,7 +74,8 @@ impl QueueOwner {
 }
 
 impl Declared<'_> {
-    /// Returns the owner for the newly registered connection `id`. Call it once per connection.
+    /// Creates the handle that owns the exclusive queues of the newly registered connection `id`.
+    /// Call it once per connection.
     #[must_use]
     pub fn owner(self, id: u64) -> QueueOwner {
         QueueOwner(Arc::new(Owner {
@@ -81,8 +84,10 @@ impl Declared<'_> {
         }))
     }
 
-    /// Creates a queue, or checks that it exists as declared. Only creating needs the right
-    /// `define`, and any caller may create an exclusive queue that the server names.
+    /// Creates a queue, or checks that the existing queue matches `declaration`.
+    ///
+    /// The right `define` is needed only if the queue is created. It is not needed for an exclusive
+    /// queue with a server-generated name.
     pub async fn declare(
         self,
         choice: QueueChoice,
@@ -169,7 +174,8 @@ impl Declared<'_> {
         }
     }
 
-    /// Requires any right on a queue. The error names `wanted`.
+    /// Checks that the caller has at least one right on `queue`. If it has none, the error reports
+    /// `wanted` as the missing right.
     fn require_any(self, queue: &QueueName, wanted: Right) -> Result<()> {
         match self.identity().sees(queue) {
             true => Ok(()),
@@ -177,7 +183,8 @@ impl Declared<'_> {
         }
     }
 
-    /// Audits a result if it is a refusal, and redacts its error.
+    /// Returns `result` with any error redacted for the caller. If the error denies access, it is
+    /// also written to the audit log.
     fn audit_refusal<T>(self, action: &str, queue: &QueueName, result: Result<T>) -> Result<T> {
         result.map_err(|error| {
             if is_refusal(error.code) {
@@ -205,7 +212,7 @@ impl Declared<'_> {
         checked.or_else(|error| self.require_any(queue, Right::Get).and(Err(error)))
     }
 
-    /// Waits until a queue that is deleting itself is gone, with its bindings.
+    /// Waits for a pending automatic deletion of `queue` and its bindings to finish.
     pub async fn settle(self, queue: &QueueName) {
         // The queue is hidden from clients even if its deletion is delayed.
         let _ = self.handle().declared().await_deletion(queue).await;
@@ -236,9 +243,11 @@ impl Declared<'_> {
         self.audit_refusal("queue-delete", queue, deleted)
     }
 
-    /// Removes the messages that no consumer holds, and returns their number. The right `get` is
-    /// enough for a declared queue, as in RabbitMQ, but removes only the messages that the caller
-    /// could get. Any other queue needs `operate`.
+    /// Removes a queue's messages, except those that a consumer holds, and returns how many were
+    /// removed.
+    ///
+    /// This normally needs the right `operate`. As in RabbitMQ, the right `get` is enough for a
+    /// queue that an AMQP client declared. With only that right, only ready messages are removed.
     pub async fn purge(self, queue: &QueueName, owner: &QueueOwner) -> Result<u64> {
         let declared = self.handle().declared();
         let may_operate = self.identity().may_on(Right::Operate, queue);

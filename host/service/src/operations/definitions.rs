@@ -34,7 +34,8 @@ const REFUSING_ATTRIBUTES: [&str; 5] = [
     "usage",
 ];
 
-/// Returns whether a patch sets or resets one of the [`REFUSING_ATTRIBUTES`].
+/// Returns whether a patch sets or resets an attribute that can make a queue refuse messages. See
+/// [`REFUSING_ATTRIBUTES`].
 fn can_restrict(patch: &QueuePatch) -> bool {
     patch.max_depth.is_some()
         || patch.max_message_length.is_some()
@@ -147,7 +148,7 @@ impl Definitions<'_> {
         Ok(())
     }
 
-    /// Checks that the caller has any right besides `define` that is needed to delete this queue.
+    /// Checks the additional rights, beyond `define`, that deleting this queue may require.
     pub(super) async fn check_deletion(self, queue: &QueueName) -> Result<()> {
         // Deleting resets every attribute, and these two affect more than this queue.
         if let Ok(view) = self.handle().queues().get(queue.clone()).await
@@ -339,8 +340,9 @@ impl Definitions<'_> {
         Ok(())
     }
 
-    /// Checks that the caller has any right besides `define` that is needed to set this queue
-    /// attribute. A null `value` resets the attribute.
+    /// Checks the additional rights, beyond `define`, that setting this queue attribute may
+    /// require. For example, setting `process` requires `bind`. A null `value` resets the
+    /// attribute.
     fn check_attribute(self, queue: &QueueName, attribute: &str, value: &Raw) -> Result<()> {
         self.check_fallback_of_change(queue, attribute, value)?;
         match (attribute, value) {

@@ -27,7 +27,8 @@ const HARMLESS_ATTRIBUTES: [&str; 5] = [
 /// The rights on a queue through which a caller can obtain its messages.
 const READING_RIGHTS: [Right; 4] = [Right::Get, Right::Browse, Right::Work, Right::Bind];
 
-/// Returns whether a change to a queue attribute needs [`Session::check_queue_change`].
+/// Returns whether changing this queue attribute could redirect messages elsewhere. Such a change
+/// must pass [`Session::check_queue_change`].
 pub(super) fn can_divert(attribute: &str) -> bool {
     !HARMLESS_ATTRIBUTES.contains(&attribute)
 }
@@ -92,8 +93,8 @@ impl Session {
         }
     }
 
-    /// Returns whether the caller could read messages of `queue` that first move to the queue `to`,
-    /// and that `to` then passes on to its own dead-letter exchange.
+    /// Returns whether the caller could read messages of `queue` after two hops: first to the queue
+    /// `to`, and then through the dead-letter exchange of `to`.
     pub(super) fn could_read_past(&self, queue: &QueueName, to: &QueueName) -> bool {
         let declaration = self.handle().declared().declaration(to);
         declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
@@ -122,9 +123,11 @@ impl Session {
             || self.gains_processing(queue, |right| identity.may_somewhere(right))
     }
 
-    /// Returns whether the caller could read messages that are rerouted because `to` no longer
-    /// accepts them. Published messages then go to an alternate exchange, and dead letters go to
-    /// the dead-letter queue. Assumes that the caller may read from at least one queue or exchange.
+    /// Returns whether the caller could gain access to messages if the destination `to` stopped
+    /// accepting them. Published messages would then go to an alternate exchange, and dead letters
+    /// to the dead-letter queue.
+    ///
+    /// Call this only for a caller that may read from at least one queue or exchange.
     fn could_read_rerouted(&self, to: &Destination) -> bool {
         let (identity, exchanges) = (self.identity(), self.handle().exchanges());
         let is_closed = |it: &ExchangeName| !identity.may_on_exchange(ExchangeRight::Subscribe, it);

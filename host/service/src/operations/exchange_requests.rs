@@ -38,8 +38,8 @@ impl Exchanges<'_> {
         Ok((self.show(name)?, current.is_none()))
     }
 
-    /// Returns a warning if a restart will remove a binding, because one of its ends is
-    /// non-durable. A caller who may not change the binding gets none.
+    /// Returns a warning if a binding will not survive a restart, because its source or destination
+    /// is non-durable. Returns `None` if the caller may not change the binding.
     #[must_use]
     pub fn binding_warning(self, binding: &Binding) -> Option<String> {
         self.check_binding(binding).ok()?;
@@ -74,10 +74,11 @@ impl Exchanges<'_> {
         self.require_publish(exchange)
     }
 
-    /// Publishes a message, and returns the number of its queues and whether it was a duplicate.
+    /// Publishes a message. Returns the number of queues that it was routed to, and whether it was
+    /// a duplicate.
     ///
     /// # Errors
-    /// `unroutable` if no queue matches, unless `may_drop` is set.
+    /// Returns `unroutable` if no queue matches, unless `may_drop` is set.
     pub async fn publish_counted(self, publish: Publish, may_drop: bool) -> Result<(u32, bool)> {
         match self.publish(publish).await? {
             Published::Routed { queues, repeated } => Ok((queues, repeated)),

@@ -50,8 +50,8 @@ impl Exchanges<'_> {
         view
     }
 
-    /// Checks that an exchange exists. The built-in ones need no right, because clients check them
-    /// to test their connection.
+    /// Checks that an exchange exists. Any caller may check a built-in exchange, because clients do
+    /// so to test their connection.
     pub fn check_exists(self, name: &ExchangeName) -> Result<()> {
         self.authorize(ShowExchange, OnHost)?;
         if !name.is_reserved() {
@@ -60,7 +60,8 @@ impl Exchanges<'_> {
         self.handle().exchanges().get(name).map(drop)
     }
 
-    /// Returns up to `max` bindings whose two ends the caller may see, after skipping `skip`.
+    /// Returns up to `max` bindings that match `filter`, after skipping the first `skip`. A binding
+    /// is included only if the caller may see both its source and its destination.
     pub fn bindings(
         self,
         filter: &BindingFilter,
@@ -95,7 +96,7 @@ impl Exchanges<'_> {
     }
 
     /// Creates an exchange, or checks that the existing one has the same attributes. Returns
-    /// whether it is new. Declaring an existing exchange needs only any right on it.
+    /// whether it is new. If the exchange already exists, any right on it is sufficient.
     pub async fn declare(self, name: ExchangeName, definition: ExchangeDefinition) -> Result<bool> {
         let rights = self.check_definition(&name, &definition);
         let is_seen = self.check_exists(&name).is_ok();
@@ -133,9 +134,9 @@ impl Exchanges<'_> {
 
     /// Adds a binding, and returns whether it is new.
     ///
-    /// If the binding already exists, the caller does not need the extra rights for binding a
-    /// destination that can refuse messages. Clients repeat their bindings at every start,
-    /// including those that a more privileged token added.
+    /// Binding a destination that can refuse messages needs extra rights. They are waived if the
+    /// binding already exists, because clients redeclare all their bindings at startup, even those
+    /// that a more privileged token added.
     pub async fn bind(self, binding: Binding) -> Result<bool> {
         let rights = self.check_new_binding(&binding);
         let may_only_repeat = rights.is_err() && self.check_binding(&binding).is_ok();
@@ -311,8 +312,11 @@ impl Session {
         }
     }
 
-    /// Checks that the caller may make publishes to `source` fail. This needs `publish` or
-    /// `define-exchange` on that exchange, and on every exchange whose messages can reach it.
+    /// Checks the caller's rights for a change that could cause publishes to the exchange `source`
+    /// to fail, such as binding a queue that can refuse messages.
+    ///
+    /// The caller needs `publish` or `define-exchange` on `source`, and on every exchange that
+    /// routes to it.
     fn check_may_stall(&self, source: &ExchangeName) -> Result<()> {
         let identity = self.identity();
         let may_stall = |name: &ExchangeName| {

@@ -150,7 +150,8 @@ impl Host<'_> {
         })
     }
 
-    /// Authorises and audits a handover. `work` returns the names of the old and the new owner.
+    /// Authorises and audits the transfer of a shared store to another host. `work` performs the
+    /// transfer, and returns the names of the old and the new owner.
     pub async fn hand_over(
         self,
         work: impl Future<Output = Result<(String, String)>>,

@@ -133,12 +133,11 @@ impl Leases<'_> {
         self.perform(RejectLease, OnHost, work).await.map(drop)
     }
 
-    /// Settles leases and puts messages in one unit of work. Returns the same values as
-    /// [`Messages::put_unit`](super::Messages).
+    /// Acknowledges or rejects leased messages and puts new messages, all in one unit of work.
+    /// Returns the same values as [`Messages::put_unit`](super::Messages).
     ///
-    /// `origins` pairs leases with their queues, where another queue manager might store the queue.
-    /// The request fails if another manager holds one of those leases, because a unit of work
-    /// cannot span two queue managers.
+    /// `origins` gives the queue of each lease that might belong to another queue manager. The
+    /// request fails if one does, because a unit of work cannot span two queue managers.
     pub async fn settle(
         self,
         request: LeaseSettlement,
@@ -163,7 +162,8 @@ impl Leases<'_> {
         self.perform(SettleLeases, OnHost, work).await
     }
 
-    /// Runs a settlement in a task of its own, which goes on if the caller disconnects.
+    /// Commits the lease outcomes and puts in `request`. The work runs in a separate Tokio task, so
+    /// that it completes even if the caller disconnects.
     async fn commit(
         self,
         request: LeaseSettlement,

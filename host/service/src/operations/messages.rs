@@ -52,7 +52,8 @@ fn redacted(identity: &Identity, mut page: SearchPage) -> SearchPage {
     page
 }
 
-/// Keeps a search from matching queue names that may be hidden from the caller.
+/// Excludes queue names from a text search, unless the identity has the right `observe`. A match
+/// could otherwise reveal the name of a hidden queue.
 fn restricted(identity: &Identity, mut search: Search) -> Search {
     if let Some(text) = &mut search.text
         && !identity.may(Right::Observe)
@@ -240,7 +241,8 @@ impl Messages<'_> {
         Ok((queue, found, preview))
     }
 
-    /// Returns a message's lineage, limited to the queues that the caller may browse.
+    /// Returns the messages that led to message `id` or resulted from it. Only queues that the
+    /// caller may browse are included.
     pub async fn lineage(self, id: MessageId) -> Result<Lineage> {
         let browsable = self.queues_with(Right::Browse);
         let work = self.scanning(move |handle| handle.messages().lineage(id, &browsable));
@@ -260,7 +262,7 @@ impl Messages<'_> {
         Ok(browsed)
     }
 
-    /// Returns one message with its dead-letter record as it is stored.
+    /// Returns one message without redacting its dead-letter record.
     async fn peek(self, queue: &QueueName, id: MessageId) -> Result<Browsed> {
         let name = queue.clone();
         let work = self.blocking(move |handle| handle.messages().peek(&name, id));

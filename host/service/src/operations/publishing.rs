@@ -145,11 +145,12 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Routes a message and adds it behind all earlier ones. It gets exactly one result.
+    /// Routes a message and appends it to the pending publishes. [`Self::poll_results`] later
+    /// returns exactly one result for it.
     ///
     /// # Errors
-    /// `not-permitted`, `unknown-exchange`, `internal-exchange`, `invalid-message` or
-    /// `fan-out-too-large`. The message is not added then.
+    /// Returns `not-permitted`, `unknown-exchange`, `internal-exchange`, `invalid-message` or
+    /// `fan-out-too-large`. The message is then not appended.
     pub fn push(&mut self, publish: Publish) -> Result<()> {
         match self.session.admit_publish(publish, Session::audit_publish) {
             Ok(routed) => self.inner.push(routed),
@@ -163,8 +164,10 @@ impl Publisher {
         self.inner.flush();
     }
 
-    /// Appends at least one result to `results`, in the order of the pushes. Messages are retried
-    /// only during this call, so poll until [`Self::pending`] is zero.
+    /// Polls for finished publishes. When ready, it has appended at least one result to `results`,
+    /// in the order in which the messages were pushed.
+    ///
+    /// Retries happen only during this call, so keep polling until [`Self::pending`] is zero.
     pub fn poll_results(&mut self, cx: &mut Context<'_>, results: &mut Vec<Published>) -> Poll<()> {
         let before = results.len();
         let polled = self.inner.poll_results(cx, results);
@@ -181,7 +184,8 @@ impl Publisher {
         self.inner.pending()
     }
 
-    /// Returns whether the caller should push more messages before it has collected results.
+    /// Returns whether the publisher has room for more pending messages. If not, the caller should
+    /// collect results before it pushes more.
     pub fn has_room(&self) -> bool {
         self.inner.has_room()
     }

@@ -18,10 +18,12 @@ use crate::operation::Operation::*;
 use crate::redaction;
 use crate::session::Subject::*;
 
-/// The maximum number of consumers in an explanation.
+/// The maximum number of consumers listed in the explanation of why a queue does or does not start
+/// a task.
 const EXPLAINED_CONSUMERS: usize = 100;
 
-/// The start of the note about consumers that ends an explanation's sentence.
+/// The prefix of the note about a queue's AMQP consumers. The note is appended to the sentence that
+/// explains why the queue does or does not start a task.
 const CONSUMERS_NOTE: &str = " (AMQP consumers: ";
 
 /// Cuts the note about a queue's consumers off the explanation text that another queue manager

@@ -42,7 +42,8 @@ impl State<'_> {
         self.perform(ShowState, OnObject(&object), work).await
     }
 
-    /// Sets a key, provided that it has the revision `if_revision`, if that is given.
+    /// Sets a key in a plugin's state. If `if_revision` is given, the key's current revision must
+    /// equal it.
     pub async fn set(
         self,
         plugin: &PluginName,
@@ -59,7 +60,8 @@ impl State<'_> {
         self.perform(SetState, OnObject(&object), work).await
     }
 
-    /// Deletes a key, provided that it has the revision `if_revision`, if that is given.
+    /// Deletes a key from a plugin's state. If `if_revision` is given, the key's current revision
+    /// must equal it.
     pub async fn delete(
         self,
         plugin: &PluginName,

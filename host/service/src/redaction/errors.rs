@@ -51,8 +51,8 @@ const fn is_refusal_by_queue(code: Code) -> bool {
     )
 }
 
-/// Removes from an error what a caller without the right `observe` may not read. `is_visible`
-/// selects the queues that the caller may know.
+/// Redacts an error for a caller without the right `observe`. `is_visible` returns whether the
+/// error may name a given queue.
 pub(crate) fn restrict(error: &mut ApiError, is_visible: impl Fn(&QueueName) -> bool) {
     if let Some(summary) = summary(error.code) {
         let progress = match error.changed_messages {

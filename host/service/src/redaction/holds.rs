@@ -45,12 +45,13 @@ const OPEN_REASONS: &[&str] = &[
     "queue-moving",
 ];
 
-/// The reason codes for a shortage of resources. Their own text may be shown to a caller without
-/// the right `observe`. An explanation appends the state of each worker to that text, however, and
-/// may then no longer be shown.
+/// The reason codes which mean that a task cannot start for lack of resources.
+///
+/// Their text may be shown to a caller without the right `observe`. The exception is a queue's
+/// explanation that appends the state of each worker to the text.
 const SHORTAGES: &[&str] = &["insufficient-memory", "insufficient-fuel", "no-task-slot"];
 
-/// The conditions whose value is open in every state.
+/// The trigger conditions whose values may always be shown to a caller without the right `observe`.
 const OPEN_CONDITIONS: &[&str] = &[
     "store-writes",
     "host-runs",
@@ -72,7 +73,7 @@ const OPEN_CONDITIONS: &[&str] = &[
     "channel-sends",
 ];
 
-/// The alarms about a queue whose description is open.
+/// The queue alarms whose descriptions may be shown to a caller without the right `observe`.
 const OPEN_ALARMS: &[&str] = &[
     "oldest-waiting",
     "service-interval",
@@ -121,7 +122,8 @@ fn summary(code: &str) -> String {
     format!("{fact}; {NEEDS_OBSERVE}")
 }
 
-/// Redacts the text of the reason with the given code.
+/// Redacts `text`, which explains why a queue does not start a task. The reason's `code` decides
+/// whether a caller without the right `observe` gets the text or only a generic summary.
 pub(crate) fn reason(identity: &Identity, code: &str, text: &mut String) {
     if identity.may(Right::Observe) || is_open(code) {
         handler_text(identity, text);
