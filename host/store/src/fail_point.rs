@@ -34,7 +34,7 @@ pub(crate) const SALVAGE_ABORT: &str = "salvage.step.abort";
 pub(crate) const SYNC_FAIL: &str = "commit.sync.fail";
 /// A fail point that aborts the process just after messages were taken, while they are in flight.
 pub(crate) const TAKE_ABORT: &str = "take.after-hold.abort";
-/// A fail point that makes the disk guard's thread panic.
+/// A fail point that causes a panic in the thread that runs the periodic disk checks.
 pub(crate) const GUARD_PANIC: &str = "guard.step.panic";
 /// A fail point that aborts the process after a handler's transaction has claimed its messages'
 /// rows in the inbox table, which detects duplicate deliveries.

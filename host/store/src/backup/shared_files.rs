@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use oncue_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The state of a shared store's tokens and plugin files, as one host knows it.
+/// The versions of a shared store's access tokens and plugin files that one host has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileVersions {
     /// The id of the shared store.

@@ -43,11 +43,11 @@ pub trait Connection: Send {
     /// if the database has lost the log entry that `beat` reports as durable.
     fn beat(&mut self, beat: &Beat) -> io::Result<bool>;
 
-    /// Waits until any running append to the log has finished. It does so by updating the lease's
-    /// database row, which an append keeps locked.
+    /// Waits until any running append to the log has finished. An append locks the lease's database
+    /// row, so this call waits by updating that row.
     ///
     /// If the process with id `nonce` holds the lease, the call also increments the lease's epoch
-    /// and returns the new epoch.
+    /// (its fencing token) and returns the new value.
     fn fence(&mut self, nonce: u64) -> io::Result<Option<u64>>;
 
     /// Gives up the store's lease, provided that the lease still has the given `epoch`. This

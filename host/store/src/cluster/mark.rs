@@ -14,7 +14,8 @@ use crate::log::{HIGH_WATER_FILE, Position};
 
 const SLOTS: [u64; 2] = [0, 4096];
 
-/// The offset of the slot that is not synced. Older versions neither read nor write it.
+/// The offset in the `high-water` file at which the last durable log position is written without a
+/// sync. Older versions neither read nor write this record.
 const UNSYNCED_SLOT: u64 = 8192;
 
 /// The size in bytes of a high-water mark on disk. The mark consists of the store's id, the number
@@ -61,7 +62,8 @@ impl Mark {
         Ok(Some(newer.unwrap_or(synced)))
     }
 
-    /// Returns the first intact mark in `slots`.
+    /// Reads the `high-water` file at each of the offsets in `slots`, and returns the first intact
+    /// record.
     fn read_first(file: &dyn DiskFile, slots: &[u64]) -> io::Result<Option<Self>> {
         let size = file.size()?;
         for slot in slots

@@ -13,14 +13,16 @@ use super::member::Identity;
 /// as the store's owner.
 pub(super) const UNFIT: &str = "unfit: ";
 
-/// Returns whether a host's [`HostReport::trouble`] reports that it is up to date but unfit to own
-/// the store. Released hosts store this fact in the roster only as a prefix of that text.
+/// Returns whether a [`HostReport::trouble`] text says that the host is up to date but would not
+/// work properly as the store's owner. This has to match a prefix of the text, because released
+/// versions report the condition in no other way.
 #[must_use]
 pub fn reports_unfit(trouble: &str) -> bool {
     trouble.starts_with(UNFIT)
 }
 
-/// The status note of a host that understands exchanges, declared queues and AMQP properties.
+/// The key of the status note with which a host announces its support for exchanges, declared
+/// queues and AMQP properties.
 pub(super) const AMQP_NOTE: &str = "amqp";
 
 /// The value of [`AMQP_NOTE`] on a host that has found exchanges, declared queues or AMQP

@@ -87,15 +87,17 @@ impl SharedLog {
         self.mark.lock().take();
     }
 
-    /// Writes the high-water mark without a sync, so that it survives a crash of this process.
+    /// Writes the position of the last durable log entry to the `high-water` file, without syncing
+    /// it. The write survives a crash of this process, but may not survive a power failure.
     fn write_mark_unsynced(&self) -> io::Result<()> {
         let file = self.mark_file.lock();
         self.mark()
             .map_or(Ok(()), |mark| mark.write_unsynced(file.as_ref()))
     }
 
-    /// Saves the high-water mark after new log entries. The entries are durable even if this fails,
-    /// and the next checkpoint reports a failing disk.
+    /// Records the position of the last durable log entry in the `high-water` file. A failure is
+    /// only logged, because the entries themselves are already durable and the next checkpoint
+    /// reports a failing disk.
     fn save_progress(&self) {
         if let Err(error) = self.write_mark_unsynced() {
             tracing::debug!(%error, "could not write the high-water file");
@@ -113,9 +115,9 @@ impl SharedLog {
 
     /// Clears the database's report of lost commits, if this host was started with `--accept-loss`.
     ///
-    /// The caller must first increase the store's startup count. Message ids are derived from that
-    /// count, and the lost commits may have increased it. Without the increase, the next owner
-    /// could reuse message ids.
+    /// The caller must first increase the store's startup count, from which message ids are
+    /// derived. The lost commits may have included startups, so the next owner could otherwise
+    /// reuse their message ids.
     pub(crate) fn accept_loss(&self) -> io::Result<()> {
         if !self.member.host_state.lock().accepts_loss {
             return Ok(());

@@ -22,12 +22,13 @@ pub struct EmbeddedOptions {
     /// the store being opened has one of these ids, it is treated as having lost data, because it
     /// lacks the newer store's commits. Only a local store uses this.
     pub superseded: Vec<u32>,
-    /// Whether the caller has detected that the data directory was replaced by a copy of itself.
-    /// The store is then treated as if it were restored from a backup, and gets a new id. Only a
-    /// local store uses this.
+    /// Whether the caller has detected that the data directory is a file-level copy, put in place
+    /// of the original. The store is then treated as restored from a backup, and gets a new id.
+    /// Only a local store uses this.
     pub is_put_back: bool,
-    /// Whether each start skips a random amount of commit numbers and sequence numbers, so that an
-    /// older copy of the store does not repeat the state revisions and message ids of the original.
+    /// Whether each startup advances the commit number and the sequence number by random amounts.
+    /// If the store is replaced by an older copy, this keeps the copy from reusing the original's
+    /// message ids and plugin state revisions.
     pub randomizes_counters: bool,
     /// The free disk space below which puts are refused, in bytes.
     pub reserve_bytes: u64,

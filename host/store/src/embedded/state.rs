@@ -161,7 +161,7 @@ impl StoreState {
         true
     }
 
-    /// Sleeps for one interval of the disk guard. Returns `false` if the store is closing.
+    /// Sleeps until the next periodic disk check is due. Returns `false` if the store is closing.
     pub(super) fn wait_interval(&self) -> bool {
         let mut inbox = self.inbox.lock();
         if !inbox.closing {

@@ -240,8 +240,8 @@ impl Writer {
     }
 }
 
-/// Converts a sync error so that it never counts as a retryable lack of space. Any failed sync may
-/// have dropped the written pages.
+/// Strips the kind from a sync error, so that it is never treated as a full disk and retried. A
+/// retry is unsafe, because any failed sync may have dropped the written pages.
 fn failed_sync(error: io::Error) -> io::Error {
     io::Error::other(error.to_string())
 }

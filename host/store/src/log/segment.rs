@@ -59,7 +59,8 @@ pub(super) struct Segment {
     /// The offset at which the file's last durable frame ends.
     pub(super) end: u64,
     zeroed_until: u64,
-    /// The value of `end` when the file was last found not to be truncated.
+    /// The value of `end` at the last successful check that no other process has truncated the
+    /// file.
     checked_end: u64,
     /// Whether a failed write may have left part of a frame after `end`.
     pub(super) has_partial_frame: bool,
@@ -107,8 +108,9 @@ impl Segment {
 
     /// Returns `true` if another process has certainly truncated the file.
     ///
-    /// The file's size does not show this, because the next append extends the file again and
-    /// leaves zeros in the gap. However, no frame starts or ends with a zero.
+    /// The file's size does not show this, because the next append extends the file again and fills
+    /// the gap with zeros. This checks the last byte of a written frame instead. No frame starts or
+    /// ends with a zero, so a zero there proves a truncation.
     pub(super) fn was_truncated(&mut self) -> bool {
         let is_erased = |end: u64| {
             let mut byte = [0];

@@ -14,8 +14,8 @@ use crate::disk::unless_missing;
 
 const FILE: &str = "newest-batch";
 
-/// Returns the number of the newest log batch that a tree may contain, or 0 if the tree has no
-/// valid stamp file.
+/// Reads an LSM tree's stamp file, which holds the number of the newest log batch that the tree may
+/// contain. Returns 0 if the file is missing or invalid.
 pub(super) fn read(tree: &Path) -> io::Result<u64> {
     let bytes = unless_missing(fs::read(tree.join(FILE)))?;
     let batch = bytes.first_chunk().map(|it| u64::from_le_bytes(*it));

@@ -15,9 +15,10 @@ use crate::CommitError;
 use crate::embedded::format::layout::QueueNo;
 use crate::embedded::index::{Index, StoredTotals};
 
-/// The threshold for limiting each queue to a share of the disk, as a multiple of the disk reserve.
-/// The limit applies once the free space beyond the reserve falls below this threshold. Until then
-/// there is no such limit, so one backlog can still use almost all of a large disk.
+/// The free disk space below which per-queue disk quotas apply. It is a multiple of the disk
+/// reserve, and excludes the reserve itself.
+///
+/// With more free space there are no quotas, so one queue can still use almost all of a large disk.
 const SHARED_RESERVES: u64 = 4;
 
 /// The most disk space that is attributed to a message besides its body, in bytes. It is the size

@@ -31,8 +31,8 @@ impl Batch {
         }
     }
 
-    /// Plans the write of a task record, and deletes the oldest records if the store's size limit
-    /// is exceeded.
+    /// Adds a task record to the batch, and deletes the oldest records if their total size exceeds
+    /// the limit. `replaced` is the size in bytes of the record that this one overwrites, or 0.
     pub(crate) fn plan_task(
         &mut self,
         engine: &Engine,

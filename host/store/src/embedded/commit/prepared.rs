@@ -10,7 +10,8 @@ use super::uncommitted::TrackedPut;
 use crate::CommitAnswer;
 use crate::embedded::batch::{Batch, Progress};
 
-/// A planned batch, with the result to send for each of its units.
+/// A batch that is ready to be written, with the result to send to the submitter of each unit of
+/// work in it.
 pub(crate) struct Prepared {
     pub(crate) batch: Batch,
     pub(crate) answers: Vec<(CommitAnswer, Receipt)>,

@@ -20,7 +20,8 @@ pub(crate) const LIST_FILE: &str = "lost.txt";
 /// The name of the marker file that exists while a repair is unfinished.
 const UNFINISHED_FILE: &str = "unfinished";
 
-/// The kind of damage that a line of the report describes.
+/// The severity of a finding in a repair report: whether data was lost, or only an index was
+/// damaged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Harm {
     /// An index is damaged, and the repair rebuilds it from the messages.

@@ -20,10 +20,12 @@ use crate::disk::unless_missing;
 use crate::embedded::engine::Engine;
 use crate::log::HighWater;
 
-/// The size of the record, in bytes.
+/// The size in bytes of the witness file's record, which holds the number of the last durable
+/// batch.
 const RECORD_BYTES: u64 = 16;
 
-/// The maximum length of the path that follows the record, in bytes.
+/// The maximum length in bytes of the path in a witness file. That path identifies the data
+/// directory that wrote the file.
 const OWNER_BYTES_MAX: u64 = 4096;
 
 /// Writes the number of the last durable batch to a file outside the store.
@@ -31,7 +33,8 @@ pub(crate) struct Witness {
     path: Option<PathBuf>,
     /// The absolute path of the directory that contains `path`, or an empty path if it is unknown.
     owner: PathBuf,
-    /// The batch number that was written last, and whether it was synced.
+    /// The batch number that was last written to the witness file, and whether that write was
+    /// synced.
     written: Mutex<Option<(u64, bool)>>,
 }
 
@@ -81,9 +84,12 @@ impl Witness {
         )))
     }
 
-    /// Returns a description of the lost commits if the witness file at `path` records a later
-    /// batch than the last one in the log of `engine`. Adds to `remarks` if the file has no valid
-    /// record for this store. Fails if `path` is a symbolic link to a missing file.
+    /// Checks for lost commits by comparing the log of `engine` with the witness file at `path`.
+    /// That file lies outside the store and records the last durable batch. Returns a description
+    /// of the loss if the log ends before that batch.
+    ///
+    /// Adds a note to `remarks` if the file is damaged or belongs to another store. Fails if `path`
+    /// is a symbolic link to a missing file.
     pub(crate) fn find_loss(
         path: &Path,
         engine: &Engine,

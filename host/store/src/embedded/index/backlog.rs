@@ -15,7 +15,8 @@ use crate::embedded::engine::Engine;
 use crate::embedded::format::codec::Location;
 use crate::embedded::format::layout::{self, QueueNo};
 
-/// The maximum number of rows that one step scans.
+/// The maximum number of index rows that the search for a queue's oldest message scans before it
+/// releases the index lock.
 const STEP_ROWS: usize = 2_000;
 
 /// The indexes that together list every message. `None` stands for the non-persistent messages.
@@ -30,14 +31,16 @@ const INDEXES: [Option<ByLane>; 5] = [
 /// The sequence numbers and locations of the messages in one index, in arrival order.
 type Rows<'a> = Box<dyn Iterator<Item = Result<(u64, Location), StoreError>> + 'a>;
 
-/// The remaining part of one index at one priority.
+/// A pending scan of one index, for the messages of one priority. It starts at the sequence number
+/// `from`.
 struct Scan {
     index: Option<ByLane>,
     priority: u8,
     from: u64,
 }
 
-/// The state of a search between its steps.
+/// A resumable search for the oldest message in a queue's backlog. It runs in short steps, so that
+/// the index can be unlocked between them.
 pub(crate) struct BacklogSearch {
     remaining: Vec<Scan>,
     /// The earliest put time found so far.
@@ -59,7 +62,8 @@ impl BacklogSearch {
         }
     }
 
-    /// Runs the next step, and returns whether the search is complete.
+    /// Continues the search for the queue's oldest message, scanning at most [`STEP_ROWS`] index
+    /// rows. Returns whether the search is complete.
     pub(crate) fn step(
         &mut self,
         engine: &Engine,
@@ -92,9 +96,8 @@ impl BacklogSearch {
     }
 }
 
-/// Returns an iterator over the index rows that `scan` has yet to read. Returns `None` if that
-/// index can be skipped, because it is empty or lists no backlog message that the other scans would
-/// miss.
+/// Returns an iterator over the index rows that `scan` has yet to read. Returns `None` if the index
+/// can be skipped, because it is empty or the other scans already cover its backlog messages.
 fn rows<'a>(engine: &Engine, index: &'a Index, number: QueueNo, scan: &Scan) -> Option<Rows<'a>> {
     let (queue, inverse) = (index.queues.get(&number)?, MAX_PRIORITY - scan.priority);
     let Some(kind) = scan.index else {

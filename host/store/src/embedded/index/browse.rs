@@ -200,7 +200,8 @@ impl Index {
         }
     }
 
-    /// Returns the next unexpired message of a section after `rank`, or the next damaged one.
+    /// Returns the next message after position `rank` in one section of a queue's listing. Expired
+    /// messages are skipped, and an unreadable message is returned as `Next::Damaged`.
     fn next_in(
         &mut self,
         engine: &Engine,

@@ -224,8 +224,9 @@ impl Index {
         is_hidden
     }
 
-    /// Returns whether the count of ready messages may include expired messages that have been
-    /// dropped from the in-memory index but not yet deleted from disk.
+    /// Returns whether the count of ready messages may be too high because of expired messages.
+    /// Such messages can be dropped from the in-memory index early, but are counted until they are
+    /// deleted from disk.
     #[cold]
     fn may_hide_expired(&mut self, engine: &Engine) -> bool {
         let Some(hidden) = self.expired_hidden else {

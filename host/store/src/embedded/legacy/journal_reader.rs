@@ -39,7 +39,8 @@ const SEQUENCE_MAX: u64 = 1 << 62;
 pub(super) struct Batch {
     /// The sequence number that fjall gave the batch. The checksum does not cover it.
     pub(super) sequence: u64,
-    /// The commit marker in the batch, or `None` if the batch contains no unit of work.
+    /// The metadata row in this batch that records the store's last commit, or `None` if the batch
+    /// contains no unit of work.
     pub(super) mark: Option<MetaMarkRow>,
     length: usize,
 }

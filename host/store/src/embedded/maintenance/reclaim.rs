@@ -19,8 +19,8 @@ pub(crate) const GAIN_MIN: u64 = 1024 * 1024;
 /// It is used to estimate how long a rewrite will take.
 const REWRITTEN_PER_PERIOD: u64 = 256 * 1024 * 1024;
 
-/// The write load above which a rewrite of the tables is postponed. It is the amount of new data
-/// expected to arrive while the rewrite runs, as a multiple of the `layer_bytes` option.
+/// The limit on how much new data may be expected to arrive during a rewrite of the tables, as a
+/// multiple of the `layer_bytes` option. If more is expected, the rewrite is postponed.
 ///
 /// Normal compaction is suspended during a rewrite, so new data piles up. Commits would stall at
 /// four times this amount.

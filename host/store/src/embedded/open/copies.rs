@@ -10,12 +10,11 @@ use crate::embedded::format::codec::{FormatRow, seal};
 use crate::embedded::format::layout::{self, FORMAT_KEY, Space};
 use crate::embedded::options::{EmbeddedOptions, OpenError};
 
-/// The amount that a restore adds to the store's startup count, from which sequence numbers are
-/// derived.
+/// The amount that a restore adds to the store's startup count. Sequence numbers are derived from
+/// that count, so this skips the numbers that the original store may have used after the backup.
 ///
-/// The original store may have run again after the backup was made. Messages that it put during
-/// those runs can be recovered from a handler's database. They can keep their ids only if the
-/// restored store never allocates the same sequence numbers.
+/// Messages with those numbers may later be recovered from a handler's database. Skipping the
+/// numbers lets those messages keep their ids.
 pub(crate) const LATER_OPENINGS_MAX: u32 = 1024;
 
 /// The limit on the random amount by which each startup advances the commit number.

@@ -164,7 +164,9 @@ pub(crate) fn replay(
     Ok((engine, findings, suspects))
 }
 
-/// Describes the missing commits if a newer store has replaced this one.
+/// Checks whether this store is an outdated one that was replaced, for example by a restore.
+/// `options.superseded` lists the ids of such stores. If it is, returns a message that says it
+/// lacks the newer store's commits.
 fn find_superseded(dir: &DataDir, engine: &Engine, options: &EmbeddedOptions) -> Option<String> {
     if options.superseded.is_empty() {
         return None;
@@ -285,8 +287,8 @@ pub(crate) fn stored<T: DeserializeOwned>(
         .map_err(|error| dir.store_error(error))
 }
 
-/// Claims the log for writing, and returns the new count of store startups. The count is durable
-/// before any message id is derived from it.
+/// Makes this process the log's only writer, and increases the store's startup count beyond `seen`.
+/// Returns the new count. Message ids are derived from the count, so it is made durable first.
 fn claim(dir: &DataDir, engine: &Engine, seen: u32) -> Result<u32, OpenError> {
     let opening = engine
         .log
@@ -369,9 +371,9 @@ pub(super) fn renew_origin(engine: &Engine, origin: u32) -> io::Result<()> {
     engine.tables.ingest(Space::Meta, &rows)
 }
 
-/// Returns how often the store had been started when its newest message was put. The number is read
-/// from that message's sequence number. It is a lower bound for the store's startup count, in case
-/// the stored count was lost.
+/// Returns a lower bound for the store's startup count, for use if the stored count was lost. Every
+/// sequence number contains the startup count in its high bits, so the bound is read from the
+/// newest message.
 fn last_opening_with_messages(engine: &Engine) -> u32 {
     let mut bodies = engine.view().scan(Space::Body, &[], PAST_ALL_KEYS);
     let last = bodies.next_back().and_then(Result::ok);

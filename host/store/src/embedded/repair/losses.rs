@@ -106,7 +106,8 @@ pub(crate) fn find_losses(
     Ok(found.losses)
 }
 
-/// Adds entries to the list of losses, and adds the total for each kind of entry to the report.
+/// Adds `entries` to the repair's list of lost data. Then writes the number of entries of each kind
+/// to the repair report.
 pub(crate) fn record(archive: &Archive, entries: Vec<String>) -> Result<(), StoreError> {
     let all = archive.list(entries).map_err(WriteFault::from)?;
     let mut lines = Vec::new();

@@ -232,7 +232,7 @@ impl Rebuild<'_> {
         Ok(())
     }
 
-    /// Plans the index entries for one message.
+    /// Adds the rebuilt index entries for one message to `batch`.
     fn plan(&mut self, batch: &mut Batch, view: &View, body: &BodyRow) -> Result<(), StoreError> {
         let sequence = body.header.id.sequence.0;
         let placed_in = self.placed_in(sequence);

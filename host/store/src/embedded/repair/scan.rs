@@ -145,7 +145,8 @@ impl Origins {
         Some(MessageId { origin, sequence })
     }
 
-    /// Formats a message's id for a report, with `*` in place of an unknown origin.
+    /// Formats a message's id for a repair report. The id starts with the store's id, which is
+    /// printed as `*` if it is unknown.
     pub(crate) fn describe(&self, sequence: u64) -> String {
         self.id(sequence)
             .map_or_else(|| format!("*{sequence:016x}"), |id| id.to_string())

@@ -24,12 +24,13 @@ use crate::embedded::index::message::{MessageInfo, Placement};
 struct IndexedState {
     queue: QueueNo,
     row: PlaceRow,
-    /// Whether the index is intact, so that it overrules a salvaged state row.
+    /// Whether this state comes from an intact index. If so, it takes precedence over a state row
+    /// recovered from damaged files.
     is_current: bool,
 }
 
-/// Returns the changes that make the state rows agree with the indexes, and lists the affected
-/// messages in the repair archive.
+/// Repairs the rows that record each message's state, using the indexes as the reference. Returns
+/// the changes to write, and lists the affected messages in the repair archive.
 pub(super) fn recover(
     engine: &Engine,
     suspects: &SuspectKeyspaces,
@@ -76,7 +77,8 @@ pub(super) fn recover(
     Ok(changes)
 }
 
-/// Returns whether a salvaged state row matches the index entry from which `indexed` was derived.
+/// Returns whether two records of a message's state match. `salvaged` was recovered from damaged
+/// files, and `indexed` was reconstructed from an index.
 fn agree(salvaged: &PlaceRow, indexed: &PlaceRow, info: &MessageInfo) -> bool {
     let placement = Placement {
         location: salvaged.location,
@@ -93,7 +95,8 @@ fn agree(salvaged: &PlaceRow, indexed: &PlaceRow, info: &MessageInfo) -> bool {
     }
 }
 
-/// Returns the state of each message that should have a state row, by sequence number.
+/// Reconstructs message states from the indexes, keyed by sequence number. It covers the messages
+/// that should have a state row because they were delayed, leased, parked, requeued or moved.
 fn read_indexes(
     engine: &Engine,
     view: &View,

@@ -240,8 +240,8 @@ impl Verdict {
     }
 }
 
-/// Returns the remark for a queue without a stored definition. Returns `None` for a built-in queue,
-/// because the host supplies its definition.
+/// Returns the verification report's note that queue `name` has no stored definition. Returns
+/// `None` for a built-in queue, because the host supplies its definition.
 fn missing_definition(name: &str) -> Option<String> {
     let built_in = [QueueName::dead_letter(), QueueName::replies()];
     if built_in.iter().any(|it| it.as_str() == name) {

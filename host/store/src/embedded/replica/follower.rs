@@ -297,7 +297,8 @@ impl Follower {
         Ok(state)
     }
 
-    /// Fails, and asks the owner for a new snapshot, if `base` was found to be damaged.
+    /// Fails if the snapshot `base` is already known to be damaged. In that case, also asks the
+    /// host that owns the store to write a new snapshot.
     fn check_base(&self, base: &BaseSnapshot) -> Result<(), Fault> {
         if self.damaged_base == Some(base.id) {
             let next = base.position.number + 1;
@@ -312,8 +313,11 @@ impl Follower {
         Ok(())
     }
 
-    /// Discards a copy that can no longer catch up from the log. The copy is kept if it has commits
-    /// that the database has lost, or if `base` cannot be read.
+    /// Discards this host's copy of the store when the log entries needed to update it are no
+    /// longer available.
+    ///
+    /// The copy is kept if it has commits that the database has lost. It is also kept if `base`,
+    /// the snapshot that would replace it, cannot be read.
     fn discard_outdated(&mut self, base: &BaseSnapshot) -> Result<(), Fault> {
         self.check_base(base)?;
         let Some(shared) = TermHistory::of_base(&self.log, base).map_err(Fault::Database)? else {

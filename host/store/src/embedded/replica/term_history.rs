@@ -15,22 +15,26 @@ use crate::embedded::format::changes;
 use crate::embedded::format::codec::{Record, encode};
 use crate::embedded::format::layout::{Space, TERMS_KEY};
 
-/// The number of terms that the history keeps.
+/// The maximum number of terms in a shared store's ownership history. A term is a period during
+/// which one process owns the store.
 const TERMS_MAX: usize = 256;
 
-/// The start of one process's term as the owner.
+/// Records that the process with id `nonce` became the shared store's owner, and wrote the log from
+/// `first_entry` on.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct TermStart {
     first_entry: u64,
     nonce: u64,
 }
 
-/// The most recent terms, oldest first. Owners of older versions do not add theirs.
+/// The ownership history of a shared store: its recent owners, oldest first, each with the first
+/// log entry that it wrote. Owners that run an older version of oncue are not recorded.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct TermHistory(Vec<TermStart>);
 
 impl TermHistory {
-    /// Returns the row that the process `nonce` must write in the first log entry of its term.
+    /// Returns the metadata row that adds the process with id `nonce` to the store's ownership
+    /// history. A new owner must write this row in its first log entry.
     pub(super) fn next_row(engine: &Engine, nonce: u64) -> Result<Change, StoreError> {
         let Self(mut terms) = engine.meta::<Self>(TERMS_KEY)?;
         if terms.len() >= TERMS_MAX {
@@ -42,7 +46,8 @@ impl TermHistory {
         Ok(((Space::Meta, TERMS_KEY.into()), Some(row)))
     }
 
-    /// Reads the history of a local copy. Returns `None` if it is damaged.
+    /// Reads the ownership history from this host's copy of the store. Returns `None` if the
+    /// history is damaged.
     pub(super) fn of_copy(engine: &Engine) -> io::Result<Option<Self>> {
         match engine.meta(TERMS_KEY) {
             Err(StoreError::Corrupt(_)) => Ok(None),
@@ -50,7 +55,8 @@ impl TermHistory {
         }
     }
 
-    /// Reads the history of a base snapshot. Returns `None` if a part is missing or damaged.
+    /// Reads the ownership history from `base`, a full snapshot of the store in the database.
+    /// Returns `None` if a part of the snapshot is missing or damaged.
     pub(super) fn of_base(log: &SharedLog, base: &BaseSnapshot) -> io::Result<Option<Self>> {
         // The rows are sorted, and the history is among the last ones.
         for number in (0..base.parts).rev() {
@@ -73,7 +79,8 @@ impl TermHistory {
         Ok(Some(Self::default()))
     }
 
-    /// Returns whether the two histories certainly name different writers of log entry `entry`.
+    /// Returns whether two ownership histories disagree about which process wrote log entry
+    /// `entry`. Returns `false` if either history does not reach back to that entry.
     pub(super) fn contradicts(&self, other: &Self, entry: u64) -> bool {
         self.covers(entry) && other.covers(entry) && self.term_of(entry) != other.term_of(entry)
     }
@@ -82,7 +89,8 @@ impl TermHistory {
         self.0.iter().rfind(|term| term.first_entry <= entry)
     }
 
-    /// Returns `false` if the history is empty, or if it may have dropped the term of `entry`.
+    /// Returns whether this ownership history reaches back to log entry `entry`. It does not if it
+    /// is empty, or if the record of that entry's writer may have been evicted.
     fn covers(&self, entry: u64) -> bool {
         (1..TERMS_MAX).contains(&self.0.len()) || self.term_of(entry).is_some()
     }
