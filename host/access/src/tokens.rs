@@ -104,7 +104,7 @@ fn check_name(name: &str) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     if name == LOCAL {
         return Err(
-            "the name is reserved for unauthenticated callers; choose another name".to_owned(),
+            "the name is reserved for hosts without tokens; choose another name".to_owned(),
         );
     }
     Ok(())

@@ -78,7 +78,7 @@ pub(super) fn link_target(link: &Path, host: u32, writer: u32) -> io::Result<Pat
     let user = if host == ROOT { directory } else { host };
     if writer != user {
         return Err(io::Error::other(format!(
-            "it is a symbolic link, and only user {user} may write to its target; run the command \
+            "it is a symbolic link, and only user {user} may write through it; run the command \
              as that user, or replace the link with a copy of its target"
         )));
     }

@@ -325,8 +325,8 @@ attributes! {
         "How long an idempotency key is remembered. 0s turns it off. A change affects only later \
          puts.";
     defer_max_age = defer_max_age: u64, "defer-max-age", Millis { min: 1, max: MAX_AGE }, "1d",
-        "How long a handler may keep deferring a message, counted from the first deferral. A later \
-         deferral moves the message to the backout queue.";
+        "How long a handler may keep deferring a message, counted from the first deferral. A \
+         deferral after that time moves the message to the backout queue.";
     input_linger = input_linger: u64, "input-linger", Millis { min: 0, max: MAX_INTERVAL }, "2s",
         "How long an external consumer counts as active after its last get. During that time, a \
          queue with trigger=first starts no task.";

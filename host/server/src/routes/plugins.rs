@@ -37,7 +37,7 @@ const LIST: [&str; 1] = ["plugins"];
         ("cursor" = Option<String>, Query, description = "The previous page's `next` cursor"),
         ("max" = Option<u32>, Query, description = "Page size, 1 to 1000; default 100"),
         ("wait" = Option<String>, Query,
-            description = "How long to wait for new plugin files to be loaded or rejected, at most \
+            description = "How long to wait for new plugin files to be active or rejected, at most \
                 `1h`")
     ),
     responses((status = 200, description = "A page", body = PluginsPage), Common)
@@ -69,7 +69,7 @@ async fn list_plugins(session: Session, query: Query) -> RouteResult<Json<Value>
     params(
         ("plugin" = String, Path, description = "The plugin"),
         ("wait" = Option<String>, Query,
-            description = "How long to wait for new plugin files to be loaded or rejected, at most \
+            description = "How long to wait for new plugin files to be active or rejected, at most \
                 `1h`")
     ),
     responses((status = 200, description = "The plugin", body = PluginView), Common, Absent)

@@ -45,7 +45,7 @@ pub(super) fn explain_unmatched_detail(context: &Context, filter: &FilterArgs) {
 /// shortened text in tables. `subject` names the filter option in the hint.
 pub(super) fn explain_stored_text(context: &Context, subject: &str) {
     context.screen.say(&format!(
-        "hint: {subject} matches the stored text of the error, which this command's output may \
+        "hint: {subject} matches the stored text of the error, which a list of dead letters may \
          shorten or reorder; try only a few words, or copy the text from \"oncue dlq show ID\""
     ));
 }

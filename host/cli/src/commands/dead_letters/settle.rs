@@ -101,9 +101,9 @@ fn require_exhausted(selection: &SelectionArgs, settled: u64, verb: &str) -> Res
         return Ok(());
     }
     let message = format!(
-        "the command is incomplete: {done} {verb}, but a queue that the token cannot access was \
-         skipped and may hold more; use a token that has the missing right, or name one queue with \
-         --queue",
+        "the command is incomplete: {done} {verb}, but a queue on which the token lacks a right \
+         was skipped and may hold more; use a token that has the missing right, or name one queue \
+         with --queue",
         done = messages(settled)
     );
     Err(Failure::new(Exit::Refused, message))
