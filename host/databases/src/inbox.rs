@@ -1,5 +1,8 @@
 //! The inbox table, in which a committed transaction leaves the proof that it handled a message.
 //!
+//! The queue is not part of the primary key, because a message keeps its id when it moves to
+//! another queue, and a restore can undo the move.
+//!
 //! A row with an empty queue name holds the table's random identity. Dropping or truncating the
 //! table therefore changes the identity, which tells the manager that rows may be missing. A
 //! trigger refuses to delete a single row early, because that would look like a rollback.
@@ -21,7 +24,7 @@ use crate::values::{encode, parameter};
 
 const CREATE_TABLE: &str = "CREATE TABLE oncue_inbox (queue text, message text, \
     put_time bigint, value bytea, keep_until timestamptz NOT NULL, \
-    PRIMARY KEY (queue, message, put_time))";
+    PRIMARY KEY (message, put_time))";
 
 const CREATE_INDEX: &str = "CREATE INDEX ON oncue_inbox (keep_until)";
 
@@ -42,6 +45,9 @@ const SCHEMA: [&str; 4] = [CREATE_TABLE, CREATE_INDEX, CREATE_FUNCTION, CREATE_T
 /// The SQLSTATE codes with which creating the inbox table fails if another connection has just
 /// created it.
 const ALREADY_CREATED: [&str; 3] = ["23505", "42710", "42P07"];
+
+/// The SQLSTATE for an `ON CONFLICT` clause that matches no unique index.
+const NO_SUCH_KEY: &str = "42P10";
 
 /// The query that restores the user's own role and search path for one transaction. Another client
 /// of a pooler may have changed them, and the host would then find or create another inbox table.
@@ -144,13 +150,23 @@ pub(crate) async fn prepare(connection: &mut Connection, pruned: &Pruned) -> Res
     };
     connection.command(&format!(
         "INSERT INTO {table} SELECT '', '', 0, uuid_send(gen_random_uuid()), 'infinity'
-         WHERE {} IS NULL ON CONFLICT DO NOTHING",
+         WHERE {} IS NULL ON CONFLICT (message, put_time) DO NOTHING",
         identity(&table)
     ))?;
     let (id, through) = (identity(&table), pruned_through(&table));
     let statement = format!("SELECT {id}, pg_relation_filepath($1), {through}");
     connection.query(&statement, &[parameter(&table)], 0)?;
-    let results = connection.run(HOST_TIMEOUT).await?;
+    let results = match connection.run(HOST_TIMEOUT).await {
+        Err(Fault::Server(error)) if error.sqlstate == NO_SUCH_KEY => {
+            let cause = "its primary key is not (message, put_time)".to_owned();
+            let fix = format!(
+                "ALTER TABLE {table} DROP CONSTRAINT IF EXISTS oncue_inbox_pkey, \
+                 ADD PRIMARY KEY (message, put_time);"
+            );
+            return Err(Fault::Inbox { cause, fix });
+        }
+        results => results?,
+    };
     pruned.raise(field(results.last(), 2)?);
     let inbox = Inbox {
         table,
@@ -202,7 +218,7 @@ fn upsert(
     values.push(Value::Single(interval(retention)));
     let statement = format!(
         "INSERT INTO {table} AS inbox {rows}
-         ON CONFLICT (queue, message, put_time) DO UPDATE SET {on_conflict}"
+         ON CONFLICT (message, put_time) DO UPDATE SET {on_conflict}"
     );
     connection.query(&statement, &Vec::from_iter(values.iter().map(encode)), 0)
 }
@@ -245,7 +261,7 @@ pub(crate) fn claim(
     // `unnest` pads an empty array with NULL, whereas a NULL element depends on `array_nulls`.
     let is_single = columns[0].len() == 1;
     columns.push(Vec::from_iter(is_single.then_some(Scalar::Null)));
-    let lock = "value = inbox.value RETURNING value IS NOT NULL, queue, message, put_time";
+    let lock = "value = inbox.value RETURNING value IS NOT NULL, message, put_time";
     upsert(
         connection,
         table,
@@ -280,7 +296,7 @@ pub(crate) fn completed(keys: &[InboxKey], result: Option<&Rows>) -> Result<Vec<
     let mut completed = Vec::new();
     for row in &result.ok_or(Fault::Unexpected)?.rows {
         if let [Value::Single(Scalar::Boolean(true)), fields @ ..] = &row[..] {
-            let is_its_key = |key: &&InboxKey| key_fields(key).map(Value::Single) == *fields;
+            let is_its_key = |key: &&InboxKey| key_fields(key).map(Value::Single)[1..] == *fields;
             let key = keys.iter().find(is_its_key);
             completed.push(key.ok_or(Fault::Unexpected)?.clone());
         }
@@ -306,7 +322,8 @@ pub(crate) fn complete(
     let mut columns = key_columns(rows.iter().map(|(key, _)| key));
     let values = rows.iter().map(|(_, value)| Scalar::Bytes(value.clone()));
     columns.push(values.collect());
-    let store = "value = excluded.value, keep_until = CASE WHEN inbox.value IS NULL
+    let store = "queue = excluded.queue, value = excluded.value,
+        keep_until = CASE WHEN inbox.value IS NULL
         THEN greatest(inbox.keep_until, excluded.keep_until) END";
     upsert(connection, table, columns, keep_for, store)
 }
@@ -325,7 +342,7 @@ pub(crate) fn read(
              (ORDER BY number ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier
              FROM unnest($1::text[], $2::text[], $3::bigint[])
              WITH ORDINALITY key (queue, message, put_time, number)
-             LEFT JOIN {table} USING (queue, message, put_time)) sized
+             LEFT JOIN {table} USING (message, put_time)) sized
          WHERE coalesce(earlier, 0) < {LOOKUP_BYTES} ORDER BY number"
     );
     let columns = Vec::from_iter(key_columns(keys).into_iter().map(Value::Array));
@@ -343,7 +360,7 @@ pub(crate) fn missing(
     let statement = format!(
         "SELECT number - 1 FROM unnest($1::text[], $2::text[], $3::bigint[])
          WITH ORDINALITY key (queue, message, put_time, number)
-         LEFT JOIN {table} USING (queue, message, put_time)
+         LEFT JOIN {table} USING (message, put_time)
          WHERE value IS NULL AND NOT pg_is_in_recovery() AND {} = $4",
         identity(table)
     );
@@ -363,7 +380,7 @@ pub(crate) fn prune(connection: &mut Connection, table: &str) -> Result<(), Faul
              RETURNING put_time, value IS NOT NULL AS is_complete),
          recorded AS (INSERT INTO {table} AS inbox
              SELECT '', 'pruned', 0, int8send(max(put_time)), 'infinity' FROM deleted
-             WHERE is_complete HAVING count(*) > 0 ON CONFLICT (queue, message, put_time)
+             WHERE is_complete HAVING count(*) > 0 ON CONFLICT (message, put_time)
              DO UPDATE SET value = greatest(inbox.value, excluded.value))
          SELECT count(*) FROM deleted"
     );

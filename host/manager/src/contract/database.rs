@@ -71,10 +71,11 @@ pub struct Outage {
     pub details: Option<String>,
 }
 
-/// The primary key of an inbox row.
+/// A message on a queue. Its id and put time are the primary key of its inbox row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct InboxKey {
+    /// The queue does not select the row, so a message that has moved still finds its commit.
     pub queue: QueueName,
     pub message: MessageId,
     /// The message's stored put time. Copies of a data directory issue the same message ids, so the

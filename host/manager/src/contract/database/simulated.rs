@@ -94,6 +94,10 @@ fn rejected(sqlstate: &str, message: &str) -> DatabaseError {
     })))
 }
 
+fn is_same_row(left: &InboxKey, right: &InboxKey) -> bool {
+    (left.message, left.put_time) == (right.message, right.put_time)
+}
+
 impl Server {
     fn check(&self) -> Result<(), DatabaseError> {
         (!self.is_down).then_some(()).ok_or_else(unavailable)
@@ -109,13 +113,19 @@ impl Server {
 
     fn is_locked(&self, keys: &[InboxKey], except: u64) -> bool {
         let mut others = self.open.iter().filter(|(id, _)| **id != except);
-        others.any(|(_, open)| keys.iter().any(|key| open.changes.claims.contains(key)))
+        let is_wanted = |claim: &InboxKey| keys.iter().any(|key| is_same_row(key, claim));
+        others.any(|(_, open)| open.changes.claims.iter().any(is_wanted))
+    }
+
+    fn value(&self, key: &InboxKey) -> Option<&Bytes> {
+        let mut rows = self.inbox.iter();
+        rows.find_map(|(row, value)| is_same_row(row, key).then_some(value))
     }
 
     fn commit(&mut self, id: u64, completion: Completion) -> Result<(), DatabaseError> {
         let open = self.open.remove(&id).ok_or_else(unavailable)?;
         let is_free =
-            |key: &InboxKey| open.changes.claims.contains(key) && !self.inbox.contains_key(key);
+            |key: &InboxKey| open.changes.claims.contains(key) && self.value(key).is_none();
         if open.is_aborted || !completion.rows.iter().all(|(key, _)| is_free(key)) {
             return Err(rejected("25P02", "the transaction cannot commit"));
         }
@@ -327,7 +337,7 @@ impl Databases for SimulatedDatabase {
             let read = |server: &mut Server| {
                 Ok(Lookup {
                     inbox: format!("inbox-{}", server.generation),
-                    values: Vec::from_iter(keys.iter().map(|key| server.inbox.get(key).cloned())),
+                    values: Vec::from_iter(keys.iter().map(|key| server.value(key).cloned())),
                     kept_for: vec![ROWS_KEPT_FOR; keys.len()],
                 })
             };
@@ -366,7 +376,7 @@ impl Transaction for SimulatedTransaction {
             let claim = |server: &mut Server| {
                 let open = server.open.get_mut(&id).ok_or_else(unavailable)?;
                 open.changes.claims.extend(keys.iter().cloned());
-                let completed = keys.iter().filter(|key| server.inbox.contains_key(*key));
+                let completed = keys.iter().filter(|key| server.value(key).is_some());
                 Ok(Vec::from_iter(completed.cloned()))
             };
             self.client.request((&keys, id), claim).await

@@ -158,7 +158,7 @@ impl Cipher {
         (
             LessSafeKey::new(derived.expect("HMAC-SHA256 gives 32 bytes")),
             Nonce::assume_unique_for_key([0; NONCE_LEN]),
-            Aad::from(format!("{}/{}/{}", key.queue, key.message, key.put_time.0)),
+            Aad::from(format!("{}/{}", key.message, key.put_time.0)),
         )
     }
 }

@@ -188,7 +188,12 @@ fn check_restored(
     };
     let mismatches = &shared.databases.identities.mismatches;
     mismatches.lock().insert(key.queue.clone(), mismatch);
-    Some(why)
+    // Only the scheduler knows which other queues can lead to the database.
+    Some(format!(
+        "{why}. That command applies to other queues too, so first run \"oncue explain {}\" to \
+         list them",
+        key.queue
+    ))
 }
 
 /// Returns the current [`Mismatch`] of each affected queue. First discards every mismatch whose

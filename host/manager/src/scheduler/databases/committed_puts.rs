@@ -11,7 +11,7 @@ use oncue_core::unit_of_work::Put;
 use oncue_store::StoreError;
 use oncue_store::embedded::SEQUENCE_BITS;
 
-use super::restores::relays;
+use super::restores::{has_dead_letter_exchange, relays};
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 
@@ -101,15 +101,19 @@ pub(super) fn reapplied(
     let is_remote = attributes
         .as_ref()
         .is_some_and(|it| it.usage == Usage::Transmission);
+    let has_inbox = process.is_some_and(|it| inbox_users.direct.contains(it));
+    let is_passed_on = is_remote
+        || process.is_some_and(|it| inbox_users.relays.contains(it))
+        || (!has_inbox && has_dead_letter_exchange(shared, &put.queue));
     let problem = if !is_from_copy || put.dead_letter.is_some() {
         None
-    } else if is_remote || process.is_some_and(|it| inbox_users.relays.contains(it)) {
+    } else if is_passed_on {
         Some(format!(
             "the message was probably delivered under the id {old} before a restore. It was \
              dead-lettered to avoid a duplicate that the next channel or handler could not detect. \
              If the message was already delivered, discard it; otherwise redrive it by its id"
         ))
-    } else if !keeps_id && process.is_some_and(|it| inbox_users.direct.contains(it)) {
+    } else if !keeps_id && has_inbox {
         Some(format!(
             "a restore replaced the message's original id {old} with a new id, so the next handler \
              could commit the message a second time. Look for the original id in the table \
@@ -127,8 +131,8 @@ pub(super) fn reapplied(
     };
     let mut put = dead_letter(shared, put, DeadLetterReason::InDoubt, &problem);
     if let Some(record) = &mut put.dead_letter {
-        // A process without a task tells a redrive that the message has a new id. A transmission
-        // queue has no process, so the record then names the one that put the message.
+        // A process without a task tells a redrive that the message has a new id. If the queue has
+        // no process, the record names the one that put the message.
         let putter = put.header.put_by.as_deref().unwrap_or_default();
         let putter = putter.trim_start_matches("process/");
         record.process = Some(process.map_or(putter, |it| it.as_str()).to_owned());

@@ -5,7 +5,7 @@
 //! and its new puts have ids that no inbox knows. Its queue therefore starts no task until an
 //! operator has accepted that risk. The same applies to a queue whose restored messages have met a
 //! different inbox table, or one that the store has no record of, or are older than the
-//! retention of its rows.
+//! retention of its rows, and to a queue whose failed messages are passed on under new ids.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +15,10 @@ use oncue_core::names::{DatabaseName, ProcessName, QueueName};
 use oncue_store::StoreError;
 
 use super::grants_of;
+use crate::queues::ManagerState;
 use crate::queues::databases::identity::{self, Mismatch};
 use crate::scheduler::catalog::Catalog;
+use oncue_core::queue_table::QueueEntry;
 
 /// Returns the processes that have no database themselves, but can pass messages to a process that
 /// uses `database`, either directly or through each other. Such a process is called a relay.
@@ -31,7 +33,9 @@ pub(crate) fn relays(catalog: &Catalog, database: &DatabaseName) -> BTreeSet<Pro
         let mut queues = Vec::new();
         for entry in catalog.queues.iter() {
             let process = entry.attributes.process.as_ref();
-            if process.is_some_and(|it| reached.contains(it)) {
+            if process.is_some_and(|it| reached.contains(it))
+                || has_dead_letter_exchange(&catalog.shared, &entry.name)
+            {
                 queues.push(&entry.name);
             }
         }
@@ -47,6 +51,85 @@ pub(crate) fn relays(catalog: &Catalog, database: &DatabaseName) -> BTreeSet<Pro
         }
     }
     relays
+}
+
+/// Returns whether a queue has a dead-letter exchange. Any such exchange is assumed to lead to a
+/// database, because its bindings may have changed after the backup.
+pub(super) fn has_dead_letter_exchange(shared: &ManagerState, queue: &QueueName) -> bool {
+    let state = shared.queue_state(queue);
+    let declaration = state.as_ref().and_then(|it| it.declaration());
+    declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
+}
+
+/// Returns whether a message on `queue` can reach `database` under a new id. That happens through a
+/// relay, or through a dead-letter exchange after one of the database's handlers has failed. The
+/// message may first move through backout queues.
+fn can_change_id(catalog: &Catalog, queue: &QueueName, database: &DatabaseName) -> bool {
+    let relays = relays(catalog, database);
+    backout_chain(catalog, queue).any(|entry| {
+        let process = entry.attributes.process.as_ref();
+        process.is_some_and(|it| relays.contains(it))
+            || (has_dead_letter_exchange(&catalog.shared, &entry.name)
+                && backout_chain(catalog, queue).any(|it| commits_with(catalog, it, database)))
+    })
+}
+
+/// Returns `queue`, its backout queue, that queue's backout queue, and so on.
+fn backout_chain<'a>(
+    catalog: &'a Catalog,
+    queue: &QueueName,
+) -> impl Iterator<Item = &'a QueueEntry> {
+    let mut seen = BTreeSet::new();
+    let chain = std::iter::successors(catalog.queues.get(queue), move |entry| {
+        catalog.queues.get(entry.attributes.backout_queue.as_ref()?)
+    });
+    chain.take_while(move |entry| seen.insert(entry.name.clone()))
+}
+
+fn commits_with(catalog: &Catalog, entry: &QueueEntry, database: &DatabaseName) -> bool {
+    grants_of(catalog, entry).is_some_and(|it| it.database.as_ref() == Some(database))
+}
+
+/// Extends `hint`, which recommends `accept-restore` for the queue `held`, with the other queues
+/// that the command affects. A queue that has not tried to start a task shows no hold of its own.
+fn with_other_queues(
+    catalog: &Catalog,
+    database: &DatabaseName,
+    held: &QueueName,
+    hint: String,
+) -> String {
+    let (shared, relays) = (&catalog.shared, relays(catalog, database));
+    let origin = identity::own_origin(shared);
+    let leads_to_database = |entry: &QueueEntry| {
+        let process = entry.attributes.process.as_ref();
+        process.is_some_and(|it| relays.contains(it))
+            || commits_with(catalog, entry, database)
+            || has_dead_letter_exchange(shared, &entry.name)
+            || entry.name.is_dead_letter()
+            || catalog.processes.iter().any(|(_, it)| {
+                let grants = &it.attributes.grants;
+                grants.database.as_ref() == Some(database) && grants.may_get(&entry.name)
+            })
+    };
+    let mut others = Vec::new();
+    for queue in catalog.queues.iter().map(|entry| &entry.name) {
+        if queue != held
+            && shared.depth(queue) > 0
+            && backout_chain(catalog, queue).any(leads_to_database)
+            && !oldest(catalog, queue).is_ok_and(|it| it.is_none_or(|id| id.origin == origin))
+        {
+            others.push(format!("queue \"{queue}\""));
+        }
+    }
+    if others.is_empty() {
+        return hint;
+    }
+    others.sort();
+    format!(
+        "{hint}. That command also accepts the risk for the restored messages on {}, so check \
+         those messages first",
+        others.join(", ")
+    )
 }
 
 fn may_put(attributes: &ProcessAttributes, queue: &QueueName) -> bool {
@@ -67,8 +150,7 @@ fn oldest(catalog: &Catalog, queue: &QueueName) -> Result<Option<MessageId>, Sto
 fn is_held_by(catalog: &Catalog, queue: &QueueName, mismatch: &Mismatch) -> bool {
     let origin = identity::own_origin(&catalog.shared);
     let entry = catalog.queues.get(queue);
-    let grants = entry.and_then(|entry| grants_of(catalog, entry));
-    grants.is_some_and(|it| it.database.as_ref() == Some(&mismatch.database))
+    entry.is_some_and(|it| commits_with(catalog, it, &mismatch.database))
         && match oldest(catalog, queue) {
             Ok(oldest) => oldest.is_some_and(|id| id.origin != origin),
             Err(_) => true,
@@ -79,7 +161,10 @@ fn is_held_by(catalog: &Catalog, queue: &QueueName, mismatch: &Mismatch) -> bool
 pub(super) fn changed_inboxes(catalog: &Catalog) -> Vec<String> {
     let mut mismatches = identity::mismatches(&catalog.shared);
     mismatches.retain(|queue, mismatch| is_held_by(catalog, queue, mismatch));
-    mismatches.into_values().map(|it| it.why).collect()
+    mismatches
+        .into_iter()
+        .map(|(queue, it)| with_other_queues(catalog, &it.database, &queue, it.why))
+        .collect()
 }
 
 /// Whether the store has messages from before a restore or a repair.
@@ -95,7 +180,7 @@ pub(crate) enum Restored {
 
 impl Restored {
     /// Returns why a queue must not start a task, if a database could commit one of its restored
-    /// messages a second time. This can happen if the queue's process is a relay (see [`relays`]),
+    /// messages a second time. This can happen if their ids can change (see [`can_change_id`]),
     /// or if the inbox table may no longer recognize the messages.
     #[inline]
     pub(crate) fn refusal(&mut self, catalog: &Catalog, queue: &QueueName) -> Option<String> {
@@ -135,7 +220,8 @@ impl Restored {
         if let Some(mismatch) = identity::mismatches(&catalog.shared).remove(queue)
             && is_held_by(catalog, queue, &mismatch)
         {
-            return Ok(Some(mismatch.why));
+            let why = with_other_queues(catalog, &mismatch.database, queue, mismatch.why);
+            return Ok(Some(why));
         }
         let store = format!("{origin:08x}");
         let mut databases = catalog.shared.database_definitions.all();
@@ -143,15 +229,16 @@ impl Restored {
         if databases.is_empty() || oldest(catalog, queue)?.is_none_or(|id| id.origin == origin) {
             return Ok(None);
         }
-        databases.retain(|(name, _)| relays(catalog, name).contains(process));
+        databases.retain(|(name, _)| can_change_id(catalog, queue, name));
         Ok(databases.first().map(|(name, _)| {
-            format!(
-                "the queue has messages from before a restore or a repair. Process \
-                 \"{process}\" may already have passed them on to a handler that uses database \
-                 \"{name}\", so they could be committed twice. Remove the messages that were \
-                 already handled, then run \"oncue database alter {name} \
-                 accept-restore={store}\""
-            )
+            let hint = format!(
+                "the queue has messages from before a restore or a repair. When process \
+                 \"{process}\" handled or failed them, they may have been passed on under new ids \
+                 to a handler that uses database \"{name}\", so they could be committed twice. \
+                 Remove the messages that were already handled, then run \"oncue database alter \
+                 {name} accept-restore={store}\""
+            );
+            with_other_queues(catalog, name, queue, hint)
         }))
     }
 }

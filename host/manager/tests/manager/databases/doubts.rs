@@ -353,7 +353,7 @@ fn a_put_that_loses_its_id_in_a_restore_does_not_reach_another_database_handler(
 }
 
 #[test]
-fn a_put_that_is_applied_again_does_not_pass_a_relay_or_a_channel() {
+fn a_put_that_is_applied_again_does_not_pass_a_relay_a_channel_or_a_delay_queue() {
     let relayed = restored(|new| {
         let relay = [("grants.put", "far")];
         new.rig.plugin("relay", &relay, &[("out", &[])]);
@@ -362,7 +362,8 @@ fn a_put_that_is_applied_again_does_not_pass_a_relay_or_a_channel() {
     let sent = restored(|new| {
         new.rig.define("out", &[("usage", "transmission")]);
     });
-    for mut bank in [relayed, sent] {
+    let delayed = restored(|new| super::restores::declare_forwarding(new, "out"));
+    for mut bank in [relayed, sent, delayed] {
         bank.pass(2);
         assert_eq!((bank.rig.depth("in"), bank.rig.depth("out")), (0, 0));
         let (reason, detail) = bank.dead_letter();

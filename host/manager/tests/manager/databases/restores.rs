@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use oncue_core::unit_of_work::{StateWrite, Unit};
+use oncue_core::declared::ArgumentValue::Text;
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, StateWrite, Unit};
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::database::simulated::ROWS_KEPT_FOR;
 use oncue_manager::contract::port::PutOptions;
 use oncue_store::Store;
 use oncue_store::memory::MemoryStore;
 
-use super::{Bank, DEAD, LEDGER};
+use super::{Bank, DEAD, GRANTS, LEDGER};
 use crate::values::name;
 
 /// Books the payment `a`, and returns a restored bank that has it unhandled and has no handler yet.
@@ -118,6 +119,95 @@ fn restored_messages_wait_for_an_operator_if_the_retention_was_lowered_after_the
     let bank = restored(None);
     bank.database.expire_inbox();
     assert_held_without_its_row(bank);
+}
+
+/// Declares a queue whose dead-letter exchange leads to the queue `booked`.
+pub(super) fn declare_forwarding(bank: &mut Bank, queue: &str) {
+    let arguments = [
+        ("x-dead-letter-exchange", Text("")),
+        ("x-dead-letter-routing-key", Text("booked")),
+    ];
+    crate::declared::declare(&mut bank.rig, queue, &arguments);
+}
+
+/// Moves the first message of the queue `in` to another queue, keeping its id.
+fn move_first(bank: &Bank, to: &str) {
+    let (owner, queue) = (OwnerId(1 << 40), name("in"));
+    let id = bank.rig.browse("in")[0].message.header.id;
+    let message = bank.store.take_any(owner, &queue, id).unwrap().unwrap();
+    let disposition = Disposition::Move {
+        to: name(to),
+        record: None,
+        attempts: message.attempts,
+    };
+    let unit = Unit {
+        owner: Some(owner),
+        settles: vec![Settle {
+            queue,
+            sequence: id.sequence,
+            disposition,
+        }],
+        ..Unit::default()
+    };
+    bank.store.commit(unit).wait().unwrap();
+}
+
+#[test]
+fn a_restored_message_that_was_committed_from_another_queue_is_not_handled_again() {
+    let mut bank = restored(None);
+    bank.rig.plugin("teller", GRANTS, &[("other", &[])]);
+    move_first(&bank, "other");
+    bank.pass(2);
+    bank.assert_booked(&["a"]);
+    assert_eq!((bank.rig.depth("other"), bank.rig.depth(DEAD)), (0, 0));
+}
+
+#[test]
+fn restored_messages_wait_for_an_operator_if_they_may_have_been_passed_on_under_new_ids() {
+    let routes: [fn(&mut Bank); 3] = [
+        |bank| bank.serve(&[], &[("backout-queue", "relayed")]),
+        |bank| bank.serve(&[], &[("backout-queue", "delay")]),
+        |bank| {
+            bank.rig
+                .plugin("first", &[("grants.put", "delay")], &[("in", &[])])
+        },
+    ];
+    for route in routes {
+        let mut bank = restored(None);
+        declare_forwarding(&mut bank, "delay");
+        bank.rig.plugin("next", GRANTS, &[("booked", &[])]);
+        bank.rig
+            .plugin("relay", &[("grants.put", "booked")], &[("relayed", &[])]);
+        route(&mut bank);
+        bank.rig.define("in", &[("trigger", "first")]);
+        assert_eq!(bank.rig.waiting(), 0);
+        bank.define(&[("accept-restore", "00000002")]);
+        assert_eq!(bank.rig.waiting(), 1);
+    }
+}
+
+#[test]
+fn a_hold_names_the_other_queues_that_accepting_the_restore_affects() {
+    for grants in [GRANTS, &[("grants.put", "idle")]] {
+        let mut bank = restored(None);
+        let off = [("trigger", "none")];
+        bank.rig
+            .plugin("next", GRANTS, &[("idle", &off), ("fresh", &off)]);
+        bank.rig.put("fresh", "b");
+        let mut header = bank.rig.browse("in")[0].message.header.clone();
+        move_first(&bank, "idle");
+        header.id.sequence = bank.store.next_id().sequence;
+        bank.put_back(header);
+        bank.database.set_inbox_identity(1);
+        bank.rig.plugin("first", grants, &[("in", &[])]);
+        bank.rig.define("in", &[("trigger", "first")]);
+        bank.pass(20);
+        let hint = bank.rig.explain("in").sentence;
+        assert!(
+            hint.contains("\"idle\"") && !hint.contains("\"fresh\""),
+            "{hint}"
+        );
+    }
 }
 
 /// Replaces the inbox table, and asserts that the payment waits until the restore is accepted.
