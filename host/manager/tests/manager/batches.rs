@@ -101,3 +101,35 @@ fn after_a_host_failure_the_rest_of_the_batch_is_back_uncharged() {
     assert_eq!(rig.waiting(), 1, "progress was made: at once");
     assert_eq!(rig.run_all().len(), 7);
 }
+
+#[test]
+fn a_batch_ends_at_the_next_message_when_a_grant_is_revoked() {
+    let mut rig = Rig::new();
+    let granted: Pairs<'_> = &[("batch", "10"), ("grants.sockets", "127.0.0.1:22205")];
+    rig.plugin("batch", granted, &[("in", &[])]);
+    rig.put_all(["a", "b", "c"].map(|body| plain("in", body)).into())
+        .unwrap();
+    let task = rig.next_task();
+    // A second rig drives the handler, so that the first is free to change the definition.
+    let called = std::thread::scope(|scope| {
+        let (entered, is_entered) = std::sync::mpsc::sync_channel(3);
+        let (resume, resumed) = std::sync::mpsc::sync_channel::<()>(0);
+        let running = scope.spawn(|| {
+            Rig::new().run_session(&task, move |_, _| {
+                entered.send(()).unwrap();
+                resumed.recv().unwrap_err();
+                CallEnd::Ok
+            })
+        });
+        is_entered.recv().unwrap();
+        rig.plugin("batch", &[("batch", "10")], &[("in", &[])]);
+        drop(resume);
+        running.join().unwrap()
+    });
+    rig.settle();
+    assert_eq!(called, ["a"]);
+    for left in rig.browse("in") {
+        assert_eq!(left.message.attempts.backout_count, 0);
+    }
+    assert_eq!(rig.run_all(), ["b", "c"]);
+}

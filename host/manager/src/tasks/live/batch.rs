@@ -37,7 +37,10 @@ pub(super) async fn call_all<H: Handler>(
     let (mut calls, target) = (Calls::default(), TargetGate::of(session));
     for index in 0..count {
         if index > 0 {
-            if is_batch_full(session, index) || session.needs_own_transactions() {
+            // A task is asked to end when its process definition changes. The remaining messages
+            // must not run with grants that may have been revoked.
+            let is_ending = session.signals.stop_at_boundary.load(Ordering::SeqCst);
+            if is_ending || is_batch_full(session, index) || session.needs_own_transactions() {
                 calls.failed = true;
                 break;
             }
