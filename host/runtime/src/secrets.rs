@@ -2,8 +2,8 @@
 //! Their values never appear in a definition, record or log.
 //!
 //! A handler's output is redacted before it is stored: any value of at least eight bytes is
-//! replaced, verbatim and in JSON-escaped form. This does not stop a handler from leaking a secret
-//! on purpose, for example by putting it to a queue.
+//! replaced, in the encodings that [`SecretMatcher`] finds. This does not stop a handler from
+//! leaking a secret on purpose, for example by putting it to a queue.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::text::read_text;
 use oncue_manager::contract::recording::placeholder;
+use oncue_manager::contract::secrets::{MIN_HIDDEN, SecretMatcher};
 
 use crate::network::client_certs;
 
@@ -22,14 +23,6 @@ const CREDENTIALS: &str = "CREDENTIALS_DIRECTORY";
 
 /// The maximum length of a secret's value, in bytes.
 const MAX_VALUE: u64 = 64 << 10;
-
-/// The minimum length of a secret that is redacted from a handler's output, in bytes. A shorter
-/// value would match too much unrelated text.
-const MIN_HIDDEN: usize = 8;
-
-/// The minimum length of a partial secret that is redacted, in bytes. A truncated log can begin
-/// with the last part of a secret.
-const MIN_END: usize = 4;
 
 /// Looks up secrets, first in directories with one file per secret and then in the environment.
 #[derive(Clone, Debug, Default)]
@@ -217,9 +210,7 @@ fn usable(name: &str, mut value: String) -> Result<String, SecretError> {
 pub(crate) struct TaskSecrets {
     /// Pairs of name and value, sorted by descending value length.
     values: Vec<(String, String)>,
-    /// The texts to redact, longest first, each preceded by the name of its secret. A secret's
-    /// JSON-escaped form is included as well as its plain value.
-    hidden: Vec<(String, String)>,
+    hidden: SecretMatcher,
 }
 
 impl std::fmt::Debug for TaskSecrets {
@@ -232,17 +223,10 @@ impl std::fmt::Debug for TaskSecrets {
 impl TaskSecrets {
     pub(crate) fn new(mut values: Vec<(String, String)>) -> Self {
         values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
-        let mut hidden = Vec::new();
+        let mut hidden = SecretMatcher::default();
         for (name, value) in values.iter().filter(|(_, it)| it.len() >= MIN_HIDDEN) {
-            let quoted = serde_json::Value::from(value.as_str()).to_string();
-            let escaped = &quoted[1..quoted.len() - 1];
-            if escaped != value {
-                hidden.push((name.clone(), escaped.to_owned()));
-            }
-            hidden.push((name.clone(), value.clone()));
+            hidden.add(value, &format!("[secret {name}]"));
         }
-        // Redact the longest text first, because it may contain a shorter one.
-        hidden.sort_by_key(|(_, text)| std::cmp::Reverse(text.len()));
         Self { values, hidden }
     }
 
@@ -264,37 +248,25 @@ impl TaskSecrets {
         all.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    fn hidden(&self) -> impl Iterator<Item = (&str, &str)> {
-        let hidden = self.hidden.iter();
-        hidden.map(|(name, text)| (name.as_str(), text.as_str()))
-    }
-
-    /// Replaces each secret value in `text` with `[secret NAME]`.
-    pub(crate) fn redact(&self, text: String) -> String {
-        let mut text = text;
-        for (name, value) in self.hidden() {
-            if text.contains(value) {
-                text = text.replace(value, &format!("[secret {name}]"));
-            }
-        }
+    /// Replaces each secret value in an error message with `[secret NAME]`.
+    pub(crate) fn redact(&self, mut text: String) -> String {
+        self.hidden.mask_reason(&mut text);
         text
     }
 
-    /// Redacts a text whose beginning was cut off, and which may therefore start in the middle of a
+    /// Redacts a handler's output, which may be missing text at the offsets `cuts`.
+    pub(crate) fn redact_output(&self, bytes: &[u8], cuts: &[usize]) -> String {
+        let masked = self.hidden.mask_truncated(bytes, cuts);
+        String::from_utf8_lossy(masked.as_deref().unwrap_or(bytes)).into_owned()
+    }
+
+    /// Redacts output whose beginning was cut off, and which may therefore start in the middle of a
     /// secret.
-    pub(crate) fn redact_tail(&self, text: String) -> String {
-        let text = self.redact(text);
-        let ends = self.hidden().filter_map(|(_, value)| {
-            let starts = value.char_indices().map(|(at, _)| at).skip(1);
-            let ends = starts.map(|at| &value[at..]);
-            ends.into_iter()
-                .find(|end| end.len() >= MIN_END && text.starts_with(end))
-                .map(str::len)
-        });
-        match ends.max() {
-            Some(end) => text[end..].to_owned(),
-            None => text,
-        }
+    pub(crate) fn redact_tail(&self, bytes: &[u8], cuts: &[usize]) -> String {
+        let mut text = self.redact_output(bytes, cuts);
+        let fragment = self.hidden.leading_fragment(text.as_bytes());
+        text.drain(..text.ceil_char_boundary(fragment));
+        text
     }
 }
 
@@ -399,7 +371,7 @@ mod tests {
         let json = r#"{"k":"open\"sesame\n2"}"#.to_owned();
         assert_eq!(given.redact(json), r#"{"k":"[secret a]"}"#);
         assert_eq!(given.redact("open\"sesame\n2".to_owned()), "[secret a]");
-        assert_eq!(given.redact_tail(r"same\n2 end".to_owned()), " end");
+        assert_eq!(given.redact_tail(br"same\n2 end", &[]), " end");
         assert_eq!(given.all().count(), 1);
     }
 
@@ -407,7 +379,7 @@ mod tests {
     fn the_rest_of_a_value_at_the_beginning_of_a_tail_goes_too() {
         let given = given(&[("a", "swordfish")]);
         let check = |text: &str, wanted: &str| {
-            assert_eq!(given.redact_tail(text.to_owned()), wanted);
+            assert_eq!(given.redact_tail(text.as_bytes(), &[]), wanted);
         };
         check("ordfish and more", " and more");
         check("fish swordfish", " [secret a]");

@@ -44,6 +44,9 @@ struct Tail {
     limit: usize,
     bytes: VecDeque<u8>,
     cut: u64,
+    /// The stream offsets at which a write used its whole permit. Some guests discard the rest of
+    /// the text after such a short write, which can leave the beginning of a secret.
+    short_writes: Vec<u64>,
 }
 
 impl Tail {
@@ -52,6 +55,7 @@ impl Tail {
             limit,
             bytes: VecDeque::new(),
             cut: 0,
+            short_writes: Vec::new(),
         }
     }
 
@@ -62,14 +66,23 @@ impl Tail {
         self.bytes.drain(..gone);
         self.cut += (gone + bytes.len() - kept.len()) as u64;
         self.bytes.extend(kept);
+        if bytes.len() == PERMIT {
+            self.short_writes.retain(|end| *end > self.cut);
+            self.short_writes.push(self.cut + self.bytes.len() as u64);
+        }
     }
 
-    /// Returns the buffered text, without a leading character that truncation cut in half.
-    fn text(&self) -> String {
+    /// Returns the redacted text, without a leading character that truncation cut in half.
+    fn text(&self, secrets: &TaskSecrets) -> String {
         let (first, second) = self.bytes.as_slices();
         let bytes = [first, second].concat();
         let half = if self.cut == 0 { 0 } else { halved(&bytes) };
-        String::from_utf8_lossy(&bytes[half..]).into_owned()
+        let offset = |end: &u64| usize::try_from(end.checked_sub(self.cut + half as u64)?).ok();
+        let cuts: Vec<usize> = self.short_writes.iter().filter_map(offset).collect();
+        match self.cut {
+            0 => secrets.redact_output(&bytes, &cuts),
+            _ => secrets.redact_tail(&bytes[half..], &cuts),
+        }
     }
 }
 
@@ -145,11 +158,10 @@ impl Log {
     /// Returns the redacted log, marked if it was truncated, and the number of bytes discarded.
     pub(crate) fn tail(&self) -> (String, u64) {
         let kept = self.0.lock();
-        let (text, cut) = (kept.tail.text(), kept.tail.cut);
+        let (text, cut) = (kept.tail.text(&self.1), kept.tail.cut);
         if cut == 0 {
-            (self.1.redact(text), 0)
+            (text, 0)
         } else {
-            let text = self.1.redact_tail(text);
             (format!("[{cut} bytes cut]\n{text}"), cut)
         }
     }
@@ -162,8 +174,7 @@ impl Log {
 
     /// Returns the end of standard error since the call began, with invalid UTF-8 replaced.
     pub(crate) fn error_tail(&self) -> String {
-        let text = self.0.lock().errors.text();
-        self.1.redact_tail(text)
+        self.0.lock().errors.text(&self.1)
     }
 
     /// Returns the panic or exception message from standard error, or an empty string.
@@ -176,11 +187,12 @@ impl Log {
     pub(crate) fn rewrite_script_error(&self) -> Option<String> {
         let exception = ScriptError::find(&self.error_tail())?.to_string();
         let mut kept = self.0.lock();
-        let mut text = kept.tail.text();
+        let mut text = kept.tail.text(&self.1);
         if let Some(error) = ScriptError::find(&text) {
             let readable = error.to_string();
             text.replace_range(error.span, &readable);
             kept.tail.bytes.clear();
+            kept.tail.short_writes.clear();
             kept.tail.write(text.as_bytes());
         }
         Some(exception)
@@ -302,6 +314,19 @@ mod tests {
             (wanted.to_owned(), cut),
             "{writes:?} within {limit}"
         );
+    }
+
+    #[test]
+    fn a_secret_is_redacted_whether_or_not_a_short_write_is_continued() {
+        for rest in ["fish!", "!"] {
+            let secrets = TaskSecrets::new(vec![("a".to_owned(), "swordfish".to_owned())]);
+            let log = Log::new(100).without(Arc::new(secrets));
+            log.error()
+                .take((" ".repeat(PERMIT - 5) + "sword").as_bytes());
+            log.error().take(rest.as_bytes());
+            assert!(log.tail().0.ends_with(" [secret a]!"));
+            assert_eq!(log.error_tail().trim(), "[secret a]!");
+        }
     }
 
     #[test]

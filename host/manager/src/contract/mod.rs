@@ -27,6 +27,7 @@ pub mod replay;
 pub mod reply;
 pub mod rollout;
 pub mod routing;
+pub mod secrets;
 pub mod state_value;
 pub mod status;
 pub mod target;

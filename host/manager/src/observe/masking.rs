@@ -1,31 +1,15 @@
 //! Masks a task's secrets in a failed unit of work before the unit is shown.
-//!
-//! Secrets are matched verbatim and in JSON-escaped form. This protects against accidental leaks
-//! only, since a malicious handler can encode a secret.
-
-use std::cmp::Reverse;
-use std::fmt;
 
 use oncue_core::message::Header;
 
 use super::failed_units::{FailedUnit, KeptBody};
+use crate::contract::secrets::SecretMatcher;
 
 mod recording;
 
-/// The shortest fragment of a secret that is removed from the end of a truncated body, in bytes.
-/// Truncation can cut a secret in two, and the remaining part would not be masked.
-const MIN_PREFIX: usize = 4;
-
-/// Pairs of a secret value and its replacement. The longest value comes first, because one secret
-/// may contain another.
-#[derive(Clone, Default)]
-pub(crate) struct Secrets(Vec<(String, String)>);
-
-impl fmt::Debug for Secrets {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Secrets").finish_non_exhaustive()
-    }
-}
+/// A task's secrets and their replacements.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Secrets(SecretMatcher);
 
 impl Secrets {
     /// Creates a set of replacements that masks each secret's value with `[secret NAME]`. Takes
@@ -35,65 +19,42 @@ impl Secrets {
     }
 
     fn masked_by(granted: &[(String, String)], mask: impl Fn(&str) -> String) -> Self {
-        let mut masks = Vec::new();
+        let mut masks = SecretMatcher::default();
         for (name, value) in granted {
-            let mask = mask(name);
-            let quoted = serde_json::Value::from(value.as_str()).to_string();
-            let escaped = &quoted[1..quoted.len() - 1];
-            if escaped != value {
-                masks.push((escaped.to_owned(), mask.clone()));
-            }
-            masks.push((value.clone(), mask));
+            masks.add(value, &mask(name));
         }
-        masks.sort_by_key(|(value, _)| Reverse(value.len()));
         Self(masks)
     }
 
     /// Returns the total size of the values and replacements, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.0
-            .iter()
-            .map(|(value, mask)| value.len() + mask.len())
-            .sum()
+        self.0.bytes()
     }
 
     /// Masks the secrets in `text` and returns whether any was found. A short secret is masked only
     /// if it is the entire text.
     pub(crate) fn mask_text(&self, text: &mut String) -> bool {
-        let mut found = false;
-        for (value, mask) in &self.0 {
-            if text == value || (value.len() >= MIN_HIDDEN && text.contains(value.as_str())) {
-                *text = text.replace(value.as_str(), mask);
-                found = true;
-            }
-        }
-        found
+        self.0.mask_text(text)
+    }
+
+    /// Masks the secrets in an error message, which may have been truncated.
+    pub(crate) fn mask_reason(&self, text: &mut String) -> bool {
+        self.0.mask_reason(text)
     }
 
     fn mask_body(&self, body: &mut KeptBody) -> bool {
-        let (mut masked, mut text) = (Vec::with_capacity(body.bytes.len()), String::new());
-        for chunk in body.bytes.utf8_chunks() {
-            chunk.valid().clone_into(&mut text);
-            self.mask_text(&mut text);
-            masked.extend_from_slice(text.as_bytes());
-            masked.extend_from_slice(chunk.invalid());
-        }
+        let mut masked = self
+            .0
+            .mask(&body.bytes)
+            .unwrap_or_else(|| body.bytes.to_vec());
         let missing = body.size.saturating_sub(body.bytes.len() as u64);
         body.size = masked.len() as u64 + missing;
         if missing > 0 {
-            masked.truncate(masked.len() - self.trailing_secret_prefix(&masked));
+            masked.truncate(masked.len() - self.0.trailing_fragment(&masked));
         }
         let found = body.bytes != masked;
         body.bytes = masked.into();
         found
-    }
-
-    /// Returns the length of the longest suffix of `bytes` that is the start of a secret.
-    fn trailing_secret_prefix(&self, bytes: &[u8]) -> usize {
-        let lengths = self.0.iter().filter_map(|(value, _)| {
-            (MIN_PREFIX..value.len()).rfind(|end| bytes.ends_with(&value.as_bytes()[..*end]))
-        });
-        lengths.max().unwrap_or(0)
     }
 
     fn mask_message(&self, header: &mut Header, body: &mut KeptBody) -> bool {
@@ -138,10 +99,6 @@ impl FailedUnit {
         }
     }
 }
-
-/// The minimum length in bytes of a value that is masked inside other text. Shorter values would
-/// match too often.
-const MIN_HIDDEN: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -66,7 +66,7 @@ impl Notes {
     /// pass through here, before it is truncated.
     pub(super) fn masked(&self, text: impl Display) -> String {
         let mut text = text.to_string();
-        Secrets::new(self.secrets()).mask_text(&mut text);
+        Secrets::new(self.secrets()).mask_reason(&mut text);
         text
     }
 

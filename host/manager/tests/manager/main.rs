@@ -55,6 +55,7 @@ mod rig;
 mod rollouts;
 mod scheduler;
 mod schedules;
+mod secrets;
 mod shared;
 mod shared_limits;
 mod state;

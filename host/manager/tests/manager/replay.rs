@@ -38,7 +38,7 @@ fn recording_of(rig: &mut Rig, task: TaskId, message: Option<&str>) -> Option<Re
     rig.ask(handle.tasks().recording(task, message)).ok()
 }
 
-fn recorded(bodies: &[&str], handler: fn(&TaskSession) -> CallEnd) -> Recording {
+pub(crate) fn recorded(bodies: &[&str], handler: fn(&TaskSession) -> CallEnd) -> Recording {
     let mut rig = Rig::new();
     rig.define("out", &[("max-depth", "1")]);
     rig.trigger_plugin("pipe", &[("grants.put", "out")], &[("in", &[])]);

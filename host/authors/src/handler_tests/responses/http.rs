@@ -1,6 +1,7 @@
 //! HTTP exchanges in `responses.json`. A request's headers are neither stored nor compared.
 
 use bytes::Bytes;
+use oncue_manager::contract::secrets::compression::{MAX_DECOMPRESSED, PlainBody};
 use oncue_runtime::network::intercept::{HttpOutcome, Interceptor, WholeRequest, WholeResponse};
 use oncue_runtime::plugin::Digest;
 use oncue_terminal::properties::{add_property, property_pairs};
@@ -110,10 +111,27 @@ impl HttpExchange {
             };
             add_property(&mut self.headers, name, value);
         }
-        self.body = match std::str::from_utf8(&response.body) {
-            Ok(text) => InputBody::of(masks.body(text).as_bytes()),
-            Err(_) => InputBody::of(&masks.bytes(&response.body)),
+        // A server may compress a body although the request did not ask for that.
+        let headers = response
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), &value[..]));
+        let mut budget = MAX_DECOMPRESSED;
+        let Some(plain) = PlainBody::decode(headers, response.body.clone(), &mut budget) else {
+            self.body = InputBody::of(REDACTED.as_bytes());
+            return;
         };
+        let masked = match std::str::from_utf8(&plain.bytes) {
+            Ok(text) => masks.body(text).into_bytes(),
+            Err(_) => masks.bytes(&plain.bytes),
+        };
+        if masked == plain.bytes {
+            self.body = InputBody::of(&response.body);
+        } else {
+            // The body is stored decompressed, so that the author can replace redacted values.
+            self.headers.retain(|name, _| name != "content-encoding");
+            self.body = InputBody::of(&masked);
+        }
     }
 }
 
@@ -143,6 +161,10 @@ impl Interceptor for Outside {
         }
         // An author may write the expected value of a field such as `card_token` into the file.
         let mut wanted = HttpExchange::begin_unredacted(request, &self.masks);
+        if !self.http.can_play(&wanted) {
+            // The file may contain a dummy secret in an encoded form.
+            wanted = HttpExchange::begin_unredacted(request, &Masks::default());
+        }
         if !self.http.can_play(&wanted) {
             wanted = HttpExchange::begin(request, &self.masks);
         }

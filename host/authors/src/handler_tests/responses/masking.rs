@@ -2,24 +2,18 @@
 //!
 //! A request is masked before it is compared too, so a recording matches whatever credentials the
 //! test runs with. Masking finds the values of granted secrets, and the fields that usually hold a
-//! credential. It cannot find a secret that the handler has encoded in another way.
-
-use std::cmp::Reverse;
-use std::fmt;
+//! credential. It finds a secret only in the encodings that [`SecretMatcher`] knows.
 
 use oncue_core::message::MessageId;
 use oncue_manager::contract::recording::placeholder;
+use oncue_manager::contract::secrets::{MIN_HIDDEN, SecretMatcher};
 use oncue_runtime::Secrets;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::handler_tests::ids::{ID_LENGTH, ORIGIN};
 
 /// Replaces the value of a field whose name suggests a credential.
 pub(super) const REDACTED: &str = "redacted";
-
-/// A shorter secret is masked only where it is a whole value, because it would match other text.
-const MIN_SEARCHED: usize = 8;
 
 /// The endings of the names of fields that hold credentials, in lower case without punctuation.
 const CREDENTIAL_ENDINGS: [&str; 12] = [
@@ -37,20 +31,12 @@ const CREDENTIAL_ENDINGS: [&str; 12] = [
     "token",
 ];
 
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
-
-/// Pairs of a secret's value and its placeholder, longest value first.
-#[derive(Clone, Default)]
-pub(crate) struct Masks(Vec<(String, String)>);
-
-impl fmt::Debug for Masks {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Masks").finish_non_exhaustive()
-    }
+/// Replaces the values of secrets with their placeholders.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Masks {
+    matcher: SecretMatcher,
+    /// The placeholders that stand in for secrets that are not set.
+    unset: Vec<String>,
 }
 
 impl Masks {
@@ -61,27 +47,18 @@ impl Masks {
     }
 
     fn of(secrets: impl Iterator<Item = (String, String)>) -> Self {
-        let mut masks = Vec::new();
+        let mut masks = Self::default();
         for (value, mask) in secrets {
-            let quoted = Value::from(value.as_str()).to_string();
-            let in_json = quoted[1..quoted.len() - 1].to_owned();
-            let in_url = utf8_percent_encode(&value, RESERVED).to_string();
-            let in_form = in_url.replace("%20", "+");
-            masks.extend([value, in_json, in_url, in_form].map(|form| (form, mask.clone())));
+            masks.matcher.add(&value, &mask);
+            masks.unset.extend((value == mask).then_some(mask));
         }
-        masks.sort_by_key(|(value, _)| Reverse(value.len()));
-        masks.dedup();
-        Self(masks)
+        masks
     }
 
     /// Replaces the values of secrets.
     pub(super) fn secrets(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        for (value, mask) in &self.0 {
-            if text == *value || value.len() >= MIN_SEARCHED {
-                text = text.replace(value, mask);
-            }
-        }
+        self.matcher.mask_text(&mut text);
         text
     }
 
@@ -89,20 +66,15 @@ impl Masks {
     /// a whole word, and a placeholder that stands in for an unset secret does not count.
     pub(crate) fn reveals(&self, name: &str, text: &str) -> bool {
         let mask = placeholder(name);
-        let mut forms = self.0.iter().filter(|(_, it)| *it == mask);
-        if forms
-            .clone()
-            .any(|(value, _)| value.is_empty() || *value == mask)
-        {
-            return false;
-        }
-        forms.any(|(value, _)| {
-            text.match_indices(value.as_str()).any(|(at, _)| {
-                let is_in_word = text[..at].ends_with(char::is_alphanumeric)
-                    || text[at + value.len()..].starts_with(char::is_alphanumeric);
-                value.len() >= MIN_SEARCHED || !is_in_word
+        let mut found = self.matcher.occurrences(text.as_bytes()).into_iter();
+        !self.unset.contains(&mask)
+            && found.any(|(at, its_mask)| {
+                let before = text.get(..at.start).unwrap_or_default();
+                let after = text.get(at.end..).unwrap_or_default();
+                let is_in_word = before.ends_with(char::is_alphanumeric)
+                    || after.starts_with(char::is_alphanumeric);
+                its_mask == mask && (at.len() >= MIN_HIDDEN || !is_in_word)
             })
-        })
     }
 
     /// Masks a URL, or a header's value that may be one.
@@ -118,16 +90,7 @@ impl Masks {
 
     /// Replaces the values of secrets in a body that is not valid UTF-8.
     pub(super) fn bytes(&self, bytes: &[u8]) -> Vec<u8> {
-        let mut masked = Vec::with_capacity(bytes.len());
-        for chunk in bytes.utf8_chunks() {
-            // A short secret would match binary data by chance.
-            match chunk.valid() {
-                text if text.len() < MIN_SEARCHED => masked.extend_from_slice(text.as_bytes()),
-                text => masked.extend_from_slice(self.secrets(text).as_bytes()),
-            }
-            masked.extend_from_slice(chunk.invalid());
-        }
-        masked
+        self.matcher.mask(bytes).unwrap_or_else(|| bytes.to_vec())
     }
 
     /// Masks a body. JSON keeps its formatting.
@@ -221,6 +184,7 @@ mod tests {
         for (text, masked) in [
             (r#"{"a": "open \"sesame\""}"#, r#"{"a": "MASK"}"#),
             ("a=open+%22sesame%22&b=pin&c=spin", "a=MASK&b=PIN&c=spin"),
+            ("a=open%2520%2522sesame%2522", "a=MASK"),
             ("id=1&client_secret=x", "id=1&client_secret=redacted"),
             (
                 r#"[{"accessToken": "x"}]"#,

@@ -4,19 +4,22 @@
 //! A secret gets the same placeholder everywhere, so a handler that passes it on still makes the
 //! recorded calls in a replay.
 
+use std::fmt::Display;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::escape::{decode, encode_url_part};
 use oncue_core::message::{Body, Message};
 use oncue_core::sql::{Scalar, SqlResult};
-use serde_json::Value;
 
-use super::{MIN_HIDDEN, Secrets};
+use super::Secrets;
 use crate::contract::port::PortError;
 use crate::contract::recording::{
     Answer, Blob, BodyEnd, Call, Entry, HttpResponse, Recording, placeholder,
 };
+use crate::contract::secrets::MIN_HIDDEN;
+use crate::contract::secrets::compression::{MAX_DECOMPRESSED, PlainBody};
 use crate::observe::failed_units::KeptBody;
 
 /// The fields of an OAuth token response.
@@ -24,6 +27,12 @@ const TOKEN_FIELDS: [&str; 3] = ["access_token", "refresh_token", "id_token"];
 
 /// The maximum number of credentials from HTTP responses that are masked in one recording.
 const MAX_CREDENTIALS: usize = 64;
+
+/// The maximum number of bytes that are scanned for the end of a token in a form.
+const MAX_FORM_TOKEN: usize = 16 << 10;
+
+/// The prefix of the names given to credentials from HTTP responses.
+const RECEIVED: &str = "received-";
 
 /// The characters that separate the parts of a URL.
 const SEPARATORS: [char; 4] = ['/', '?', '&', '='];
@@ -36,20 +45,20 @@ impl Secrets {
     }
 
     pub(crate) fn mask_recording(mut self, recording: &mut Recording) {
-        let responses = recording
-            .calls
-            .iter()
-            .filter_map(|entry| match &entry.answer {
-                Answer::Response(response) => Some(&**response),
-                _ => None,
-            });
-        let mut found: Vec<(String, String)> = Vec::new();
-        for value in responses.flat_map(credentials) {
-            if found.len() < MAX_CREDENTIALS && found.iter().all(|(_, known)| *known != value) {
-                found.push((format!("received-{}", found.len() + 1), value));
-            }
+        // The recording shows these anyway, and a replayed handler reads them unmasked.
+        let shown = (&recording.process, recording.trigger.queue.as_str());
+        let shown = serde_json::to_string(&shown).unwrap_or_default();
+        let bodies = self.add_received(recording, &shown);
+        if bodies.iter().any(Option::is_none) {
+            recording.notes.push(
+                "the body of an HTTP response was omitted because it could not be checked for \
+                 secrets; a replay cannot read that body"
+                    .to_owned(),
+            );
         }
-        self.0.extend(Self::with_placeholders(&found).0);
+        for (response, body) in responses(recording).zip(bodies) {
+            self.mask_response(response, body);
+        }
         if self.0.is_empty() {
             return;
         }
@@ -63,8 +72,47 @@ impl Secrets {
             self.mask_whole(&mut delivered.message);
         }
         for entry in &mut recording.calls {
-            self.mask_entry(entry);
+            self.mask_entry(entry, &shown);
         }
+    }
+
+    /// Adds the credentials in a recording's responses to the secrets. Returns the body of each
+    /// response, or `None` for a body that cannot be masked.
+    fn add_received(&mut self, recording: &mut Recording, shown: &str) -> Vec<Option<PlainBody>> {
+        let (mut known, mut budget) = (Vec::new(), MAX_DECOMPRESSED);
+        let mut add = |value: String| {
+            if value.len() < MIN_HIDDEN || known.contains(&value) || shown.contains(&value) {
+                return true;
+            }
+            let has_room = known.len() < MAX_CREDENTIALS;
+            if has_room {
+                self.0.add(
+                    &value,
+                    &placeholder(&format!("{RECEIVED}{}", known.len() + 1)),
+                );
+                known.push(value);
+            }
+            has_room
+        };
+        let bodies = responses(recording).map(|response| {
+            for (name, value) in &mut response.headers {
+                if !header_credentials(name, &value.0).into_iter().all(&mut add) {
+                    value.0 = placeholder("omitted").into();
+                }
+            }
+            // The chunks are joined, because a secret may span two of them.
+            let chunks: Vec<&[u8]> = response.body.iter().map(|(_, it)| &it.0[..]).collect();
+            let headers = response
+                .headers
+                .iter()
+                .map(|(name, it)| (name.as_str(), &it.0[..]));
+            let body = PlainBody::decode(headers, chunks.concat().into(), &mut budget)?;
+            tokens(&body.bytes)
+                .into_iter()
+                .all(&mut add)
+                .then_some(body)
+        });
+        bodies.collect()
     }
 
     /// Masks the headers of a message, and its body if the body is in memory.
@@ -97,25 +145,44 @@ impl Secrets {
             let (value, separator) = part.split_at(part.trim_end_matches(SEPARATORS).len());
             for spelling in [value, &value.replace('+', "%20")] {
                 let mut plain = decode(spelling.as_bytes()).unwrap_or_default();
-                if self.mask_text(&mut plain) {
+                // A replay finds the placeholder of a granted secret here and normalizes the part.
+                let is_masked =
+                    plain.contains(&placeholder("")) && !plain.contains(&placeholder(RECEIVED));
+                if self.mask_text(&mut plain) || is_masked {
                     return encode_url_part(&plain) + separator;
                 }
             }
             part.to_owned()
         });
         *url = parts.collect();
-        // Some encoders leave slashes as they are, which spreads a value over several parts.
-        for (value, mask) in self.0.iter().filter(|(value, _)| value.len() >= MIN_HIDDEN) {
-            let encoded = encode_url_part(value)
-                .replace("%2f", "/")
-                .to_ascii_lowercase();
-            for (at, _) in url.to_ascii_lowercase().rmatch_indices(&encoded) {
-                url.replace_range(at..at + encoded.len(), mask);
-            }
+    }
+
+    /// Masks the name of a queue, exchange or database, unless it is part of `shown`.
+    fn mask_name<N: Display + FromStr>(&self, name: &mut N, shown: &str) {
+        let mut text = name.to_string();
+        if !shown.contains(&text)
+            && self.mask_text(&mut text)
+            && let Ok(masked) = text.parse().or_else(|_| placeholder("omitted").parse())
+        {
+            *name = masked;
         }
     }
 
-    fn mask_entry(&self, entry: &mut Entry) {
+    fn mask_entry(&self, entry: &mut Entry, shown: &str) {
+        match &mut entry.call {
+            Call::Get { queue, .. }
+            | Call::Browse { queue }
+            | Call::Depth { queue }
+            | Call::Put { queue }
+            | Call::Request { queue } => self.mask_name(queue, shown),
+            Call::Publish { exchange } => self.mask_name(exchange, shown),
+            Call::Sql {
+                database: Some(name),
+                ..
+            }
+            | Call::Http { method: name, .. } => self.mask_name(name, shown),
+            _ => {}
+        }
         match &mut entry.call {
             Call::Get {
                 select: Some(text), ..
@@ -132,9 +199,19 @@ impl Secrets {
         }
         match &mut entry.answer {
             Answer::Refused(
-                PortError::Other(text) | PortError::NoReply(text) | PortError::Conflict(text),
-            ) => {
-                self.mask_text(text);
+                PortError::Full(text)
+                | PortError::NotGranted(text)
+                | PortError::UnknownQueue(text)
+                | PortError::TooLarge(text)
+                | PortError::NoReply(text)
+                | PortError::Other(text)
+                | PortError::OutputLimit(text)
+                | PortError::Conflict(text)
+                | PortError::Cancelled(text)
+                | PortError::Cut(text),
+            )
+            | Answer::NoResponse { error: text, .. } => {
+                self.mask_reason(text);
             }
             Answer::Page { messages, .. } => {
                 for found in messages {
@@ -149,7 +226,6 @@ impl Secrets {
                     self.mask_text(key);
                 }
             }
-            Answer::Response(response) => self.mask_response(response),
             Answer::Sql(result) => self.mask_sql(result),
             _ => {}
         }
@@ -160,7 +236,7 @@ impl Secrets {
             Ok(rows) => rows.rows.iter_mut().flatten(),
             Err(error) => {
                 for text in error.texts_mut() {
-                    self.mask_text(text);
+                    self.mask_reason(text);
                 }
                 return;
             }
@@ -174,11 +250,21 @@ impl Secrets {
         }
     }
 
-    fn mask_response(&self, response: &mut HttpResponse) {
-        // Mask the joined body, because a secret may span two chunks.
-        let mut body = joined(response);
+    fn mask_response(&self, response: &mut HttpResponse, body: Option<PlainBody>) {
         let is_whole = matches!(response.end, BodyEnd::Complete | BodyEnd::Trailers(_));
-        if self.mask_bytes(&mut body, is_whole) {
+        if body.is_none() {
+            response.body.clear();
+            if is_whole {
+                response.end = BodyEnd::Unknown;
+            }
+        }
+        if self.0.is_empty() {
+            return;
+        }
+        if let Some(mut body) = body
+            && self.mask_bytes(&mut body.bytes, is_whole)
+        {
+            let body = body.encode();
             for (name, value) in &mut response.headers {
                 if name == "content-length" && is_whole {
                     value.0 = body.len().to_string().into();
@@ -186,6 +272,9 @@ impl Secrets {
             }
             let after = response.body.last().map_or(0, |(after, _)| *after);
             response.body = vec![(after, Blob(body))];
+        }
+        if let BodyEnd::Error(error) = &mut response.end {
+            self.mask_reason(error);
         }
         let trailers = match &mut response.end {
             BodyEnd::Trailers(trailers) => trailers.as_mut_slice(),
@@ -197,29 +286,68 @@ impl Secrets {
     }
 }
 
-fn joined(response: &HttpResponse) -> Bytes {
-    let pieces: Vec<&[u8]> = response
-        .body
-        .iter()
-        .map(|(_, piece)| &piece.0[..])
-        .collect();
-    pieces.concat().into()
+fn responses(recording: &mut Recording) -> impl Iterator<Item = &mut HttpResponse> {
+    recording
+        .calls
+        .iter_mut()
+        .filter_map(|entry| match &mut entry.answer {
+            Answer::Response(response) => Some(&mut **response),
+            _ => None,
+        })
 }
 
-/// Returns the cookies and tokens in an HTTP response.
-fn credentials(response: &HttpResponse) -> Vec<String> {
-    let in_headers = response.headers.iter().filter_map(|(name, value)| {
-        let value = std::str::from_utf8(&value.0).ok()?;
-        match name.as_str() {
+/// Returns the cookies and tokens in a response header.
+fn header_credentials(name: &str, value: &[u8]) -> Vec<String> {
+    let whole = std::str::from_utf8(value)
+        .ok()
+        .and_then(|value| match name {
             "set-cookie" => Some(value.split(';').next()?.split_once('=')?.1),
             "authorization" => value.rsplit(' ').next(),
             _ => None,
+        });
+    whole.map_or_else(|| tokens(value), |it| vec![it.to_owned()])
+}
+
+/// Returns the OAuth tokens in JSON, a form or a URL. The text is scanned instead of parsed,
+/// because it may be incomplete.
+fn tokens(bytes: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(bytes);
+    let fields = TOKEN_FIELDS
+        .iter()
+        .flat_map(|name| text.match_indices(name));
+    let mut found: Vec<String> = Vec::new();
+    for value in fields.filter_map(|(at, name)| field_value(&text[at + name.len()..])) {
+        if value.len() >= MIN_HIDDEN && !found.contains(&value) {
+            found.push(value);
         }
-    });
-    let json: Value = serde_json::from_slice(&joined(response)).unwrap_or_default();
-    let in_body = TOKEN_FIELDS.iter().filter_map(|name| json[name].as_str());
-    let all = in_headers
-        .chain(in_body)
-        .filter(|value| value.len() >= MIN_HIDDEN);
-    all.map(str::to_owned).collect()
+        // The caller omits a text that has more tokens than it can mask.
+        if found.len() > 2 * MAX_CREDENTIALS {
+            break;
+        }
+    }
+    found
+}
+
+/// Returns a field's value, given the text after the field's name.
+fn field_value(text: &str) -> Option<String> {
+    if let Some(form) = text.strip_prefix('=') {
+        let is_end = |it: char| it.is_whitespace() || "&#;,\"'<>".contains(it);
+        // The form may be the query of a URL in JSON.
+        let value = form[..form.floor_char_boundary(MAX_FORM_TOKEN)]
+            .split(is_end)
+            .next()?;
+        let value = value.replace("\\/", "/");
+        let value = value.split('\\').next()?;
+        return Some(decode(value.as_bytes()).unwrap_or_else(|_| value.to_owned()));
+    }
+    let json = text
+        .strip_prefix('"')?
+        .trim_start()
+        .strip_prefix(':')?
+        .trim_start();
+    let unterminated = json.strip_prefix('"')?;
+    let parsed = serde_json::Deserializer::from_str(json)
+        .into_iter()
+        .next()?;
+    Some(parsed.unwrap_or_else(|_| unterminated.to_owned()))
 }

@@ -1,0 +1,127 @@
+//! Secrets are masked when they are encoded, truncated, compressed or used as names.
+
+use std::io::Read as _;
+
+use flate2::bufread::{GzDecoder, GzEncoder};
+use oncue_manager::contract::recording::{Answer, Blob, BodyEnd, Call, HttpResponse};
+use oncue_manager::contract::secrets::SecretMatcher;
+use oncue_manager::tasks::TaskSession;
+use serde_json::json;
+
+use crate::replay::recorded;
+use crate::values::{plain, trapped};
+
+const SECRET: &str = "open/ä &'\\+%41😀sesame";
+
+const ENCODED: [&str; 9] = [
+    SECRET,
+    "open/%c3%a4%20%26'%5C%2b%2541%F0%9F%98%80sesame",
+    "open%2F%C3%A4+%26%27%5C%2B%2541%F0%9F%98%80sesame",
+    "open%252Fä%2B%2526'%255C%252B%252541😀sesame",
+    r"open\/\u00e4 \u0026'\\+%41\ud83d\ude00sesame",
+    r"open/\xc3\xa4 &\'\\+%41\xf0\x9f\x98\x80sesame",
+    r"open/\xe4 &\'\\+%41\U0001f600sesame",
+    r"open\/%C3%A4+%26'%5C%2B%2541\u{1f600}sesame",
+    r"open&#x2F;&#228; &amp;&apos;\+%41😀sesame",
+];
+
+fn matcher(secret: &str) -> SecretMatcher {
+    let mut matcher = SecretMatcher::default();
+    matcher.add(secret, "*");
+    matcher
+}
+
+fn masked(secret: &str, text: &str) -> String {
+    let mut text = text.to_owned();
+    matcher(secret).mask_reason(&mut text);
+    text
+}
+
+#[test]
+fn an_encoded_secret_is_masked_and_the_surrounding_text_is_kept() {
+    for form in ENCODED {
+        assert_eq!(
+            masked(SECRET, &format!(r"%20\n{form}&lt;%")),
+            r"%20\n*&lt;%"
+        );
+    }
+    assert_eq!(
+        masked("swordfish", "Basic c3dvcmRmaXNoOg%3D%3D."),
+        "Basic *."
+    );
+    assert_eq!(masked("swordfish", "Basic OnN3b3JkZmlzaA=="), "Basic O*");
+    assert_eq!(masked("swordfish", "Basic dTpzd29yZGZpc2g="), "Basic dT*");
+}
+
+#[test]
+fn a_truncated_secret_is_masked() {
+    for form in ENCODED {
+        for (end, _) in form.char_indices().skip(4) {
+            assert_eq!(masked(SECRET, &format!("a {}...", &form[..end])), "a *...");
+        }
+    }
+    assert_eq!(masked(SECRET, "open... still open"), "open... still open");
+    assert_eq!(
+        matcher("open/sesame+1").leading_fragment(b"Fsesame%2B1 a"),
+        11
+    );
+    assert_eq!(
+        matcher(SECRET).mask_truncated(b"open/next", &[5]).unwrap(),
+        b"*next"
+    );
+}
+
+fn respond(task: &TaskSession, encoding: &'static str, body: &[u8]) {
+    let response = HttpResponse {
+        after: 0,
+        status: 200,
+        headers: vec![("content-encoding".to_owned(), Blob(encoding.into()))],
+        body: vec![(0, Blob(body.to_vec().into()))],
+        end: BodyEnd::Complete,
+    };
+    let slot = task.record_call(Call::Http {
+        method: "GET".to_owned(),
+        url: "/".to_owned(),
+    });
+    task.record_answer(slot.expect("room"), Answer::Response(response.into()));
+}
+
+#[test]
+fn names_and_form_encoded_or_nested_tokens_are_masked() {
+    let recording = recorded(&["a"], |task| {
+        task.hide(vec![("key".to_owned(), "open-sesame".to_owned())]);
+        task.put(plain("open-sesame", "")).unwrap_err();
+        respond(task, "identity", b"access_token=first%2Fsesame&a=b");
+        respond(task, "identity", br#"[{"a":{"id_token" : "second-sesame"}"#);
+        trapped()
+    });
+    let json = json!(recording);
+    assert!(!json.to_string().contains("sesame"), "{json}");
+    assert_eq!(json["calls"][0]["queue"], "oncue-secret-key");
+}
+
+#[test]
+fn a_compressed_response_is_masked_or_omitted() {
+    let recording = recorded(&["a"], |task| {
+        let (plain, mut gzip) = (&b"access_token=open-sesame"[..], Vec::new());
+        GzEncoder::new(plain, flate2::Compression::best())
+            .read_to_end(&mut gzip)
+            .unwrap();
+        respond(task, "gzip", &gzip);
+        respond(task, "gzip", &gzip[..gzip.len() - 9]);
+        respond(task, "br", &gzip);
+        trapped()
+    });
+    let Answer::Response(response) = &recording.calls[0].answer else {
+        panic!("{recording:?}")
+    };
+    let body = std::io::read_to_string(GzDecoder::new(&response.body[0].1.0[..]));
+    assert_eq!(body.unwrap(), "access_token=oncue-secret-received-1");
+    for index in [1, 2] {
+        let response = &json!(recording.calls[index].answer)["response"];
+        assert_eq!(
+            json!([response["body"], response["end"]]),
+            json!([[], "unknown"])
+        );
+    }
+}
