@@ -3,7 +3,8 @@
 //! In the host's own errors, the names that need redaction are separate fields. A handler, however,
 //! receives an error as a string, and may repeat it as plain text in its log or its failure reason.
 //! Every error that a handler can receive therefore writes a queue as the token `queue "NAME"`, and
-//! an exchange as `exchange "NAME"`. This module finds those tokens. The rest of a message may be
+//! an exchange as `exchange "NAME"`. This module finds those tokens. A full queue's depth and limit
+//! follow in parentheses, after a phrase listed in `without_depth`. The rest of a message may be
 //! reworded freely.
 
 use crate::exchange::ExchangeName;
@@ -13,7 +14,7 @@ use crate::names::QueueName;
 pub const HIDDEN: &str = "(hidden)";
 
 /// Hides queue names in `text`. In each occurrence of `queue "NAME"`, the name is replaced with a
-/// placeholder unless `is_visible` returns true for it.
+/// placeholder unless `is_visible` returns true for it. The depth of a hidden queue is removed too.
 #[must_use]
 pub fn queues(text: &str, is_visible: impl Fn(&QueueName) -> bool) -> String {
     let is_hidden = |name: &str| QueueName::new(name).is_ok_and(|queue| !is_visible(&queue));
@@ -34,11 +35,25 @@ fn hide_after(label: &str, text: &str, is_hidden: &dyn Fn(&str) -> bool) -> Stri
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         match split_quoted(part) {
-            Some((name, rest)) if is_hidden(name) => shown.extend([label, HIDDEN, rest]),
+            Some((name, rest)) if is_hidden(name) => {
+                shown.extend([label, HIDDEN]);
+                shown.extend(without_depth(rest));
+            }
             _ => shown.extend([label, part]),
         }
     }
     shown
+}
+
+/// Returns the parts of the text after a queue's name that remain without a full queue's numbers.
+fn without_depth(text: &str) -> [&str; 2] {
+    let phrases = [" is full (", ", which is full (", " is too full for "];
+    let is_full = phrases.iter().any(|it| text.starts_with(it));
+    match text.split_once(" (").filter(|_| is_full) {
+        // A truncated text may end before the closing parenthesis.
+        Some((before, rest)) => [before, rest.split_once(')').map_or("", |(_, it)| it)],
+        None => [text, ""],
+    }
 }
 
 /// Returns the quoted name at the start of `text`, and the text after it. The quotes may be

@@ -153,14 +153,19 @@ pub(crate) fn ping(identity: &Identity, mut view: PingView) -> PingView {
     view
 }
 
-/// Hides why a queue's move to another queue manager is delayed, unless the identity has the right
-/// `observe`. That text can quote a channel's error or name a task of another queue.
+/// Redacts a queue's home for a caller without the right `observe`. The cause of a delayed move can
+/// quote a channel's error or name a task of another queue. The description of a remote home has
+/// the channel's state and the depth of its transmission queue.
 pub(crate) fn home(identity: &Identity, mut view: HomeView) -> HomeView {
-    if !identity.may(Right::Observe)
-        && let Some(moving) = view.moving.as_mut().filter(|it| it.hindrance.is_some())
-    {
-        moving.hindrance = Some(NEEDS_OBSERVE.to_owned());
-        view.sentence = moving.describe(&view.home);
+    if identity.may(Right::Observe) {
+        return view;
+    }
+    let home = &view.home;
+    if let Some(moving) = &mut view.moving {
+        moving.hindrance = moving.hindrance.as_ref().map(|_| NEEDS_OBSERVE.to_owned());
+        view.sentence = moving.describe(home);
+    } else if !view.is_here {
+        view.sentence = format!("the queue is stored at queue manager \"{home}\"; {NEEDS_OBSERVE}");
     }
     view
 }

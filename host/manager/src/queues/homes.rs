@@ -242,7 +242,6 @@ impl ManagerState {
 
     fn describe_route(&self, home: &ManagerName) -> String {
         let Some(channel) = self.channels.get(home) else {
-            // Every caller who sees the queue reads this text, so it suggests no other manager.
             return self.missing_channel(home).render(|_| false);
         };
         let depth = self.depth(&channel.queue);

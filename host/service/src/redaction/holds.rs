@@ -52,6 +52,7 @@ const OPEN_REASONS: &[&str] = &[
 const SHORTAGES: &[&str] = &["insufficient-memory", "insufficient-fuel", "no-task-slot"];
 
 /// The trigger conditions whose values may always be shown to a caller without the right `observe`.
+/// Conditions that count the tasks or failures of a target are absent, as queues share targets.
 const OPEN_CONDITIONS: &[&str] = &[
     "store-writes",
     "host-runs",
@@ -67,9 +68,7 @@ const OPEN_CONDITIONS: &[&str] = &[
     "depth-reached",
     "below-max-tasks",
     "not-in-process-elsewhere",
-    "target-has-room",
     "within-rate",
-    "database-connection",
     "channel-sends",
 ];
 
@@ -111,6 +110,7 @@ fn summary(code: &str) -> String {
         "no-worker" => "no machine can run a task for this queue",
         "channel-stopped" => "the channel is stopped",
         "channel-retrying" => "the channel is retrying",
+        "home-elsewhere" => "the queue is stored at another queue manager",
         "move-stalled" => "the move of this queue to another queue manager is stalled",
         "home-disputed" => {
             "it is uncertain which queue manager stores this queue, or another queue that its \
@@ -171,13 +171,17 @@ pub(crate) fn condition(
 ) {
     let is_shown = match name {
         "start-not-held" | "resources" | "process-serves" => is_met || reason.is_some_and(is_open),
-        "at-home" => is_met || reason == Some("home-elsewhere"),
-        // An open circuit names tasks, which may belong to other queues.
-        "circuit-closed" => is_met,
+        // For a remote home, the value describes the channel and its transmission queue.
+        "at-home" => is_met,
+        // For an available database, the value counts the connections of all queues.
+        "database-connection" => reason == Some("database-unavailable"),
         _ => OPEN_CONDITIONS.contains(&name),
     };
     if is_shown || identity.may(Right::Observe) {
         handler_text(identity, value);
+    } else if let Some(code @ "home-elsewhere") = reason {
+        // This value is also shown for the condition `home-answers`, which is met.
+        *value = summary(code);
     } else {
         let state = if is_met { "met" } else { "not met" };
         *value = format!("{state}; {NEEDS_OBSERVE}");
@@ -259,7 +263,9 @@ mod tests {
     fn only_listed_conditions_and_alarms_are_shown_whatever_the_wording() {
         for (name, is_met, wanted) in [
             ("messages-count", false, true),
-            ("circuit-closed", true, true),
+            ("target-has-room", true, false),
+            ("database-connection", true, false),
+            ("circuit-closed", true, false),
             ("circuit-closed", false, false),
             ("resources", false, false),
             ("at-home", false, false),
