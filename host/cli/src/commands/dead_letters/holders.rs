@@ -50,7 +50,7 @@ pub(super) fn find(
 
 /// Calls `act` for each queue in `holders`. If the user lacks permission for a queue, prints a
 /// warning and skips that queue. If permission is denied for every queue, returns the first such
-/// error.
+/// error, with the others as its details.
 pub(super) fn each(
     context: &Context,
     holders: &[String],
@@ -64,7 +64,13 @@ pub(super) fn each(
         }
     }
     if refusals.len() == holders.len() {
-        return refusals.into_iter().next().map_or(Ok(()), Err);
+        let all = refusals.into_iter().reduce(|mut first, other| {
+            if other.message != first.message {
+                first.faults.push(other.message);
+            }
+            first
+        });
+        return all.map_or(Ok(()), Err);
     }
     for refusal in refusals {
         let text = format!("a queue was skipped: {}", refusal.message);
