@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use oncue_core::code::Code;
+
 use crate::codec::{DecodeError, MethodId, ShortStr, truncated};
 use crate::link::End;
 
@@ -104,9 +106,19 @@ impl Exception {
         self
     }
 
-    /// Returns the reply text, shortened to the 255 bytes that the protocol allows.
+    /// Returns the reply text, shortened to the 255 bytes that the protocol allows. A shortened
+    /// text keeps the error code at its end.
     pub fn reply_text(&self) -> ShortStr {
-        truncated(&self.to_string()).into()
+        let text = self.to_string();
+        let fitting = truncated(&text);
+        match Code::split(&text) {
+            (message, Some(code)) if fitting.len() < text.len() => {
+                let ending = format!("... [{code}]");
+                let end = message.floor_char_boundary(fitting.len().saturating_sub(ending.len()));
+                format!("{}{ending}", &message[..end]).as_str().into()
+            }
+            _ => fitting.into(),
+        }
     }
 }
 

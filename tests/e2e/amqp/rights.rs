@@ -68,6 +68,23 @@ fn a_token_reaches_only_what_it_is_granted() {
 }
 
 #[test]
+fn a_refused_declaration_ends_with_the_code_of_its_cause() {
+    let dirs = Dirs::new();
+    let shop = token(&dirs, &["shop", "--role", "application"]);
+    let (_host, address) = start(&dirs, &[]);
+    let mut shop = Client::login(&address, "", &shop).unwrap();
+    let long = "q".repeat(128);
+    for (queue, code) in [
+        ("oncue.x", "[reserved-name]"),
+        (long.as_str(), "... [not-permitted]"),
+    ] {
+        let closed = shop.declare(queue, Kind::Durable).unwrap_err();
+        assert_eq!(closed.code, 403);
+        assert!(closed.text.ends_with(code), "{closed:?}");
+    }
+}
+
+#[test]
 fn a_denied_publish_is_audited_once() {
     let dirs = Dirs::new();
     let admin = token(&dirs, &["ops", "--role", "admin"]);

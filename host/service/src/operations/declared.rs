@@ -12,7 +12,7 @@ use oncue_core::amqp::names::{DIRECT_REPLY, SERVER_NAMED};
 use oncue_core::code::Code;
 use oncue_core::declared::{Arguments, DeathReason, Declaration, SERVER_PREFIX};
 use oncue_core::exchange::ExchangeName;
-use oncue_core::names::QueueName;
+use oncue_core::names::{QueueName, RESERVED_PREFIX};
 use oncue_manager::contract::declared::{Connection, NewQueue, Quota};
 pub use oncue_manager::contract::declared::{DeleteIf, Discarded, QueueSummary};
 use oncue_manager::{ApiError, Handle};
@@ -73,6 +73,11 @@ impl QueueOwner {
     }
 }
 
+fn reserved_prefix(queue: &QueueName, prefix: &str) -> ApiError {
+    let text = format!("queue \"{queue}\" has the reserved prefix \"{prefix}\"; use another name");
+    ApiError::new(Code::ReservedName, text)
+}
+
 impl Declared<'_> {
     /// Creates the handle that owns the exclusive queues of the newly registered connection `id`.
     /// Call it once per connection.
@@ -98,10 +103,7 @@ impl Declared<'_> {
         let is_private = declaration.exclusive && !matches!(choice, QueueChoice::Named(_));
         let name = match choice {
             QueueChoice::Named(name) if name.as_str().starts_with(SERVER_PREFIX) => {
-                let text = format!(
-                    "queue \"{name}\" has the reserved prefix \"{SERVER_PREFIX}\"; use another name"
-                );
-                return Err(ApiError::new(Code::ReservedName, text));
+                return Err(reserved_prefix(&name, SERVER_PREFIX));
             }
             QueueChoice::Named(name) => name,
             QueueChoice::ServerNamed => declared.unique_name(SERVER_NAMED)?,
@@ -121,7 +123,13 @@ impl Declared<'_> {
             },
         };
         let summary = self.find_or_create(queue, is_private).await;
-        self.audit_refusal("queue-declare", &name, summary)
+        match self.audit_refusal("queue-declare", &name, summary) {
+            // No right allows creating this queue, so asking for one would not help.
+            Err(error) if error.code == Code::NotPermitted && name.is_reserved() => {
+                Err(reserved_prefix(&name, RESERVED_PREFIX))
+            }
+            result => result,
+        }
     }
 
     async fn find_or_create(self, queue: NewQueue, is_private: bool) -> Result<QueueSummary> {

@@ -343,8 +343,8 @@ impl Session {
         };
         let text = format!(
             "token \"{}\" lacks the right \"publish\" on {place}, which routes to exchange \
-             \"{source}\", so the change is refused. The change could make publishes to {place} \
-             fail; ask an administrator for a token that has the right",
+             \"{source}\". The change could make those publishes fail; ask an \
+             administrator for a token that has the right",
             identity.name
         );
         Err(ApiError::new(Code::NotPermitted, text))
