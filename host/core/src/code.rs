@@ -226,7 +226,7 @@ codes! {
     StoreBusy = "store-busy", Unavailable;
     /// The shared store has no reachable owner. Nothing was done.
     StoreMoved = "store-moved", Unavailable;
-    /// The store stopped writing after a failed write; restart the host.
+    /// The store is unavailable or has stopped writing.
     StoreStopped = "store-stopped", Unavailable;
     /// The store's data failed an integrity check.
     StoreCorrupt = "store-corrupt", Corrupt;

@@ -43,7 +43,7 @@ pub(crate) fn copy_elsewhere_warning(data: &Path) -> Option<String> {
             "\"{directory}\" is a copy of a data directory that was last used in another location. \
              If you only moved it here, no action is needed. If it is an older copy, later changes \
              are missing and a database could commit the same work twice; stop the host and run \
-             oncue repair --accept-loss",
+             oncue repair --accept-loss --data-dir \"{directory}\"",
             directory = data.display()
         )
     })
@@ -72,8 +72,9 @@ pub(crate) fn warning(data: &Path) -> Option<String> {
     (!is_expected).then(|| {
         format!(
             "\"{file}\" cannot be read ({error}), so the host cannot detect whether the data \
-             directory is an older copy. If it is, run oncue repair --accept-loss before you start \
-             a host, because starting rewrites the file",
+             directory is an older copy. If it is, run oncue repair --accept-loss --data-dir \
+             \"{directory}\" before you start a host, because starting rewrites the file",
+            directory = data.display(),
             file = path.display()
         )
     })

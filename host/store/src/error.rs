@@ -28,7 +28,7 @@ pub enum StoreError {
     /// Stored data is corrupt.
     #[error(
         "the store is damaged: {0}; stop the host, then restore a backup or run: \
-         oncue repair --accept-loss [store-corrupt]"
+         oncue repair --accept-loss --data-dir DIR [store-corrupt]"
     )]
     Corrupt(String),
     /// The request to take messages was interrupted after skipping many expired ones, and must be

@@ -29,6 +29,14 @@ fn a_deleted_store_stops_its_host_and_only_accept_loss_starts_an_empty_one() {
     fs::remove_dir_all(&store).unwrap();
     expect_stopped(&host);
     until("an alarm", || host.get("/v1/alarms").json()["active"] != 0);
+    let title = host.get("/readyz").json()["title"].to_string();
+    assert!(!title.contains("restart"), "{title}");
+    expect(
+        &home,
+        &format!("doctor --url {}", host.url),
+        1,
+        "Do not stop the host",
+    );
     assert_eq!(host.stop(), 1);
 
     let expect_refused = || {
@@ -97,6 +105,32 @@ fn a_replaced_store_stops_its_host_and_both_stores_stay_intact() {
     fs::rename(&aside, &foreign).unwrap();
     for dirs in [&home, &other] {
         expect(dirs, "verify --data-dir data", 0, "is sound: 1 message");
+    }
+}
+
+#[test]
+fn suggested_commands_name_the_data_directory() {
+    let home = Dirs::new();
+    let [store, older] = ["data/store", "older"].map(|it| home.path().join(it));
+    assert_eq!(start_with_a_message(&home).stop(), 0);
+    expect(
+        &home,
+        "token create ops --role admin --data-dir data",
+        0,
+        "",
+    );
+    expect(&home, "backup b --data-dir data", 0, "");
+    expect(&home, "restore b --data-dir x", 0, "admin --data-dir \"x\"");
+    expect(&home, "restore b --data-dir y", 0, "list --data-dir \"y\"");
+
+    fs::rename(&store, &older).unwrap();
+    assert_eq!(home.start_with(&["--accept-loss"], &[]).stop(), 0);
+    fs::remove_dir_all(&store).unwrap();
+    fs::rename(&older, &store).unwrap();
+    fs::rename(home.data(), home.path().join("z")).unwrap();
+    for command in ["verify", "repair", "backup c"] {
+        let hint = "oncue repair --accept-loss --data-dir \"z\"";
+        expect(&home, &format!("{command} --data-dir z"), 1, hint);
     }
 }
 

@@ -107,6 +107,8 @@ fn the_copy_of_a_stopped_host_can_be_backed_up_without_its_database() {
     let tables = contents(&copy.join("tables"));
     expect(&home, "backup out --data-dir data", 0, "one host's copy");
     assert!(contents(&copy.join("tables")) == tables && !copy.join("tables.new").exists());
+    expect(&home, "restore out --check --quiet", 0, "may lack commits");
+    expect(&home, "restore out --check --json", 0, "\"salvaged\":true");
     fs::remove_dir_all(copy).unwrap();
     expect(&home, "restore out --data-dir data", 0, "2 messages");
     let single = home.start();

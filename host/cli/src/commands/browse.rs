@@ -103,7 +103,7 @@ pub(super) fn check_none_damaged(damaged: u64) -> Result<(), Failure> {
     }
     let message = format!(
         "the result is incomplete, because {messages} cannot be read; stop the host and run \
-         \"oncue verify\"",
+         \"oncue verify\" on its data directory",
         messages = number_of(damaged, "damaged message")
     );
     Err(Failure::coded(Code::StoreCorrupt, message))

@@ -17,12 +17,14 @@ use crate::client::{Request, decode};
 
 /// The instructions for replacing messages that a channel's receiver lost when it was restored from
 /// a backup.
-const AFTER_RESTORE: [&str; 2] = [
+const AFTER_RESTORE: [&str; 3] = [
     "if the receiver was restored from a backup, run \"oncue channel list\" on the receiver and \
-     note the RECEIVED time; messages sent after that time are lost. Do this before the reset, \
-     because the next batch overwrites the RECEIVED time",
-    "after the reset, put any lost messages again with NEW idempotency keys; a put with an old \
-     key can succeed without sending anything",
+     note the RECEIVED time; messages that the receiver confirmed after that time are missing from \
+     its store. Do this before the reset, because the next batch overwrites the RECEIVED time",
+    "messages that are waiting or in doubt are not lost, so do not put them again; the reset sends \
+     them or sets them aside",
+    "after the reset, put any lost messages again with NEW idempotency keys, unless they were \
+     handled before the loss; a put with an old key can succeed without sending anything",
 ];
 
 pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Failure> {

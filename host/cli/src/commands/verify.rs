@@ -18,9 +18,6 @@ use crate::args::Cli;
 use crate::args::token::DataArgs;
 use crate::args::verify::{RepairArgs, VerifyArgs};
 
-const REPAIR: &str =
-    "restore a backup, or salvage the readable data with: oncue repair --accept-loss";
-
 /// A warning that is added to the advice on recovering a queue whose definition was lost.
 ///
 /// The store cannot tell whether an AMQP client originally declared the queue. If one did, an
@@ -42,7 +39,7 @@ pub(super) fn verify(context: &Context, cli: &Cli, args: &VerifyArgs) -> Result<
     let config = settings(cli, &args.data)?;
     refuse_other_host(context, &config, "verify", Effect::Keeps)?;
     let store = find_store(&config)?;
-    report(context, &store, check(context, &store)?, &[], false, REPAIR)
+    check_and_report(context, &store)
 }
 
 pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<(), Failure> {
@@ -54,7 +51,7 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
     refuse_other_host(context, &config, "repair", effect)?;
     let store = find_store(&config)?;
     if !args.accept_loss {
-        return report(context, &store, check(context, &store)?, &[], false, REPAIR);
+        return check_and_report(context, &store);
     }
     context
         .screen
@@ -94,6 +91,16 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
     )
 }
 
+/// Checks the store without changing it, and suggests a repair if it is damaged.
+fn check_and_report(context: &Context, store: &Path) -> Result<(), Failure> {
+    let fix = format!(
+        "restore a backup, or salvage the readable data with: oncue repair --accept-loss \
+         --data-dir \"{}\"",
+        data_dir_of(store).display()
+    );
+    report(context, store, check(context, store)?, &[], false, &fix)
+}
+
 fn settings(cli: &Cli, data: &DataArgs) -> Result<Config, Failure> {
     let mut flags = cli.globals.flags();
     flags.extend(data.flags());
@@ -103,12 +110,15 @@ fn settings(cli: &Cli, data: &DataArgs) -> Result<Config, Failure> {
 fn find_store(config: &Config) -> Result<PathBuf, Failure> {
     let data = Path::new(config.text("data-dir"));
     check_user(data)?;
-    let cure = "this command cannot check or repair a host's local copy of a shared store. If \
-        you suspect that the local copy is damaged, stop the host and remove the copy; the host \
-        downloads a new copy when it starts. To check every message, run \"oncue backup\" \
-        against any host. If the shared store's database is lost, back up the local copy with \
-        \"oncue backup --data-dir\"";
-    refuse_copy(data, cure)?;
+    let fix = format!(
+        "this command cannot check or repair a host's local copy of a shared store. To check every \
+         message, run \"oncue backup\" against a running host. If that succeeds but you suspect \
+         that this copy is damaged, stop the host and move the copy aside; the host downloads a \
+         new copy when it starts. If the database is lost or has lost commits, keep the copy and \
+         save it with: oncue backup rescue.backup --data-dir \"{}\"",
+        data.display()
+    );
+    refuse_copy(data, &fix)?;
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {
         let message = format!(

@@ -104,7 +104,7 @@ alarms! {
     /// The store has detected corrupt data since the host started.
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; then restore a backup, or keep the readable data by \
-         running oncue repair --accept-loss";
+         running oncue repair --accept-loss --data-dir DIR";
     /// The tokens file exists but cannot be read or parsed.
     TokensUnusable = "tokens-unusable",
         "fix the owner, permissions or content of tokens.toml; the host rereads it automatically";

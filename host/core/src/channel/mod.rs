@@ -264,6 +264,14 @@ impl Progress {
             true => "messages put before this host started",
             false => "the messages of an unconfirmed batch",
         };
+        // A repair can drop any message, so the last batch number does not bound the loss.
+        let earlier = match self.origins.is_some_and(|it| it.receiver != theirs.origin) {
+            true => {
+                " If the receiver was repaired, messages of any earlier batch may be missing too; \
+                 see the repair's report."
+            }
+            false => "",
+        };
         let new_keys = match cause {
             StopCause::ReceiverRestored | StopCause::Gap => {
                 " After the reset, put any lost messages again with new idempotency keys, because \
@@ -274,8 +282,8 @@ impl Progress {
         format!(
             "because {fact} (the last batch is number {here} on this queue manager, and number \
              {there} on the receiver \"{peer}\"). This means that {lost}{doubled} may arrive twice \
-             if they are sent again.{new_keys} To choose whether to resend the possible duplicates \
-             or set them aside, run \"oncue channel reset {peer}\""
+             if they are sent again.{earlier}{new_keys} To choose whether to resend the possible \
+             duplicates or set them aside, run \"oncue channel reset {peer}\""
         )
     }
 }

@@ -169,7 +169,7 @@ pub(super) fn check_none_damaged(queue: &QueueName, damaged: u64) -> Result<(), 
     }
     let text = format!(
         "skipped {messages} on queue \"{queue}\", and processed only the readable messages; stop \
-         the host and run \"oncue verify\"",
+         the host and run \"oncue verify\" on its data directory",
         messages = number_of(damaged, "damaged message")
     );
     Err(ApiError::new(Code::StoreCorrupt, text))

@@ -147,7 +147,7 @@ impl Declared<'_> {
             ),
             None => (
                 declaration.check_provided_by(&queue.attributes.load()),
-                "the queue was defined by an operator or a plugin; declare with passive=true",
+                "no AMQP declaration is recorded for the queue; declare with passive=true",
             ),
         };
         checked.map_err(|difference| {

@@ -53,6 +53,10 @@ pub struct Summary {
     /// backup did not record one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens: Option<TokenSummary>,
+    /// Whether the backup was taken from a stopped host's copy of a shared store. Such a backup may
+    /// lack commits that were made before `time`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub salvaged: bool,
     #[serde(flatten)]
     pub contents: Contents,
 }

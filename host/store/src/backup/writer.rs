@@ -44,6 +44,7 @@ impl Backup {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             shared_files: None,
             tokens: None,
+            salvaged: false,
             contents: snapshot.contents(),
         };
         let pieces = BTreeMap::from([(0, Some(PieceStart::default()))]);
@@ -58,6 +59,13 @@ impl Backup {
     #[must_use]
     pub fn with_shared_files(mut self, versions: Option<FileVersions>) -> Self {
         self.summary.shared_files = versions.map(Box::new);
+        self
+    }
+
+    /// Records that the backup is taken from a stopped host's copy of a shared store.
+    #[must_use]
+    pub fn salvaged(mut self) -> Self {
+        self.summary.salvaged = true;
         self
     }
 

@@ -1,6 +1,6 @@
 //! The settings of an embedded store, and the errors of opening one.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -145,8 +145,8 @@ pub enum OpenError {
     /// Commits that were acknowledged are missing from the store.
     #[error(
         "store directory \"{directory}\" has lost acknowledged commits: {what}; restore a \
-         backup, or continue without those commits by running oncue repair --accept-loss \
-         [store-corrupt]",
+         backup, or continue without those commits by running {repair} [store-corrupt]",
+        repair = repair_command(path),
         directory = path.display()
     )]
     Lost {
@@ -166,7 +166,8 @@ pub enum OpenError {
     /// A row or a file is damaged.
     #[error(
         "store directory \"{directory}\" is damaged: {what}; restore a backup, or keep the \
-         readable data by running oncue repair --accept-loss [store-corrupt]",
+         readable data by running {repair} [store-corrupt]",
+        repair = repair_command(path),
         directory = path.display()
     )]
     Damaged {
@@ -208,4 +209,12 @@ pub enum OpenError {
         path: PathBuf,
         error: std::io::Error,
     },
+}
+
+/// Returns the command that repairs the store directory `store`. The data directory is a
+/// placeholder if `store` is not a host's own store, for example if it is a temporary copy.
+fn repair_command(store: &Path) -> String {
+    let data = store.parent().filter(|_| store.ends_with("store"));
+    let data = data.unwrap_or(Path::new("DIR")).display();
+    format!("oncue repair --accept-loss --data-dir \"{data}\"")
 }

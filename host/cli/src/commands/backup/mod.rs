@@ -48,7 +48,7 @@ impl BackupInfo {
     fn sentence(&self) -> String {
         let Summary { time, contents, .. } = &self.summary;
         format!(
-            "{} in {} as of {}, {}",
+            "{} in {}, backup taken at {}, {}",
             number_of(contents.messages, "message"),
             number_of(contents.queues, "queue"),
             format_timestamp(time.0),
@@ -57,6 +57,13 @@ impl BackupInfo {
     }
 
     fn report(&self, context: &Context, what: &str) -> Result<(), Failure> {
+        if self.summary.salvaged {
+            context.screen.warn_incomplete(
+                "this backup was salvaged from a host's local copy of a shared store, so it may \
+                 lack commits that were made long before the backup was taken. Do not use the \
+                 backup's time to decide which messages to put again",
+            );
+        }
         // The tokens and the versions of the shared files are of use only to a restore.
         let summary = Summary {
             shared_files: None,

@@ -21,6 +21,7 @@ use oncue_store::backup::{FileVersions, Reader, RestoreError};
 use oncue_store::embedded::EmbeddedStore;
 use oncue_terminal::exit::{Exit, Failure};
 
+use super::tokens::listing_hint;
 use super::{
     BackupInfo, Context, bad_file, is_standard_stream, rename_durably, show_progress,
     store_options, unwritable,
@@ -92,13 +93,14 @@ pub(in crate::commands) fn run(
     );
     super::note_databases(screen, &reader);
     if has_no_tokens {
-        screen.warn_incomplete(
+        screen.warn_incomplete(&format!(
             "the host that was backed up required tokens, so the restore created an empty \
              tokens.toml. A host rejects all requests while that file is empty; replace that file \
-             with the original, or run \"oncue token create\"",
-        );
+             with the original, or run: oncue token create NAME --role admin --data-dir \"{}\"",
+            data.display()
+        ));
     }
-    super::tokens::warn_of_revocations(screen, reader.summary());
+    super::tokens::warn_of_revocations(screen, reader.summary(), data);
     Ok(())
 }
 
@@ -119,16 +121,17 @@ fn check_shared_files(context: &Context, data: &Path, versions: &FileVersions) {
         Err(error) => {
             let _ = writeln!(
                 io::stderr(),
-                "warning: tokens that were revoked before the backup may work again ({error}); \
-                 check \"oncue token list\" before you start the host"
+                "warning: tokens that were revoked before the backup may work again ({error}). {}",
+                listing_hint(data)
             );
         }
     }
     if was_shared(&path) && !saved_file_versions(data).is_some_and(|it| it.covers(versions)) {
         let _ = writeln!(
             io::stderr(),
-            "warning: this host's tokens and plugins may be older than the backup; check \"oncue \
-             token list\" and the plugins directory before you start the host"
+            "warning: this host's tokens and plugins may be older than the backup; check the \
+             plugins directory. {}",
+            listing_hint(data)
         );
     }
 }

@@ -180,7 +180,7 @@ impl<'a> Source<'a> {
         let backup = begin_backup(copy.store(), tokens::of_directory(data))?;
         let backup = backup.with_shared_files(saved_file_versions(data));
         Ok(Self::Copy {
-            backup: Box::new(backup),
+            backup: Box::new(backup.salvaged()),
             _copy: Box::new(copy),
         })
     }

@@ -10,7 +10,6 @@ use oncue_access::tokens::shared::is_lost;
 use oncue_daemon::home::PREVIOUS;
 use oncue_store::backup::{Summary, TokenSummary};
 use oncue_terminal::render::Screen;
-use oncue_terminal::render::time::format_timestamp;
 
 /// Describes the tokens of the stopped host whose data directory is `data`.
 pub(super) fn of_directory(data: &Path) -> TokenSummary {
@@ -30,15 +29,14 @@ pub(super) fn of_directory(data: &Path) -> TokenSummary {
 
 /// Warns that tokens revoked after the backup will work again if the restored host's tokens file
 /// still has them. The warning lists the tokens that existed at the time of the backup, if the
-/// backup records them.
-pub(super) fn warn_of_revocations(screen: &Screen, backup: &Summary) {
-    let time = format_timestamp(backup.time.0);
+/// backup records them. `data` is the data directory to name in the suggested command.
+pub(super) fn warn_of_revocations(screen: &Screen, backup: &Summary, data: &Path) {
     let fact = match &backup.tokens {
         Some(tokens) if tokens.names.is_empty() => return,
         Some(tokens) => format!(
-            "these tokens existed when the backup was taken: {names}. The backup does not record \
-             revocations after {time}, so a token that was revoked later works again if the host's \
-             tokens.toml still has it",
+            "the host had these tokens when the backup was taken: {names}. A token that was \
+             revoked later, or whose revocation had not reached that host, works again if the \
+             restored host's tokens.toml still has it",
             names = tokens.names.join(", ")
         ),
         None => {
@@ -49,6 +47,15 @@ pub(super) fn warn_of_revocations(screen: &Screen, backup: &Summary) {
         }
     };
     screen.warn_incomplete(&format!(
-        "{fact}; check \"oncue token list\" before you start the host, and revoke such tokens again"
+        "{fact}; revoke such tokens again. {}",
+        listing_hint(data)
     ));
+}
+
+/// Returns the advice to check the tokens in the data directory `data`.
+pub(super) fn listing_hint(data: &Path) -> String {
+    format!(
+        "Before you start the host, check its tokens with: oncue token list --data-dir \"{}\"",
+        data.display()
+    )
 }

@@ -52,7 +52,8 @@ pub(super) fn run(
          still has those files",
     );
     super::note_databases(&context.screen, reader);
-    super::tokens::warn_of_revocations(&context.screen, reader.summary());
+    // `data` is only a staging area here, and need not belong to the host that starts first.
+    super::tokens::warn_of_revocations(&context.screen, reader.summary(), Path::new("DIR"));
     Ok(())
 }
 

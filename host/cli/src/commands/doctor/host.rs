@@ -129,10 +129,15 @@ fn judge_status(status: &StatusView, base: &str) -> Line {
     if store != "ok" {
         let cure = match store.as_str() {
             "full" => {
-                "Free up space on the data directory's disk. The host then accepts puts again \
-                 automatically."
+                "Free up space on the data directory's disk (for a shared store, also on the \
+                 database server). The host then accepts puts again automatically."
             }
             "unconfirmed" | "moved" => NO_OWNER,
+            "missing" => {
+                "Do not stop the host yet, because it may still be able to read deleted files. \
+                 First try \"oncue backup FILE\" against this host. Then stop the host, and put \
+                 the store back or restore a backup."
+            }
             _ => {
                 "Read the host's log, fix the disk and restart the host, which then checks its \
                  store."

@@ -141,6 +141,7 @@ fn a_restored_receiver_stops_the_channel_and_a_batch_that_it_has_is_not_resent()
     paris.start();
     paris.send_to(&mut berlin);
     assert_stopped(&mut paris, "receiver-restored", "store was restored");
+    assert_stopped(&mut paris, "receiver-restored", "any earlier batch");
     paris.reset(Resend);
     paris.order("three", &mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
