@@ -167,9 +167,10 @@ impl HoldReason {
                 f,
                 "insufficient resources: all {slots} task slots are taken"
             ),
-            Self::NoProcess(None) => {
-                f.write_str("the queue has no process definition to run; set its process attribute")
-            }
+            Self::NoProcess(None) => f.write_str(
+                "the queue has no process definition to run; set trigger=none if clients get its \
+                 messages, as on an output queue, or else set its process attribute",
+            ),
             Self::NoProcess(Some(process)) => write!(
                 f,
                 "the process \"{process}\" is not defined; define it or install its plugin"
