@@ -1,4 +1,5 @@
-//! Suggests the right place for a valid attribute that was written in the wrong table.
+//! Suggests the right place for a valid attribute that was written in the wrong table, and the
+//! right name for an attribute that other brokers name differently.
 
 use super::attributes::AttributeInfo;
 use super::raw::Raw;
@@ -24,11 +25,23 @@ pub(super) fn attribute(
     owner: &str,
 ) -> Option<String> {
     let (other, place) = counterpart(owner)?;
+    let name = synonym(name).unwrap_or(name);
     if let Some(meant) = find(table, name) {
         return Some(format!("did you mean \"{meant}\"?"));
     }
     let meant = find(other, name).or_else(|| keys(value).find_map(|key| find(other, key)))?;
     Some(format!("set \"{meant}\" {place}"))
+}
+
+/// Returns the attribute that corresponds to a setting's usual name in other brokers.
+fn synonym(name: &str) -> Option<&'static str> {
+    let name = name.replace('_', "-");
+    match name.strip_prefix("retry.").unwrap_or(&name) {
+        "max-retries" | "max-attempts" | "retries" | "attempts" => Some("backout-threshold"),
+        "dead-letter-queue" | "dlq" => Some("backout-queue"),
+        "timeout" => Some("deadline"),
+        _ => None,
+    }
 }
 
 /// Returns the process attributes if `owner` is a queue, or the queue attributes if it is a
