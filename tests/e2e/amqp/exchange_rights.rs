@@ -185,7 +185,8 @@ fn a_dropped_plugin_subscribes_itself() {
     assert_eq!(host.bodies("echo.out"), ["order.paid"]);
     let alarms = host.get("/v1/alarms").json().to_string();
     assert!(
-        alarms.contains("binding-missing") && alarms.contains("amq.topic"),
+        alarms.contains("binding-missing")
+            && alarms.contains("oncue exchange define amq.topic --subscribers echo"),
         "{alarms}"
     );
 }

@@ -5,6 +5,7 @@ use oncue_api_types::client::{
     PublishAnswer, RouteTrace,
 };
 use oncue_api_types::{argument_of_text, arguments_to_bind, binding_to_raw};
+use oncue_core::definition::{Raw, dropped_parts};
 use oncue_core::escape::encode_url_part;
 use oncue_core::exchange::{Argument, Arguments, Binding, Destination, ExchangeName};
 use oncue_core::names::QueueName;
@@ -193,7 +194,17 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     let given = fields.into_iter();
     let given = Map::from_iter(given.filter_map(|(name, value)| Some((name.to_owned(), value?))));
     let request = Request::put(&["exchanges", name.as_str()], &Value::Object(given));
+    let read = |_| {
+        context
+            .client
+            .read(Request::get(&["exchanges", name.as_str()]))
+            .ok()
+    };
+    let before = args.subscribers.as_ref().and_then(read);
     let answer = context.client.send(request)?;
+    if let Some(before) = before {
+        warn_of_dropped_subscribers(context, before, decode(&answer.json()?)?);
+    }
     if let Some(alternate) = args.alternate.as_deref().filter(|it| !it.is_empty())
         && dangling::is_missing(context, &["exchanges", alternate])
     {
@@ -211,6 +222,16 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
         &answer.json()?,
         &format!("exchange \"{name}\" {what}"),
     )
+}
+
+fn warn_of_dropped_subscribers(context: &Context, before: ExchangeView, after: ExchangeView) {
+    let subscribers = |view: ExchangeView| {
+        let patterns = view.subscribers.into_iter().map(Raw::Text);
+        [("subscribers", Raw::List(patterns.collect()))]
+    };
+    for warning in dropped_parts(&subscribers(before), &subscribers(after), |_| true) {
+        context.screen.say(&format!("warning: {warning}"));
+    }
 }
 
 fn delete(context: &Context, args: &DeleteArgs) -> Result<(), Failure> {

@@ -169,9 +169,21 @@ fn why_missing(
     match table.get(&binding.source) {
         None => "the exchange is not defined".to_owned(),
         Some(it) if !it.entry.admits(plugin) => {
-            "the plugin is not among the exchange's subscribers; add the plugin to the \
-             exchange's attribute \"subscribers\""
-                .to_owned()
+            // An exchange name may contain characters that a shell would interpret.
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+            let exchange = Some(binding.source.as_str()).filter(|it| it.chars().all(is_plain));
+            let exchange = exchange.unwrap_or("<exchange>");
+            let (current, note) = match it.entry.subscribers.is_empty() {
+                true => ("", ""),
+                false => (
+                    "<current>,",
+                    ", where <current> is the list in \"oncue exchange show\"",
+                ),
+            };
+            format!(
+                "the plugin is not among the exchange's subscribers; run \"oncue exchange define \
+                 {exchange} --subscribers {current}{plugin}\"{note}"
+            )
         }
         Some(_) => {
             let creator = Creator::Manifest(plugin.clone());
