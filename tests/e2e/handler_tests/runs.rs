@@ -258,3 +258,13 @@ fn a_run_shows_a_put_to_another_manager() {
     let told = oncue(&run).json();
     assert_eq!(told["puts"][0]["queue"], "r@paris", "{told}");
 }
+
+#[test]
+fn a_run_shows_the_expiry_of_a_put() {
+    let plugin = sample("route-orders").component;
+    let order = r#"{"order":"o-1","kind":"invoice","amount":12}"#;
+    let run = ["run", plugin, "--text", order, "--expiry", "1h"];
+    oncue(&run).is(0, &["expiry="]);
+    let told = oncue(&[run.as_slice(), &["-o", "json"]].concat()).json();
+    assert!(told["puts"][0]["expiry"].is_string(), "{told}");
+}

@@ -188,7 +188,7 @@ typedef struct oncue_handler_types_put_options_t {
   // there is no delay.
   message_handler_option_u64_t   delay;
   // The time from the commit until the message expires, in milliseconds. Defaults to the queue's
-  // `default-expiry`.
+  // `default-expiry`. An expiry of 0 does not mean "never": the message expires at once.
   message_handler_option_u64_t   expiry;
   // A key that prevents duplicates. A second put with the same key on the same queue, within its
   // `idempotency-window` (10 min by default), adds nothing and returns the first put's id. If
