@@ -223,3 +223,26 @@ fn a_redrive_or_discard_that_skips_a_forbidden_queue_fails() {
         assert_eq!(code, exit, "{line}: {talk}");
     }
 }
+
+#[test]
+fn naming_the_source_queue_as_the_holder_hints_at_from() {
+    let (_home, host) = with_queues();
+    dead_letter(&host, "q", "no", b"x");
+    for (line, is_hinted) in [
+        ("redrive q --all", true),
+        ("dlq list --queue q", true),
+        ("dlq list --queue q --messages", true),
+        ("dlq export --queue q", true),
+        ("dlq discard --queue q --all --yes", true),
+        ("redrive --from q", false),
+        ("dlq list --queue oncue.dead-letter", false),
+    ] {
+        let (code, _, talk) = oncue(&host, &Vec::from_iter(line.split(' ')));
+        assert_eq!(
+            (code, talk.contains("use --from")),
+            (0, is_hinted),
+            "{line}: {talk}"
+        );
+    }
+    assert_eq!(host.depth("q"), 1);
+}

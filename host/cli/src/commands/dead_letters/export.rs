@@ -12,7 +12,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use serde_json::{Value, json};
 
 use super::holders;
-use super::selection::{each, warn_of_unknown_names};
+use super::selection::{each, suggest_from, warn_of_unknown_names};
 use crate::args::dead_letters::{ExportArgs, SelectionArgs};
 use crate::client::Request;
 use crate::commands::browse::check_none_damaged;
@@ -60,6 +60,7 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     };
     if exported == 0 {
         warn_of_unknown_names(context, &args.selection.filter);
+        suggest_from(context, &args.selection.holder, &args.selection.filter);
     }
     let count = messages(exported);
     match &args.out {

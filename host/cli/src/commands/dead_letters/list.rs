@@ -13,7 +13,9 @@ use oncue_terminal::render::values::items;
 use serde_json::{Value, json};
 
 use super::holders;
-use super::selection::{each, explain_stored_text, is_selected, warn_of_unknown_names};
+use super::selection::{
+    each, explain_stored_text, is_selected, suggest_from, warn_of_unknown_names,
+};
 use crate::args::dead_letters::ListArgs;
 use crate::client::{Request, decode};
 use crate::commands::browse::{self, DETAIL_LENGTH, check_none_damaged};
@@ -46,6 +48,7 @@ pub(super) fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Fail
     }
     if items(&total["groups"]).is_empty() {
         warn_of_unknown_names(context, &args.filter);
+        suggest_from(context, &args.holder, &args.filter);
     }
     let screen = &context.screen;
     let damaged = total["damaged"].as_u64().unwrap_or_default();
@@ -154,6 +157,7 @@ pub(super) fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Fa
     })?;
     if found.is_empty() {
         warn_of_unknown_names(context, &args.filter);
+        suggest_from(context, &args.holder, &args.filter);
         if args.search.is_some() && args.filter.detail.is_none() {
             explain_stored_text(context, "in an error detail, --search");
         }

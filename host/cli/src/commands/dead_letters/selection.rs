@@ -7,7 +7,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::items;
 use serde_json::Value;
 
-use crate::args::dead_letters::{FilterArgs, SelectionArgs};
+use crate::args::dead_letters::{FilterArgs, HolderArgs, SelectionArgs};
 use crate::client::{Request, decode};
 use crate::commands::{Context, dangling};
 
@@ -31,6 +31,21 @@ pub(super) fn warn_of_unknown_names(context: &Context, filter: &FilterArgs) {
         context.screen.warn_incomplete(&warning);
     }
     explain_unmatched_detail(context, filter);
+}
+
+/// Suggests `--from` after nothing was found on the queue that the user named, because the user may
+/// have meant the queue where the messages failed.
+pub(super) fn suggest_from(context: &Context, holder: &HolderArgs, filter: &FilterArgs) {
+    let Some(queue) = holder.queue.as_ref().filter(|it| !it.is_reserved()) else {
+        return;
+    };
+    if filter.from.as_ref().is_none_or(|from| from == queue) {
+        context.screen.say(&format!(
+            "hint: only dead letters stored on queue \"{queue}\" were searched; for messages that \
+             failed there and were moved to a backout or dead-letter queue, use --from {queue} \
+             without the queue argument or --all"
+        ));
+    }
 }
 
 /// Prints a hint on why the `--detail` filter, if given, may have matched nothing. Text that was
@@ -130,7 +145,6 @@ pub(super) fn require_selection(all: bool, selection: &SelectionArgs) -> Result<
 mod tests {
     use serde_json::json;
 
-    use crate::args::dead_letters::HolderArgs;
     use crate::client::sample;
 
     use super::*;

@@ -10,7 +10,7 @@ use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
 
 use super::holders;
-use super::selection::{body, explain_unmatched_detail};
+use super::selection::{body, explain_unmatched_detail, suggest_from};
 use crate::args::dead_letters::SelectionArgs;
 use crate::client::Request;
 use crate::commands::{Context, dangling, messages};
@@ -125,6 +125,7 @@ fn require_complete(
     warn_of_unmatched_ids(context, selection, matched);
     if matched == 0 {
         explain_unmatched_detail(context, &selection.filter);
+        suggest_from(context, &selection.holder, &selection.filter);
     }
     if let Some(from) = selection.filter.from.as_ref().filter(|_| matched == 0)
         && dangling::is_missing(context, &["queues", from.as_str()])
