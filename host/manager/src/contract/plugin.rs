@@ -79,9 +79,11 @@ pub struct PluginDefinitions {
 ///
 /// A queue with an explicit `trigger` gets no warning, because the author has made a deliberate
 /// choice. If the manifest has only one queue, that queue is the handler's input. It gets a warning
-/// only if it is also the process's `output`, not merely because the handler may put to it.
+/// only if it is also the process's `output`, or if `grants.put` names it without a wildcard and it
+/// is not named after the plugin.
 #[must_use]
 pub fn consumed_outputs<'a>(
+    plugin: &PluginName,
     process: &ProcessPatch,
     queues: &'a [(QueueName, QueuePatch)],
 ) -> BTreeMap<&'a QueueName, String> {
@@ -98,9 +100,20 @@ pub fn consumed_outputs<'a>(
             continue;
         }
         let is_output = process.output.as_ref() == Some(queue);
+        let is_named = || {
+            process
+                .grants
+                .put
+                .iter()
+                .any(|it| it.as_str() == queue.as_str())
+        };
         let keep = "set trigger = \"none\" on the queue to keep them";
         let (messages, fix) = match queues.len() {
             1 if is_output => ("messages that it puts there", "set output to another queue"),
+            1 if is_named() && queue.as_str() != plugin.as_str() => (
+                "messages that it puts there",
+                "list the input queue too and set trigger = \"none\" on this queue",
+            ),
             1 => continue,
             _ if is_output || process.grants.may_put(queue) => {
                 ("messages that it puts there", keep)

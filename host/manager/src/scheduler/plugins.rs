@@ -178,7 +178,7 @@ fn warn_of_consumed_outputs(catalog: &Catalog, update: &PluginUpdate) {
     let (PluginState::Ready(_), Some(manifest)) = (&update.state, &update.definitions) else {
         return;
     };
-    for (queue, warning) in consumed_outputs(&manifest.process, &manifest.queues) {
+    for (queue, warning) in consumed_outputs(&update.name, &manifest.process, &manifest.queues) {
         let entry = catalog.queues.get(queue);
         if entry.is_some_and(|entry| entry.definition.origin("trigger") == Origin::Default) {
             // `oncue dev` hides this module's warnings, but does not print this one itself.

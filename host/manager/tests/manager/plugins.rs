@@ -196,3 +196,13 @@ fn a_served_backout_queue_or_a_sole_queue_that_is_the_output_has_a_warning() {
     let warnings = rig.queue("sole").warnings.concat();
     assert!(warnings.contains("set output to another"), "{warnings}");
 }
+
+#[test]
+fn a_sole_queue_that_a_put_grant_names_has_a_warning() {
+    for (queue, grant, is_warned) in [("out", "out", true), ("p", "p", false), ("in", "*", false)] {
+        let mut rig = Rig::new();
+        rig.plugin("p", &[("grants.put", grant)], &[(queue, &[])]);
+        let warnings = rig.queue(queue).warnings.concat();
+        assert_eq!(warnings.contains("consumes"), is_warned, "{warnings}");
+    }
+}

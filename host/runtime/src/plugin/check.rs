@@ -299,7 +299,7 @@ impl PluginFiles {
             };
             report.attributes = entries.into_iter().map(shown).collect();
             report.queues = candidate.queues().iter().map(ToString::to_string).collect();
-            report.warnings = manifest::warnings(definitions);
+            report.warnings = manifest::warnings(plugin, definitions);
         }
         if candidate.is_overridden() {
             let (beside, file) = (&candidate.source_name, &candidate.file);

@@ -153,14 +153,14 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
 }
 
 /// Returns warnings about values that are valid but probably unintended.
-pub(crate) fn warnings(definitions: &Definitions) -> Vec<String> {
+pub(crate) fn warnings(plugin: &PluginName, definitions: &Definitions) -> Vec<String> {
     let process = ProcessDefinition::from_manifest(definitions.process.clone());
     let steps = definitions.queues.iter().filter_map(|(queue, patch)| {
         let attributes = QueueDefinition::from_manifest(patch.clone()).resolve();
         let warning = attributes.schedule.as_ref()?.warning()?;
         Some(format!("queue \"{queue}\": {warning}"))
     });
-    let consumed = consumed_outputs(&definitions.process, &definitions.queues);
+    let consumed = consumed_outputs(plugin, &definitions.process, &definitions.queues);
     let is_untriggered = |(_, patch): &(QueueName, QueuePatch)| {
         QueueDefinition::from_manifest(patch.clone())
             .resolve()
@@ -407,12 +407,17 @@ mod tests {
         manifest
     }
 
+    fn warnings_of(text: &str) -> Vec<String> {
+        let plugin = PluginName::new("orders").expect("a name");
+        warnings(&plugin, &check(text, &[]).definitions.expect("valid"))
+    }
+
     #[test]
     fn an_output_queue_that_the_handler_would_consume_gets_a_warning() {
         for process in ["output = \"out\"", "grants = { put = [\"out\"] }"] {
             for (trigger, count) in [("", 1), ("trigger = \"none\"", 0)] {
                 let text = format!("[process]\n{process}\n[queue.in]\n[queue.out]\n{trigger}\n");
-                let found = warnings(&check(&text, &[]).definitions.expect("valid"));
+                let found = warnings_of(&text);
                 assert_eq!(found.len(), count, "{text}");
                 assert!(found.iter().all(|it| it.starts_with("queue \"out\"")));
             }
@@ -422,10 +427,10 @@ mod tests {
     #[test]
     fn a_plugin_that_no_queue_triggers_gets_a_warning() {
         let only_output = "[queue.out]\ntrigger = \"none\"\n";
-        let found = warnings(&check(only_output, &[]).definitions.expect("valid"));
+        let found = warnings_of(only_output);
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with("no queue triggers the plugin"));
-        assert!(warnings(&check("", &[]).definitions.expect("valid")).is_empty());
+        assert!(warnings_of("").is_empty());
     }
 
     #[test]

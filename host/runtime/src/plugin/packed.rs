@@ -72,7 +72,7 @@ pub fn pack(
         Err(error) => faults.push(format!("{error}; rename the file")),
         Ok(_) if manifest.len() as u64 > MAX_MANIFEST_BYTES => faults.push(too_large(manifest)),
         Ok(plugin) => match manifest::parse(manifest, manifest_file, &plugin).definitions {
-            Ok(definitions) => warnings = manifest::warnings(&definitions),
+            Ok(definitions) => warnings = manifest::warnings(&plugin, &definitions),
             Err(found) => faults.extend(found.iter().map(ToString::to_string)),
         },
     }

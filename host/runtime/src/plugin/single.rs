@@ -133,7 +133,7 @@ pub fn load_single(
     };
     Ok(SinglePlugin {
         version: bridge::version(&files.name, &digest, fit.detected.style),
-        warnings: manifest::warnings(&definitions)
+        warnings: manifest::warnings(&files.name, &definitions)
             .into_iter()
             .chain(fit.detected.warnings())
             .collect(),

@@ -187,7 +187,7 @@ fn output_warning(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
     }
     let plugin = catalog.plugin_of(entry.attributes.process.as_ref()?)?;
     let manifest = plugin.definitions.as_ref()?;
-    consumed_outputs(&manifest.process, &manifest.queues).remove(&entry.name)
+    consumed_outputs(&plugin.name, &manifest.process, &manifest.queues).remove(&entry.name)
 }
 
 /// Returns a warning if the queue sets `trigger-control` but its trigger is in the other state.
