@@ -4,6 +4,7 @@ mod about;
 mod checks;
 mod dead_letters;
 mod definitions;
+mod hints;
 mod json_output;
 mod logs;
 mod mqsc;

@@ -292,6 +292,11 @@ impl Client {
         asked.failure(error)
     }
 
+    /// Returns whether requests carry an access token.
+    pub(crate) fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
     /// Converts an error response into a failure. For a 401, adds a hint on supplying a token.
     fn refusal(&self, answer: &HttpResponse) -> Failure {
         let failure = problem(answer);

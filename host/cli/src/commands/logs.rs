@@ -50,9 +50,16 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
     if records.is_empty() {
         dangling::warn_of_unknown_queue(context, args.queue.as_ref());
     }
+    if let Some(plugin) = args.plugin.as_deref().filter(|_| !shown)
+        && dangling::is_missing(context, &["plugins", plugin])
+    {
+        context.screen.say(&format!(
+            "warning: plugin {plugin:?} does not exist; check the name with \"oncue plugin list\""
+        ));
+    }
     let Some(events) = &mut events else {
         if !shown {
-            context.screen.say(nothing(args));
+            context.screen.say(&nothing(context, args));
         }
         return Ok(());
     };
@@ -115,14 +122,15 @@ fn ids_of_ended(records: &[Record]) -> HashSet<u64> {
     ended.map(|it| it.task.id).collect()
 }
 
-fn nothing(args: &LogsArgs) -> &'static str {
+fn nothing(context: &Context, args: &LogsArgs) -> String {
+    let mut text = "no log output was found in the recently finished tasks".to_owned();
     if args.queue.is_some() || args.plugin.is_some() || args.failed {
-        "no readable log output was found in the recently finished tasks that match the filters; \
-         to read a task's log, you need the browse right on the task's queue"
-    } else {
-        "no readable log output was found in the recently finished tasks; to read a task's log, \
-         you need the browse right on the task's queue"
+        text.push_str(" that match the filters");
     }
+    if context.client.has_token() {
+        text.push_str("; to read a task's log, you need the browse right on the task's queue");
+    }
+    text
 }
 
 /// Prints the logs of the matching finished tasks, oldest first. Returns whether there were any.
