@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Subcommand};
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
@@ -216,8 +216,22 @@ pub(crate) struct IdArg {
     pub(crate) id: MessageId,
 }
 
+/// Corrects the default in the help of a flag whose field a resent copy inherits.
+fn inherited(flag: Arg) -> Arg {
+    let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+    let meaning = help.split(" [default: ").next().unwrap_or_default();
+    flag.help(format!("{meaning} [default: the original's]"))
+}
+
 /// Arguments of `message resend`.
 #[derive(Args, Debug)]
+#[command(mut_arg("correlation_id", inherited))]
+#[command(mut_arg("reply_to", inherited))]
+#[command(mut_arg("group", inherited))]
+#[command(mut_arg("group_sequence", inherited))]
+#[command(mut_arg("priority", inherited))]
+#[command(mut_arg("persistence", inherited))]
+#[command(mut_arg("content_type", inherited))]
 pub(crate) struct ResendArgs {
     /// The message to copy.
     #[command(flatten)]
