@@ -5,6 +5,7 @@
 //! about plugins and the host have no rule here, because they mirror states that are decided
 //! elsewhere.
 
+use crate::declared::Declaration;
 use crate::definition::{QueueAttributes, TriggerType};
 use crate::names::QueueName;
 use crate::quantity::{format_duration, number_of};
@@ -111,6 +112,8 @@ pub struct AlarmInput<'a> {
     pub oldest: Option<Timestamp>,
     /// Whether a put was refused because the queue was full, since the last check.
     pub refused: bool,
+    /// The options with which an AMQP client declared the queue, if one did.
+    pub declaration: Option<&'a Declaration>,
     /// The reason why the queue's handler cannot be started, if there is one. It is set even if
     /// nothing has tried to start the handler.
     pub unserved: Option<&'a HoldReason>,
@@ -270,9 +273,12 @@ impl Watch {
             false => "no task has been started",
         };
         (age > limit).then(|| {
+            let oldest = match counted {
+                1 => "its only waiting message".to_owned(),
+                _ => format!("the oldest of its {counted} waiting messages"),
+            };
             format!(
-                "queue \"{queue}\": the oldest of its {counted} waiting messages is {age} old, and \
-                 {cause}",
+                "queue \"{queue}\": {oldest} is {age} old, and {cause}",
                 queue = seen.queue,
                 age = coarse(age)
             )
@@ -409,14 +415,33 @@ fn depth_low(seen: &AlarmInput<'_>) -> Option<String> {
     })
 }
 
+/// Returns a queue's size and its `x-max-length-bytes`, if it rejects publishes at that limit and
+/// is more than `percent` full or has no room for another message of average size.
+fn near_byte_limit(seen: &AlarmInput<'_>, percent: u64) -> Option<(u64, u64)> {
+    let (arguments, counts) = (&seen.declaration?.arguments, &seen.facts.counts);
+    let (bytes, max) = (unsigned(counts.bytes), arguments.max_length_bytes?);
+    let average = bytes.checked_div(unsigned(counts.depth()))?;
+    let is_near = bytes.saturating_add(average) > max
+        || bytes.saturating_mul(100) > max.saturating_mul(percent);
+    (is_near && arguments.rejects_publishes() && counts.counted(0) > 0).then_some((bytes, max))
+}
+
 fn queue_full(seen: &AlarmInput<'_>, refused: bool, was: bool) -> Option<String> {
+    if !refused && !was {
+        return None;
+    }
     let attributes = seen.facts.attributes;
     let depth = unsigned(seen.facts.counts.depth());
-    let max = attributes.max_depth;
+    let declared = seen.declaration.map_or(u64::MAX, Declaration::max_depth);
+    let max = attributes.max_depth.min(declared);
     let room = attributes.alarm_depth_high.map_or(FULL_AGAIN, u64::from);
     let has_room = depth < max && depth.saturating_mul(100) <= max.saturating_mul(room);
-    (refused || (was && !has_room)).then(|| {
-        let text = filled(seen);
+    let size = near_byte_limit(seen, if refused { 0 } else { room });
+    (refused || !has_room || size.is_some()).then(|| {
+        let text = match size {
+            Some((bytes, limit)) if has_room => format!("{bytes} of {limit} bytes"),
+            _ => format!("depth {depth} of {max}"),
+        };
         format!(
             "queue \"{queue}\" is full ({text}) and refuses puts",
             queue = seen.queue

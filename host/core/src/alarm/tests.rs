@@ -42,6 +42,7 @@ impl Case {
             facts: self.scene.facts(),
             oldest: self.oldest,
             refused: std::mem::take(&mut self.refused),
+            declaration: None,
             unserved: None,
             is_for_consumers: false,
         };

@@ -249,6 +249,17 @@ fn alarm_view(
 /// For example, raising `max-depth` has no effect if `x-max-length` limits the queue, and a queue
 /// without a process has no tasks to check.
 fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
+    if let (Subject::Queue(queue), Alarm::QueueFull) = (subject, alarm)
+        && let Some(state) = shared.queue_state(queue)
+        && let Some(declaration) = state.declaration()
+        && declaration.arguments.max_length_bytes.is_some()
+        && declaration.arguments.rejects_publishes()
+        && state.depth() < state.attributes.load().max_depth
+    {
+        return "drain the queue faster, or raise its limit: delete the empty queue and declare it \
+            with a higher x-max-length-bytes"
+            .to_owned();
+    }
     if let (Subject::Queue(queue), Alarm::DepthHigh | Alarm::QueueFull) = (subject, alarm)
         && let Some(state) = shared.queue_state(queue)
         && let Some(declared) = &state.declared
@@ -273,6 +284,11 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
             "check the applications that consume the queue (oncue explain {queue}); the queue's \
              attribute {limit} sets the time limit for this alarm"
         );
+    }
+    if let (Subject::Queue(queue), Alarm::MessagesDropped) = (subject, alarm)
+        && let Some(fix) = shared.declared.losses.fix(queue)
+    {
+        return format!("{fix}; this alarm clears an hour after the last dropped message");
     }
     if *subject == Subject::Host && alarm == Alarm::MessagesDropped {
         return "define the alternate exchange as durable, and bind a durable queue to it; the \

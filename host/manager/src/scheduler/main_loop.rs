@@ -420,14 +420,15 @@ impl Manager {
         let is_known = entry.counted() > 0 && !self.cx.catalog.plugins_awaited;
         let unserved = is_known.then(|| self.cx.catalog.unserved(entry)).flatten();
         let queue_state = self.shared.queue_state(queue);
-        let is_declared = queue_state.as_ref().is_some_and(|it| it.declared.is_some());
+        let declaration = queue_state.as_ref().and_then(|it| it.declaration());
         let mut seen = AlarmInput {
             queue,
             facts: self.cx.catalog.facts(entry),
             oldest: None,
-            refused: queue_state.is_some_and(|queue_state| queue_state.take_refused()),
+            refused: queue_state.as_ref().is_some_and(|it| it.take_refused()),
+            declaration,
             unserved: unserved.as_ref(),
-            is_for_consumers: is_declared && entry.attributes.process.is_none(),
+            is_for_consumers: declaration.is_some() && entry.attributes.process.is_none(),
         };
         if seen.is_for_consumers {
             // Clients consume such a queue, so the lack of a process is no error.

@@ -343,6 +343,9 @@ impl ManagerState {
         });
         let room = self.find_room(queue, (limit.as_ref(), arguments), Length::default(), size);
         let Some(mut gauge) = room else {
+            if !is_repeat {
+                self.report_full(queue, arguments, size);
+            }
             return false;
         };
         // The put keeps its `max_depth`, because it must become the message if the original fails.
@@ -361,7 +364,7 @@ impl ManagerState {
 
     /// Returns whether a message of `size` bytes fits within the queue's length limit, without
     /// reserving room. `pending` is the length of the caller's earlier messages that have no
-    /// reservation.
+    /// reservation. If the message does not fit, it is reported as refused.
     pub(super) fn would_fit(
         &self,
         queue: &QueueState,
@@ -369,7 +372,20 @@ impl ManagerState {
         pending: Length,
         size: u64,
     ) -> bool {
-        self.find_room(queue, limit, pending, size).is_some()
+        let fits = self.find_room(queue, limit, pending, size).is_some();
+        if !fits {
+            self.report_full(queue, limit.1, size);
+        }
+        fits
+    }
+
+    /// Raises the alarm `queue-full` for a refused message of `size` bytes, unless the message
+    /// would not even fit into the empty queue.
+    #[cold]
+    fn report_full(&self, queue: &QueueState, arguments: &Arguments, size: u64) {
+        if arguments.excess(Length::default().with(size), 0) == 0 {
+            self.refused_for_room(&queue.name);
+        }
     }
 
     /// Returns an upper bound for the length of the ready messages of a `drop-head` queue, or

@@ -37,19 +37,33 @@ impl Loss {
                  got their copies"
             }
             Self::TooManyCopies => "dead-lettering would have made too many copies",
-            Self::Full => {
-                "a dead letter arrived while the queue was at its length limit; drain the queue, \
-                 or declare it with a higher limit"
-            }
+            Self::Full => "a dead letter arrived while the queue was at its length limit",
             Self::Unsent => {
                 "the message expired or exceeded the length limit while it was waiting to be sent \
-                 to a slow consumer; make the consumer read from its connection faster, or declare \
-                 the queue with higher limits or a dead-letter exchange"
+                 to a slow consumer"
             }
             Self::Redriven => {
                 "the queue was at its length limit, so a redriven dead letter was removed to make \
-                 room for newer messages; stop the publishers before a redrive"
+                 room for newer messages"
             }
+        }
+    }
+
+    fn fix(self) -> &'static str {
+        match self {
+            Self::OverShare => "drain or unbind the private queues of the same token",
+            Self::StoreShare => "drain the queue",
+            Self::FanOut => "publish smaller messages, or bind fewer private queues",
+            Self::NoExchange => "declare the queue's dead-letter exchange, and bind a queue to it",
+            Self::NoQueue => "bind a queue that accepts the messages to the dead-letter exchange",
+            Self::Cycle => "remove the loop from the bindings of the dead-letter exchange",
+            Self::TooManyCopies => "bind fewer queues to the dead-letter exchanges",
+            Self::Full => "drain the queue, or declare it with a higher limit",
+            Self::Unsent => {
+                "find the consumer (oncue consumer list) and make it read from its connection \
+                 faster, or declare the queue with higher limits or a dead-letter exchange"
+            }
+            Self::Redriven => "stop the publishers before a redrive",
         }
     }
 }
@@ -67,6 +81,11 @@ impl Losses {
         } else if queues.len() < MAX_QUEUES {
             queues.insert(queue.clone(), (1, loss, now));
         }
+    }
+
+    /// Returns the suggested fix for the cause of a queue's last loss.
+    pub(crate) fn fix(&self, queue: &QueueName) -> Option<&'static str> {
+        self.0.lock().get(queue).map(|(_, loss, _)| loss.fix())
     }
 
     /// Returns the losses, to be saved for the next run.

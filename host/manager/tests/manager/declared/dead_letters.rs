@@ -124,6 +124,8 @@ fn only_a_drop_that_no_client_asked_for_raises_an_alarm() {
         rig.put("q", "x");
         assert_eq!(delete(&mut rig, "q", DeleteIf::default()), Ok(0));
         assert!(loss(&mut rig).is_some_and(|it| it.contains(cause)));
+        let fix = rig.alarm("messages-dropped").unwrap().cure;
+        assert!(fix.contains("exchange") && !fix.contains("drain"), "{fix}");
     }
     rig.advance(3_600_000);
     assert_eq!(loss(&mut rig), None);

@@ -205,3 +205,33 @@ fn a_body_that_was_moved_in_among_small_ones_causes_no_drop_while_it_is_held() {
     rig.advance(2_000);
     assert_eq!(discarded(&mut rig, "q"), (0, 1));
 }
+
+#[test]
+fn a_refusal_at_a_declared_limit_raises_queue_full_until_there_is_room() {
+    for (limit, max) in [("x-max-length", 1), ("x-max-length-bytes", 100)] {
+        let mut rig = Rig::new();
+        let overflow = ("x-overflow", Text("reject-publish"));
+        declare(
+            &mut rig,
+            "q",
+            &[
+                (limit, Integer(max)),
+                overflow,
+                ("x-message-ttl", Integer(100_000)),
+            ],
+        );
+        rig.advance(60_000);
+        put(&mut rig, 60, keyed("a")).unwrap();
+        put(&mut rig, 60, keyed("a")).unwrap();
+        rig.advance(2_000);
+        assert!(rig.alarm("queue-full").is_none(), "{limit}");
+        assert_eq!(put(&mut rig, 60, keyed("b")), Err(Code::QueueFull));
+        for _ in 0..2 {
+            rig.advance(30_000);
+            assert!(rig.alarm("queue-full").expect(limit).cure.contains(limit));
+        }
+        rig.advance(60_000);
+        rig.advance(2_000);
+        assert!(rig.alarm("queue-full").is_none(), "{limit}");
+    }
+}
