@@ -112,7 +112,7 @@ pub(super) async fn start(viewer: Viewer, name: Named, _form: Form) -> PageResul
 
 pub(super) async fn ping(viewer: Viewer, name: Named, _form: Form) -> PageResult {
     let notice = viewer.channels().ping(&name?.0).await.and_then(|view| {
-        let answered = format!("\"{}\" answered in {} ms", view.name, view.round_trip);
+        let answered = format!("\"{}\" answered in {}ms", view.name, view.round_trip);
         match view.mismatch.as_ref().or(view.failing.first()) {
             None => Ok(answered + "."),
             Some(why) => Err(ApiError::new(

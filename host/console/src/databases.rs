@@ -51,7 +51,7 @@ pub(super) async fn ping(
 ) -> PageResult {
     let notice = viewer.databases().ping(&name?.0).await.map(|ping| {
         format!(
-            "Database \"{name}\" responded in {millis} ms, with version {version}.",
+            "Database \"{name}\" responded in {millis}ms, with version {version}.",
             name = ping.name,
             millis = ping.round_trip,
             version = ping.version

@@ -1,9 +1,8 @@
 //! Formats numbers, times, sizes and untrusted text for the console's pages.
 
 use chrono::{DateTime, Utc};
+use oncue_core::quantity::format_duration;
 use oncue_core::time::Timestamp;
-
-const MILLIS_PER_DAY: u64 = 86_400_000;
 
 /// Formats a timestamp in UTC, to the second: `2026-02-03 04:05:06`.
 pub(super) fn moment(time: Timestamp) -> String {
@@ -18,42 +17,29 @@ fn utc(time: Timestamp) -> DateTime<Utc> {
         .unwrap_or(DateTime::<Utc>::MAX_UTC)
 }
 
-/// Formats a duration to about two significant digits: `850 ms`, `4.2 s`, `3 m 10 s`, `12 d 3 h`.
+/// Formats a duration to about two significant digits: `850ms`, `4.2s`, `3m 10s`, `12d 3h`.
 pub(super) fn duration(millis: u64) -> String {
     match millis {
-        0..1_000 => format!("{millis} ms"),
-        1_000..10_000 => format!("{}.{} s", millis / 1_000, millis % 1_000 / 100),
-        10_000..60_000 => format!("{} s", millis / 1_000),
-        60_000..3_600_000 => format!("{} m {} s", millis / 60_000, millis / 1_000 % 60),
-        3_600_000..MILLIS_PER_DAY => {
-            format!("{} h {} m", millis / 3_600_000, millis / 60_000 % 60)
-        }
-        _ => format!(
-            "{} d {} h",
-            millis / MILLIS_PER_DAY,
-            millis / 3_600_000 % 24
-        ),
+        0 => "0ms".to_owned(),
+        1_000..10_000 => format!("{}.{}s", millis / 1_000, millis % 1_000 / 100),
+        _ => format_duration(millis),
     }
 }
 
 /// Formats a duration given in microseconds.
 pub(super) fn micros(micros: u64) -> String {
     if micros < 1_000 {
-        return format!("{micros} µs");
+        return format!("{micros}µs");
     }
     if micros < 10_000 {
-        return format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100);
+        return format!("{}.{}ms", micros / 1_000, micros % 1_000 / 100);
     }
     duration(micros / 1_000)
 }
 
 /// Formats an age. This is like [`duration`], but without fractions of a second.
 pub(super) fn age(millis: u64) -> String {
-    match millis {
-        0..1_000 => "0 s".to_owned(),
-        1_000..60_000 => format!("{} s", millis / 1_000),
-        _ => duration(millis),
-    }
+    format_duration(millis - millis % 1_000)
 }
 
 /// Formats a size to about three significant digits: `12 B`, `1.5 KiB`, `64 MiB`.
@@ -166,18 +152,18 @@ mod tests {
     #[test]
     fn durations_are_short() {
         for (millis, written) in [
-            (0, "0 ms"),
-            (850, "850 ms"),
-            (4_260, "4.2 s"),
-            (42_600, "42 s"),
-            (190_000, "3 m 10 s"),
-            (18_120_000, "5 h 2 m"),
-            (1_047_600_000, "12 d 3 h"),
+            (0, "0ms"),
+            (850, "850ms"),
+            (4_260, "4.2s"),
+            (42_600, "42s"),
+            (190_000, "3m 10s"),
+            (18_120_000, "5h 2m"),
+            (1_047_600_000, "12d 3h"),
         ] {
             assert_eq!(duration(millis), written);
         }
-        assert_eq!(micros(999), "999 µs");
-        assert_eq!(micros(1_250), "1.2 ms");
+        assert_eq!(micros(999), "999µs");
+        assert_eq!(micros(1_250), "1.2ms");
     }
 
     #[test]

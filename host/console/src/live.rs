@@ -18,7 +18,7 @@ use super::viewer::Viewer;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of polls without a change after which the page is told to refresh anyway. This keeps
-/// relative times such as "5 s ago" up to date.
+/// relative times such as "5s ago" up to date.
 const MAX_QUIET_POLLS: u32 = 5;
 
 /// Opens the server-sent event stream for a page.

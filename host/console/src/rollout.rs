@@ -31,7 +31,7 @@ impl Panel {
                 format!("{} ({percent:.1} %)", format::count(it.failed))
             }),
             row("Time per call", |it| {
-                format!("{:.2} ms", per_call(it, it.micros) / 1e3)
+                format!("{:.2}ms", per_call(it, it.micros) / 1e3)
             }),
             row("Fuel per call", |it| {
                 format::count(per_call(it, it.fuel) as u64)

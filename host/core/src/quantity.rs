@@ -1,8 +1,8 @@
 //! Parses and formats sizes, counts and durations, such as `64 MiB`, `10 G`, `250ms` and `never`.
 //!
 //! Each `parse_*` function reads the output of the matching `format_*` function as exactly the same
-//! number. Fractions, negative numbers and durations without a unit are refused as ambiguous.
-//! Callers check ranges.
+//! number. Negative numbers, durations without a unit and fractions (except of a second) are
+//! refused as ambiguous. Callers check ranges.
 
 use crate::code::Code;
 
@@ -59,6 +59,7 @@ enum Reason {
     Fraction,
     UnknownUnit(String),
     MissingUnit,
+    UnitOrder,
     TooLarge,
 }
 
@@ -87,6 +88,9 @@ impl QuantityError {
             Reason::Fraction => format!("has a fraction; {cure}"),
             Reason::UnknownUnit(unit) => format!("has the unknown unit \"{unit}\"; {cure}"),
             Reason::MissingUnit => format!("has no unit; {cure}"),
+            Reason::UnitOrder => {
+                "must use each unit once, largest first, as in \"1h 30m\"".to_owned()
+            }
             Reason::TooLarge => format!("is larger than {}; {cure}", u64::MAX),
         }
     }
@@ -151,17 +155,49 @@ pub fn parse_size(text: &str) -> Result<u64, QuantityError> {
     )
 }
 
-/// Parses a duration such as `250ms`, `5s`, `5m`, `2h` or `1d` into milliseconds.
+/// Parses a duration such as `250ms`, `4.2s`, `5m` or `1d 13h` into milliseconds.
 ///
 /// # Errors
-/// Fails if the text is not a whole number, its unit is missing or unknown, or the result overflows
-/// `u64`.
+/// Fails if a unit is missing, unknown or out of order, if a unit other than seconds has a
+/// fraction, or if the result overflows `u64`.
 pub fn parse_millis(text: &str) -> Result<u64, QuantityError> {
-    let (number, unit) = split(text, TIME_CURE)?;
-    if unit.is_empty() {
-        return Err(QuantityError::new(text, Reason::MissingUnit, TIME_CURE));
+    let error = |reason| QuantityError::new(text, reason, TIME_CURE);
+    let (mut rest, mut total, mut previous) = (text, 0_u64, u64::MAX);
+    loop {
+        let (number, tail) = match split(rest, TIME_CURE) {
+            Ok(parts) => parts,
+            Err(refused) => (
+                decimal_seconds(rest).ok_or_else(|| error(refused.reason))?,
+                "ms",
+            ),
+        };
+        let end = tail.find(|c: char| c.is_ascii_digit());
+        let (unit, next) = tail.split_at(end.unwrap_or(tail.len()));
+        if unit.is_empty() {
+            return Err(error(Reason::MissingUnit));
+        }
+        let worth = scale(text, 1, unit.trim_end(), TIME.into_iter(), TIME_CURE)?;
+        if worth >= previous {
+            return Err(error(Reason::UnitOrder));
+        }
+        let sum = number
+            .checked_mul(worth)
+            .and_then(|it| it.checked_add(total));
+        total = sum.ok_or_else(|| error(Reason::TooLarge))?;
+        if next.is_empty() {
+            return Ok(total);
+        }
+        (rest, previous) = (next, worth);
     }
-    scale(text, number, unit, TIME.into_iter(), TIME_CURE)
+}
+
+/// Parses seconds with one to three decimals, such as `4.2s`, into milliseconds.
+fn decimal_seconds(text: &str) -> Option<u64> {
+    let (whole, decimals) = text.trim().strip_suffix('s')?.trim_end().split_once('.')?;
+    if !whole.starts_with(|c: char| c.is_ascii_digit()) || !(1..=3).contains(&decimals.len()) {
+        return None;
+    }
+    format!("{whole}{decimals:0<3}").parse().ok()
 }
 
 /// Parses a duration into milliseconds. The keyword `never` gives `None`.
@@ -300,6 +336,14 @@ mod tests {
         time("2h", Ok(7_200_000));
         time("1d", Ok(86_400_000));
         time("0s", Ok(0));
+        time("14m 51s", Ok(891_000));
+        time("1h29m", Ok(5_340_000));
+        time("38.1s", Ok(38_100));
+        time("0.5ms", Err("has a fraction"));
+        time("1.0001s", Err("has a fraction"));
+        time("1h 30", Err("has no unit"));
+        time("1m 1m", Err("largest first"));
+        time("1s 18446744073709551615ms", Err("is larger than"));
         time("5", Err("has no unit"));
         time("0", Err("has no unit"));
         time("5 parsecs", Err("unknown unit \"parsecs\""));
