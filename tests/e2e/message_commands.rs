@@ -436,3 +436,18 @@ fn a_get_returns_the_messages_that_it_cannot_print() {
     }
     assert_eq!(done(&host, &["get", "q", "--max", "2"]), "one\ntwo\n");
 }
+
+#[test]
+fn the_status_of_a_queue_without_a_trigger_reports_fullness_and_leases() {
+    let (_home, host) = with_queues();
+    done(&host, &["queue", "alter", "q", "max-depth=1"]);
+    done(&host, &["put", "q", "x"]);
+    let page = String::from_utf8(host.get("/queues/q").expect(200).body).unwrap();
+    assert!(page.contains("is full (1 of 1"), "{page}");
+    done(&host, &["get", "q", "--keep", "--lease", "14m 51s"]);
+    let out = done(&host, &["explain", "q"]);
+    assert!(
+        out.contains("(1 leased)") && !out.contains("messages wait"),
+        "{out}"
+    );
+}

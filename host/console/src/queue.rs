@@ -155,12 +155,13 @@ fn unmet_label(name: &str) -> String {
 ///
 /// An empty queue and a queue without a trigger are both normal, so they get a neutral sentence
 /// instead of the usual explanation of why no task starts. The exceptions are an empty queue whose
-/// handler cannot run, and a transmission queue, whose channel needs the trigger.
+/// handler cannot run, a full queue, and a transmission queue, whose channel needs the trigger.
 fn sentence_of(explained: &Explanation, view: &QueueView) -> String {
     let queue = &explained.queue;
     let mut conditions = explained.conditions.iter();
     let is_paused = conditions.any(|it| it.name == "not-paused" && !it.holds);
     match explained.reason {
+        _ if view.depth >= view.attributes.max_depth => explained.sentence.clone(),
         Some("empty") => match unserved(view) {
             Some((_, warning)) => format!("No messages are waiting. Warning: {warning}."),
             None if view.running > 0 => format!(

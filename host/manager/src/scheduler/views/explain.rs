@@ -98,6 +98,13 @@ impl Manager {
                  messages; set get=enabled"
                     .to_owned()
             }
+            HoldReason::TriggerTypeNone if entry.counts.counted(0) <= 0 => {
+                let text = "the trigger type is none, and no message is ready for an application";
+                match entry.counts.leased {
+                    0 => text.to_owned(),
+                    leased => format!("{text} ({leased} leased)"),
+                }
+            }
             HoldReason::TriggerOffByOperator if self.serves_consumers(entry) => {
                 format!("{reason}; gets and AMQP consumers still receive messages")
             }
