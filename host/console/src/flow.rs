@@ -65,13 +65,7 @@ pub(super) struct Label {
 
 /// The flowchart's boxes, as (step, column, row, CSS class, text lines).
 const NODES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
-    (
-        Step::CheckRule,
-        0,
-        0,
-        "ask",
-        ["none pending, and", "the rule fires?"],
-    ),
+    (Step::CheckRule, 0, 0, "ask", ["trigger condition", "met?"]),
     (
         Step::CheckMaxTasks,
         1,
@@ -84,7 +78,7 @@ const NODES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
         2,
         0,
         "step",
-        ["perform the", "trigger process"],
+        ["accept the", "trigger"],
     ),
     (Step::NextQueue, 0, 1, "stop", ["go to the", "next queue"]),
     (
@@ -99,49 +93,37 @@ const NODES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
         1,
         2,
         "ask",
-        ["no other trigger", "process for it?"],
+        ["no other task", "starting?"],
     ),
     (
         Step::SetIndicator,
         2,
         2,
         "step",
-        ["set the indicator:", "in process"],
+        ["mark a task", "as starting"],
     ),
-    (
-        Step::FindProcess,
-        3,
-        2,
-        "step",
-        ["queue table:", "process entry"],
-    ),
+    (Step::FindProcess, 3, 2, "step", ["look up the", "process"]),
     (
         Step::FindVersion,
         4,
         2,
         "step",
-        ["process table:", "component"],
+        ["look up the", "component"],
     ),
-    (
-        Step::StartTask,
-        5,
-        2,
-        "step",
-        ["trigger message,", "start the task"],
-    ),
+    (Step::StartTask, 5, 2, "step", ["start", "the task"]),
     (
         Step::DecrementPending,
         6,
         2,
         "step",
-        ["pending counter", "down"],
+        ["mark the trigger", "as processed"],
     ),
     (
         Step::ClearIndicator,
         7,
         2,
         "step",
-        ["task ended: clear,", "ask again"],
+        ["check again when", "the task ends"],
     ),
     (
         Step::NoResources,
@@ -155,7 +137,7 @@ const NODES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
         1,
         3,
         "stop",
-        ["already", "in process"],
+        ["a task is", "already starting"],
     ),
 ];
 
