@@ -310,7 +310,8 @@ attributes! {
         "The queue for messages that were rejected or failed too often. If none is set, or it \
          cannot take the message, the dead-letter queue is used.";
     max_depth = max_depth: u64, "max-depth", Integer { min: 1, max: MAX_DEPTH }, "1000000",
-        "The maximum number of messages on the queue. Further puts are refused.";
+        "The maximum number of messages on the queue. Further puts are refused. Redrives, and \
+         failed messages that move to oncue.dead-letter, can exceed it.";
     max_message_length = max_message_length: u64, "max-message-length",
         Size { unit: Unit::Bytes, min: 1, max: MAX_MESSAGE_LENGTH }, "16 MiB",
         "The maximum size of a message body. Larger puts are refused.";
