@@ -162,3 +162,18 @@ fn a_dry_run_refuses_the_deletions_that_the_real_run_refuses() {
         assert!(talk.contains("5 commands done, 2 refused"), "{out}{talk}");
     }
 }
+
+#[test]
+fn a_trigger_priority_on_a_fifo_queue_is_reported_as_a_difference() {
+    let home = Dirs::new();
+    let host = home.start();
+    for (script, differs) in [
+        ("DEFINE QL(A) MSGDLVSQ(FIFO) TRIGMPRI(5) DEFPRTY(6)", true),
+        ("ALTER QL(A) TRIGMPRI(0)", false),
+        ("ALTER QL(A) TRIGMPRI(7)", true),
+        ("ALTER QL(A) MSGDLVSQ(PRIORITY)", false),
+    ] {
+        let (code, said) = mqsc(&host, script);
+        assert_eq!((code, said.contains("differs")), (0, differs), "{said}");
+    }
+}

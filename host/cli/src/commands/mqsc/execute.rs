@@ -53,6 +53,35 @@ impl Translated {
             .any(|told| told.outcome == Outcome::Refused)
     }
 
+    /// Reports that a trigger priority on a FIFO queue works differently than in IBM MQ. `kept` is
+    /// the existing definition, which may supply one of the two attributes.
+    fn report_fifo_trigger(&mut self, kept: Option<&HostDefinition>) {
+        let effective = |name: &str| {
+            let own = self.pairs.iter().rfind(|(known, _)| known == name);
+            own.map(|(_, value)| value.clone()).or_else(|| {
+                let ((_, value), _) = kept?.effective.iter().find(|(it, _)| it.0 == name)?;
+                Some(plain(value))
+            })
+        };
+        if effective("delivery").as_deref() != Some("fifo")
+            || effective("trigger-priority").is_none_or(|it| it == "0")
+        {
+            return;
+        }
+        let keywords = ["MSGDLVSQ(", "TRIGMPRI(", "DEFPRTY(", "LIKE("];
+        let cause = self.told.iter_mut().find(|told| {
+            told.outcome == Outcome::Accepted
+                && keywords.iter().any(|it| told.attribute.starts_with(it))
+        });
+        if let Some(told) = cause {
+            told.text.push_str(
+                ": differs from IBM MQ, where a FIFO queue compares TRIGMPRI with DEFPRTY; oncue \
+                 compares it with each message's priority, so set TRIGMPRI(0) to count every \
+                 message, or NOTRIGGER to count none",
+            );
+        }
+    }
+
     /// Applies the command's on/off keywords for queue events, such as `QDPHIEV(ENABLED)`, by
     /// setting or removing the matching alarm thresholds. `kept` is the existing definition, which
     /// may already have a threshold.
@@ -153,6 +182,7 @@ impl<'a> Executor<'a> {
             &like
         };
         translated.settle(kept.as_ref().and_then(Option::as_ref));
+        translated.report_fifo_trigger(kept.as_ref().and_then(Option::as_ref));
         let layer = match layer(what, &translated.pairs) {
             Ok(layer) => layer,
             Err(faults) => {
