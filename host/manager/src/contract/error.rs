@@ -110,6 +110,15 @@ impl ApiError {
         error
     }
 
+    /// Replaces the fix that the error advises, if it has advice.
+    pub(crate) fn with_fix(mut self, fix: &str) -> Self {
+        if let Some(advice) = &mut self.advice {
+            self.message = self.message.replace(&advice.fix, fix);
+            fix.clone_into(&mut advice.fix);
+        }
+        self
+    }
+
     /// Returns the message without the parts that only some callers may read.
     #[must_use]
     pub fn public_message(&self) -> String {

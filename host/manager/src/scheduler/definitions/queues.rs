@@ -205,7 +205,8 @@ impl Manager {
         now: Timestamp,
     ) -> Result<Staged<()>, ApiError> {
         let name = &queue;
-        let entry = self.cx.catalog.queue(name)?;
+        let entry = self.cx.catalog.queue(name);
+        let entry = entry.map_err(|error| error.with_fix("there is nothing to delete"))?;
         if name.is_reserved() {
             return Err(reserved(name));
         }

@@ -122,3 +122,13 @@ fn an_auto_delete_queue_stays_until_its_cancelled_consumer_has_its_messages() {
     rig.settle();
     assert!(!is_stored(&rig, "q"));
 }
+
+#[test]
+fn deleting_a_missing_queue_does_not_advise_defining_it() {
+    let mut rig = Rig::new();
+    let handle = rig.handle.clone();
+    let deletion = async move { handle.queues().delete(name("q"), false).await };
+    let error = rig.ask(deletion).unwrap_err();
+    assert_eq!(error.code, Code::UnknownQueue);
+    assert_eq!(error.advice.unwrap().fix, "there is nothing to delete");
+}
