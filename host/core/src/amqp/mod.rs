@@ -20,6 +20,6 @@ pub use mapping::{
     text_properties,
 };
 pub use properties::Properties;
-pub use publication::{BCC, CC, IDEMPOTENCY_KEY, MAX_ENCODED_PROPERTIES, Publication};
+pub use publication::{BCC, CC, DELAY, IDEMPOTENCY_KEY, MAX_ENCODED_PROPERTIES, Publication};
 pub use table::{RawValue, TableRef};
 pub use value::{FieldTable, FieldValue};

@@ -25,6 +25,9 @@ pub const CC: &str = "CC";
 /// dead-lettered.
 pub const BCC: &str = "BCC";
 
+/// The header that delays a publish by a number of milliseconds.
+pub const DELAY: &str = "oncue-delay";
+
 /// The header that sets the idempotency key of a publish.
 pub const IDEMPOTENCY_KEY: &str = "oncue-idempotency-key";
 
@@ -172,17 +175,20 @@ impl Publication {
         })
     }
 
-    /// Returns the publication as it is delivered, without [`BCC`] and [`IDEMPOTENCY_KEY`].
+    /// Returns the publication as delivered, without [`BCC`], [`DELAY`] and [`IDEMPOTENCY_KEY`].
     ///
     /// Consumers often retry a message by publishing it again with its headers, and then
     /// acknowledge the original. With the original's key, the copy would be dropped as a duplicate.
+    /// With the original's delay, it would wait again.
     #[must_use]
     pub fn for_consumer(self) -> Self {
-        let is_hidden = |name: &[u8]| name == BCC.as_bytes() || name == IDEMPOTENCY_KEY.as_bytes();
+        let is_hidden = |name: &[u8]| {
+            name == BCC.as_bytes() || name == DELAY.as_bytes() || name == IDEMPOTENCY_KEY.as_bytes()
+        };
         let headers = self.properties().headers.unwrap_or_default();
         let has_hidden = headers.entries().any(|(name, _)| is_hidden(name));
         match has_hidden {
-            true => self.with_headers(&[(BCC, None), (IDEMPOTENCY_KEY, None)]),
+            true => self.with_headers(&[(BCC, None), (DELAY, None), (IDEMPOTENCY_KEY, None)]),
             false => self,
         }
     }

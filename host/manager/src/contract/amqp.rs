@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::amqp::names::MAX_AMQP_NAME;
 use oncue_core::amqp::{
-    BCC, CC, FieldValue, IDEMPOTENCY_KEY, Properties, Publication, RawValue, correlation_bytes,
-    correlation_text,
+    BCC, CC, DELAY, FieldValue, IDEMPOTENCY_KEY, Properties, Publication, RawValue,
+    correlation_bytes, correlation_text,
 };
 use oncue_core::code::Code;
 use oncue_core::message::{Header, MAX_PRIORITY};
@@ -119,6 +119,13 @@ pub(crate) fn own_expiry(publication: &Publication) -> Option<Millis> {
     expiration(publication.properties().expiration?).ok()
 }
 
+/// Returns the delay that a message's publisher gave it, in milliseconds.
+pub(crate) fn own_delay(publication: &Publication) -> Option<Millis> {
+    let headers = publication.properties().headers?;
+    let (_, value) = headers.entries().find(|it| it.0 == DELAY.as_bytes())?;
+    value.text()?.parse().ok()
+}
+
 /// Applies a header that sets an option of the put, or that carries a trace context.
 fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Result<(), ApiError> {
     let invalid = |wanted: &str| {
@@ -135,7 +142,7 @@ fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Re
             let number = value.text().and_then(|text| text.parse().ok());
             options.group_sequence = Some(number.ok_or_else(|| invalid("a 32-bit number"))?);
         }
-        "oncue-delay" => {
+        DELAY => {
             let millis = value.text().and_then(|text| text.parse().ok());
             options.delay = Some(millis.ok_or_else(|| invalid("a number of milliseconds"))?);
         }
@@ -150,7 +157,7 @@ fn apply_header(options: &mut PutOptions, name: &str, value: RawValue<'_>) -> Re
 
 /// Returns the AMQP metadata for a copy of a message that a handler or an operator sends. The
 /// `user-id` is removed, because the original publisher does not vouch for the copy. The `BCC`
-/// routing keys are removed too.
+/// routing keys are removed too, and so are `CC` keys that dead-lettering has replaced.
 pub(crate) fn forwarded(original: &Publication) -> Publication {
     let properties = original.properties();
     let copy = match properties.user_id {
@@ -160,7 +167,17 @@ pub(crate) fn forwarded(original: &Publication) -> Publication {
             ..properties
         }),
     };
-    copy.without_bcc()
+    without_replaced_keys(copy).without_bcc()
+}
+
+/// Removes `CC` from the copy of a dead letter whose empty `BCC` records that those keys were
+/// replaced. The record applies only to the dead letter itself, so the keys would route the copy.
+fn without_replaced_keys(copy: Publication) -> Publication {
+    let is_marked = copy.header(BCC) == Some(FieldValue::Array(Vec::new()));
+    match is_marked && copy.header("x-death").is_some() {
+        true => copy.with_headers(&[(CC, None), (BCC, None)]),
+        false => copy,
+    }
 }
 
 /// Returns the priority of a forwarded or resent copy on a defined queue. The AMQP priority is
@@ -217,5 +234,5 @@ pub(crate) fn resent(original: &Publication, edits: &PutOptions, unset: &[String
             .iter()
             .map(|(name, it)| (name.as_str(), Some(it.as_str()))),
     );
-    copy.with_text_properties(&changes)
+    without_replaced_keys(copy).with_text_properties(&changes)
 }

@@ -488,3 +488,26 @@ fn a_copy_from_the_default_exchange_is_addressed_to_its_new_queue() {
         assert_eq!(copy.header("CC").is_some(), key == "rpc");
     }
 }
+
+#[test]
+fn a_copy_of_a_rerouted_dead_letter_does_not_regain_its_cc_keys() {
+    for is_rerouted in [true, false] {
+        let rig = &mut Rig::new();
+        rig.define("next", &[]);
+        let empty = || FieldValue::Array(Vec::new());
+        let sent = Publication::routed("shop", "rpc").unwrap().with_headers(&[
+            ("CC", Some(FieldValue::Array(vec!["audit".into()]))),
+            ("BCC", is_rerouted.then(empty)),
+            ("x-death", Some(empty())),
+        ]);
+        let (_, copy) = copy_to_next(rig, sent);
+        assert_eq!(copy.header("CC").is_none(), is_rerouted);
+    }
+}
+
+#[test]
+fn a_consumer_that_publishes_its_delivery_again_does_not_repeat_the_delay() {
+    let sent = with_headers(&[("oncue-delay", FieldValue::Int(50))]);
+    let delivered = sent.unwrap().amqp.unwrap().for_consumer();
+    assert_eq!(options_of(delivered).unwrap().delay, None);
+}

@@ -13,7 +13,7 @@ use oncue_core::unit_of_work::Put;
 
 use super::share::SHARE_BYTES;
 use super::{DeclaredQueue, Reservations, SHORT_TTL};
-use crate::contract::amqp::own_expiry;
+use crate::contract::amqp::{own_delay, own_expiry};
 use crate::contract::error::ApiError;
 use crate::queues::{ManagerState, QueueState};
 
@@ -23,7 +23,7 @@ const IMMEDIATE_TTL: Millis = 10;
 
 /// The time to live that replaces one of at most [`IMMEDIATE_TTL`] if a consumer is waiting for the
 /// message. The message would otherwise expire while it is being written.
-pub(super) const DELIVERY_TTL: Millis = 250;
+const DELIVERY_TTL: Millis = 250;
 
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
@@ -250,10 +250,14 @@ impl ManagerState {
         {
             record_own_expiry(queue, expires.since(header.put_time), delay, header);
         }
-        if ttl <= IMMEDIATE_TTL && self.consumers.usage(&queue.name).credit > 0 {
-            ttl = DELIVERY_TTL;
+        // The expiry cannot change later, so assume that a consumer waits when a delay ends.
+        if ttl.checked_sub(delay).is_some_and(|it| it <= IMMEDIATE_TTL)
+            && (delay > 0 || self.consumers.usage(&queue.name).credit > 0)
+        {
+            ttl = delay.saturating_add(DELIVERY_TTL);
         }
-        if ttl <= SHORT_TTL && !declared.has_short_ttl.load(Ordering::Relaxed) {
+        let is_short = ttl.saturating_sub(delay) <= SHORT_TTL;
+        if is_short && !declared.has_short_ttl.load(Ordering::Relaxed) {
             declared.has_short_ttl.store(true, Ordering::Relaxed);
         }
         header.expires = Some(arrival.after(ttl));
@@ -274,6 +278,15 @@ impl ManagerState {
         let own = recorded_own_expiry(header).or_else(published)?;
         Some(expires.max(header.put_time.after(own)))
     }
+}
+
+/// Returns whether a message had at most [`DELIVERY_TTL`] between becoming due and expiring. The
+/// header does not record the due time, so only the delay of an AMQP publish is known.
+pub(super) fn is_short_lived(queue: &Declaration, header: &Header) -> bool {
+    let lifetime = header.expires.map(|time| time.since(header.put_time));
+    let after_delay = || lifetime?.checked_sub(own_delay(header.amqp.as_ref()?)?);
+    let limits = [lifetime, after_delay(), queue.arguments.message_ttl];
+    limits.into_iter().flatten().any(|ttl| ttl <= DELIVERY_TTL)
 }
 
 /// Saves a message's own time to live, `lifetime`, in a property, from which

@@ -429,8 +429,8 @@ impl ManagerState {
             return usage.is_limited_by_memory;
         }
         // A short time to live can end while the message is being written.
-        let is_short = |time: Timestamp| time.since(header.put_time) <= admission::DELIVERY_TTL;
-        header.group.is_none() && header.expires.is_some_and(is_short)
+        let is_short = |it: &Declaration| admission::is_short_lived(it, header);
+        header.group.is_none() && queue.declaration().is_some_and(is_short)
     }
 
     /// Hides a declared queue from clients, and has the scheduler delete it with its messages.

@@ -4,6 +4,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::exchange::ExchangeName;
 use oncue_core::unit_of_work::Unit;
+use oncue_manager::contract::consumer::Subscribe;
 use oncue_manager::contract::declared::{Connection, DeleteIf, Quota};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::routing::Publish;
@@ -13,6 +14,7 @@ use super::{
     bind_to_fanout, create, declare, delete, discarded, durable, exclusive, loss, new_queue,
 };
 use crate::rig::Rig;
+use crate::subscriptions::{deliveries, open};
 use crate::values::{name, request};
 
 #[test]
@@ -167,4 +169,34 @@ fn an_expired_message_is_counted_only_when_its_removal_is_committed() {
         rig.advance(1_000);
     }
     assert_eq!((rig.depth("q"), discarded(&mut rig, "q")), (0, (0, 1)));
+}
+
+#[test]
+fn a_delayed_message_with_an_immediate_time_to_live_is_delivered_or_reported() {
+    let cases = [
+        (0, 60_000, 20),
+        (10, 60_000, 20),
+        (60_000, 501, 20),
+        (0, 60_000, 250),
+    ];
+    for (ttl, expiry, lateness) in cases {
+        let rig = &mut Rig::new();
+        declare(rig, "q", &[("x-message-ttl", Integer(ttl))]);
+        let delayed = PutOptions {
+            delay: Some(500),
+            expiry: Some(expiry),
+            ..PutOptions::default()
+        };
+        rig.put_with("q", "x", delayed);
+        let mut receiver = open(rig);
+        receiver.subscribe(Subscribe::new(name("q"), 5)).unwrap();
+        assert!(deliveries(rig, &mut receiver).is_empty());
+        rig.advance(500 + lateness);
+        let is_in_time = lateness < 250;
+        assert_eq!(
+            deliveries(rig, &mut receiver).len(),
+            usize::from(is_in_time)
+        );
+        assert_eq!(loss(rig).is_none(), is_in_time);
+    }
 }
