@@ -22,6 +22,7 @@ GRANTS = {
     "celery.result.*": ("define", "put", "get"),
     "*.celery.pidbox": ("define", "put", "get"),
     "celeryev.*": ("define", "put", "get"),
+    "celery_delayed_*": ("define", "put", "get", "define-exchange", "publish", "subscribe"),
     "celery.pidbox": ("define-exchange", "publish", "subscribe"),
     "reply.celery.pidbox": ("define-exchange", "publish", "subscribe"),
     "celeryev": ("define-exchange", "publish", "subscribe"),

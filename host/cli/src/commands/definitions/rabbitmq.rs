@@ -273,9 +273,9 @@ fn policy_reason(policy: &Raw) -> String {
         .iter()
         .map(|(key, _)| key.as_str());
     format!(
-        "this policy is not imported, so its settings ({settings}) will not apply to the queues or \
-         exchanges whose names match {pattern:?}; add these settings as arguments (for a queue, \
-         with the prefix \"x-\"), both to the imported file and to the clients' declarations",
+        "its settings ({settings}) will not apply to the queues or exchanges whose names match \
+         {pattern:?}; add the supported settings as arguments (for a queue, with the prefix \
+         \"x-\"), both to the imported file and to the clients' declarations",
         settings = Vec::from_iter(keys).join(", "),
         pattern = text(policy, "pattern").unwrap_or_default()
     )
