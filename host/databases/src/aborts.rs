@@ -5,10 +5,11 @@ use oncue_core::sql::SqlAction;
 
 use crate::guard::{self, Statement};
 
-/// Returns whether a failure of the action aborts the transaction.
+/// Returns whether the whole transaction must be aborted if `action` fails.
 ///
-/// It does not for a bare `BEGIN` or `COMMIT`, or for ending a nested transaction that was never
-/// begun. These actions would not fail in PostgreSQL, and refusing them loses no work.
+/// This is true for all actions except a bare `BEGIN` or `COMMIT` statement, and ending a nested
+/// transaction when none is open. The host refuses those, but PostgreSQL would not treat them as
+/// errors, and no work is lost.
 #[must_use]
 pub fn aborts_on_failure(action: &SqlAction) -> bool {
     match action {

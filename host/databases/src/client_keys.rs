@@ -8,7 +8,7 @@ use oncue_core::names::DatabaseName;
 use oncue_postgres::Endpoint;
 use parking_lot::RwLock;
 
-/// The key files of the defined databases.
+/// The paths of the TLS client key files that are used to connect to each database.
 #[derive(Default)]
 pub(crate) struct ClientKeys {
     /// The directories that hold one file per secret.

@@ -12,13 +12,15 @@ use crate::inbox::Inbox;
 use crate::reply::Reply;
 use crate::wire::{Parameter, Wire};
 
-/// The time limit for the host's own statements, other than those that wait for a handler's work.
+/// The timeout for the host's internal SQL statements. It does not apply to statements that may
+/// have to wait for a handler's work.
 pub(crate) const HOST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time that the server has to act on a cancel request.
 const CANCEL_GRACE: Duration = Duration::from_secs(2);
 
-/// How long the rest of an oversized result is read before the statement is cancelled.
+/// How long the host keeps reading and discarding rows after a result has exceeded its size limit.
+/// After this time, it cancels the statement.
 const DISCARD_TIME: Duration = Duration::from_millis(200);
 
 /// The maximum size of the results of the host's own statements, in bytes. The largest result is a
@@ -33,8 +35,9 @@ pub(crate) struct Facts {
     /// The time at which the server started, or `None` for a standby. It changes if a connection
     /// pooler switches to another server.
     pub(crate) started: Option<String>,
-    /// The identity of the database, which is part of each commit's mark (the record that is used
-    /// to detect a lost at-least-once commit). It is `None` if the server cannot supply marks.
+    /// The id of the connected database. It is recorded with each at-least-once commit, so that the
+    /// host can check later whether the database has lost the commit. It is `None` if the server
+    /// does not support that check.
     pub(crate) identity: Option<String>,
     /// The inbox table, which records the messages that were handled, or `None` until this
     /// connection has looked it up.
@@ -147,7 +150,8 @@ impl Connection {
         }
     }
 
-    /// Creates the value that collects the server's response to the host's own statements.
+    /// Creates an empty [`Reply`] for the host's internal SQL statements, which are exempt from the
+    /// limits on handlers' results.
     pub(crate) fn host_reply() -> Reply {
         let mut reply = Reply::new(usize::MAX, HOST_RESULT_BYTES);
         reply.is_handlers = false;
@@ -251,12 +255,14 @@ impl Drop for Connection {
     }
 }
 
-/// Returns the value of `synchronous_commit` to commit with, given the server's current value.
+/// Returns the `synchronous_commit` level for a durable commit. This is the server's `configured`
+/// level, or `on` if that is `off` or unknown.
 pub(crate) fn durable_level(configured: Option<&str>) -> &str {
     configured.filter(|it| *it != "off").unwrap_or("on")
 }
 
-/// Returns a field of the first row of one of the host's own results.
+/// Returns the value of `column` in the first row of an internal query's result. Fails if the value
+/// is missing or is an array.
 pub(crate) fn field(result: Option<&Rows>, column: usize) -> Result<&Scalar, Fault> {
     match result.and_then(|it| it.rows.first()?.get(column)) {
         Some(Value::Single(scalar)) => Ok(scalar),
@@ -264,7 +270,8 @@ pub(crate) fn field(result: Option<&Rows>, column: usize) -> Result<&Scalar, Fau
     }
 }
 
-/// Returns a text field of the first row of one of the host's own results, or `None` for NULL.
+/// Returns the text of `column` in the first row of an internal query's result, or `None` if it is
+/// NULL.
 pub(crate) fn text(result: Option<&Rows>, column: usize) -> Result<Option<String>, Fault> {
     match field(result, column)? {
         Scalar::Text(text) => Ok(Some(text.clone())),

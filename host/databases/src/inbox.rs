@@ -32,9 +32,9 @@ const CREATE_FUNCTION: &str = "CREATE OR REPLACE FUNCTION oncue_inbox_refuse() R
     LANGUAGE plpgsql AS 'BEGIN RAISE ''a row of oncue_inbox cannot be deleted before its \
     keep_until, because its message could be handled twice''; END'";
 
-/// The statement that creates a trigger to prevent the early deletion of completed inbox rows. The
-/// trigger does not fire for the expired rows that [`prune`] deletes, or for the row that holds the
-/// table's identity.
+/// The statement that creates a trigger to protect the inbox table, which records handled messages.
+/// The trigger refuses to delete a handled message's row before it expires. It does not fire for
+/// the expired rows that [`prune`] deletes, or for the row that holds the table's id.
 const CREATE_TRIGGER: &str = "CREATE TRIGGER keep_rows BEFORE DELETE ON oncue_inbox FOR EACH ROW \
     WHEN (OLD.value IS NOT NULL AND OLD.queue <> '' AND OLD.keep_until >= now()) \
     EXECUTE FUNCTION oncue_inbox_refuse()";
@@ -62,9 +62,9 @@ const FIND: &str = "SELECT quote_ident(current_user), found.* FROM (VALUES (1)) 
         AND has_table_privilege(oid, 'UPDATE') AND has_table_privilege(oid, 'DELETE')
     FROM pg_class WHERE oid = to_regclass('oncue_inbox')) found ON true";
 
-/// The extra retention time that an inbox row gets when it is first locked for a message, in
-/// milliseconds. Completing the row then normally leaves the indexed `keep_until` column unchanged,
-/// which saves PostgreSQL two index updates.
+/// The margin that is added to a new inbox row's expiry time (`keep_until`), in milliseconds. With
+/// this margin, the expiry time rarely needs extending when the message is marked as handled. The
+/// column is indexed, so leaving it unchanged saves PostgreSQL two index updates.
 const RETENTION_SLACK: Millis = 60_000;
 
 /// The total size of values, in bytes, after which a lookup in the inbox table returns no further
@@ -74,8 +74,9 @@ const LOOKUP_BYTES: usize = 16 << 20;
 /// The maximum number of expired inbox rows that one statement deletes.
 pub(crate) const PRUNE_ROWS: u64 = 5000;
 
-/// Records how far the inbox table has been pruned. The value is the latest put time among the
-/// handled messages whose rows were deleted, or 0 if none is known.
+/// The pruning watermark of the inbox table, which records handled messages. If a message was put
+/// at or before this time, its row may have expired and been deleted. The value is 0 if no deletion
+/// is known.
 #[derive(Default)]
 pub(crate) struct Pruned(AtomicU64);
 
@@ -85,7 +86,8 @@ impl Pruned {
         (time > 0).then_some(Timestamp(time))
     }
 
-    /// Raises the time to a value that [`pruned_through`] has selected.
+    /// Advances the pruning watermark to `stored`, a timestamp that was read from the database with
+    /// [`pruned_through`]. An earlier timestamp or NULL is ignored.
     pub(crate) fn raise(&self, stored: &Scalar) {
         if let Scalar::Bytes(bytes) = stored
             && let Some(time) = bytes.first_chunk::<8>()
@@ -102,9 +104,12 @@ pub(crate) struct Inbox {
     /// The table's schema-qualified name.
     pub(crate) table: String,
     pub(crate) identity: String,
-    /// The path of the table's file in PostgreSQL, which is much cheaper to read than `identity`.
-    /// It changes when the table is truncated or recreated. Unlike the file node number, it also
-    /// changes when a pooler switches to a copy of the database on the same server.
+    /// The path of the table's data file on the PostgreSQL server. Comparing it is a much cheaper
+    /// way to detect a replaced table than reading `identity`.
+    ///
+    /// The path changes when the table is truncated or recreated. It also changes when a connection
+    /// pooler switches to a copy of the database on the same server, which the file node number
+    /// alone would not reveal.
     pub(crate) file: Scalar,
 }
 
@@ -186,17 +191,18 @@ pub(crate) fn identity(table: &str) -> String {
     )
 }
 
-/// Returns an SQL expression for how far the inbox table has been pruned, which is the put time
-/// that [`prune`] records. The expression is NULL if no time has been recorded.
+/// Returns an SQL expression that reads the inbox table's pruning watermark. This is the put time
+/// of the newest handled message whose row [`prune`] has deleted, or NULL if there is none.
 pub(crate) fn pruned_through(table: &str) -> String {
     format!("(SELECT value FROM {table} WHERE queue = '' AND message = 'pruned' AND put_time = 0)")
 }
 
-/// Queues an `INSERT` of the rows in `columns`, to be kept for `retention`. `on_conflict` is the
-/// rest of the statement after `DO UPDATE SET`.
+/// Queues an `INSERT ... ON CONFLICT DO UPDATE SET <on_conflict>` on the inbox table. `columns`
+/// holds one vector of values per column. New rows expire after `retention`.
 ///
-/// The server plans every statement anew, which is most of its cost. Planning an `INSERT` of plain
-/// values takes half as long as planning an `UPDATE` or anything with `unnest`.
+/// Planning is most of the cost of these statements, and the server repeats it each time. A single
+/// row therefore uses plain `VALUES`, which is planned twice as fast as an `UPDATE` or anything
+/// with `unnest`.
 fn upsert(
     connection: &mut Connection,
     table: &str,
@@ -271,9 +277,11 @@ pub(crate) fn claim(
     )
 }
 
-/// Queues the statement that creates the inbox row of `key` unless the row exists. It waits for
-/// other transactions as [`claim`] does, and costs the server less. If it affects no row, the
-/// existing row is not locked, so [`claim`] must follow.
+/// Queues an `INSERT ... ON CONFLICT DO NOTHING` of the inbox row for the message `key`. This is a
+/// cheaper form of [`claim`], and likewise waits for other transactions that have inserted the row.
+///
+/// If the row already exists, the statement affects no rows and takes no lock. The caller must then
+/// lock the row with [`claim`].
 pub(crate) fn claim_new(
     connection: &mut Connection,
     table: &str,
@@ -304,7 +312,8 @@ pub(crate) fn completed(keys: &[InboxKey], result: Option<&Rows>) -> Result<Vec<
     Ok(completed)
 }
 
-/// The SQLSTATE with which [`complete`] fails if a row already has a value.
+/// The SQLSTATE (`not_null_violation`) with which [`complete`] fails if a message is already marked
+/// as handled.
 pub(crate) const ALREADY_COMPLETE: &str = "23502";
 
 /// Queues the statement that marks messages as handled, by storing values in the inbox rows that
@@ -328,8 +337,9 @@ pub(crate) fn complete(
     upsert(connection, table, columns, keep_for, store)
 }
 
-/// Queues the statement that reads the values of locked inbox rows in the order of `keys`, up to a
-/// limit on their total size. The second column is the remaining retention, in milliseconds.
+/// Queues a query for the inbox rows of `keys`, which must already be locked. For each key in
+/// order, it returns the stored value and the milliseconds until the row expires. The result ends
+/// early once the values total [`LOOKUP_BYTES`].
 pub(crate) fn read(
     connection: &mut Connection,
     table: &str,
@@ -349,8 +359,11 @@ pub(crate) fn read(
     connection.query(&statement, &Vec::from_iter(columns.iter().map(encode)), 0)
 }
 
-/// Queues the query for the positions in `keys` of the rows that are not complete. It returns no
-/// rows on a standby, which may lag, or if the table's identity is not `expected`.
+/// Queues a query that finds the messages that the inbox table does not record as handled. The
+/// query returns their indexes in `keys`.
+///
+/// It returns nothing if the table's id is not `expected`, or if the server is a standby, because a
+/// standby may lag.
 pub(crate) fn missing(
     connection: &mut Connection,
     table: &str,

@@ -47,9 +47,11 @@ const MARK: &str = "SELECT pg_catalog.concat_ws(' ', $1::pg_catalog.text, id,
 /// The query for the position up to which the WAL is on disk.
 pub(crate) const FLUSHED: &str = "SELECT pg_catalog.pg_current_wal_flush_lsn()::text";
 
-/// The query that takes a list of commit marks (see [`MARK`]) and returns those whose commits the
-/// server has lost. It calls `pg_xact_status` last, because that function fails for a transaction
-/// id that is not yet assigned. For a very old id, the function returns NULL.
+/// The query that finds lost commits. It takes an array of commit descriptions (see [`MARK`]) and
+/// returns those that the server no longer has.
+///
+/// It calls `pg_xact_status` last, because that function fails for a transaction id that is not yet
+/// assigned. For a very old id, the function returns NULL.
 const MISSING: &str = "SELECT mark FROM unnest($1::text[]) mark,
     LATERAL (SELECT split_part(mark, ' ', 2)::xid8 AS id, split_part(mark, ' ', 3)::pg_lsn AS lsn,
         split_part(mark, ' ', 4) AS started) fields
@@ -60,12 +62,13 @@ const MISSING: &str = "SELECT mark FROM unnest($1::text[]) mark,
             AND lsn >= pg_last_wal_replay_lsn() THEN true
         ELSE pg_xact_status(id) = 'aborted' END";
 
-/// The query that detects a logical restore, which recreates tables under new ids.
+/// The query that detects a logical restore such as `pg_restore`, which recreates tables with new
+/// OIDs.
 ///
-/// The first column identifies the oldest table that the user can write to, in the form `hash of
-/// name:id`. The second column lists the tables that are recorded in the given marks and now exist
-/// under another id. A dropped table is not listed until it is created again, because migrations
-/// drop tables too.
+/// The first column identifies the oldest table that the user can write to, as `<name hash>:<OID>`.
+/// The host saves this value with each commit. Given the saved commits, the second column lists
+/// their tables that now have a different OID. A table that was only dropped is not listed, because
+/// migrations drop tables too.
 const TABLES: &str = "WITH tables AS (
         SELECT oid, hashtextextended(relnamespace::regnamespace || '.' || relname, 0)::text AS name
         FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p') AND relpersistence = 'p'
@@ -78,20 +81,25 @@ const TABLES: &str = "WITH tables AS (
 
 #[derive(Default)]
 struct State {
-    /// The oldest table at the last check, as [`TABLES`] returns it.
+    /// The name hash and OID of the database's oldest writable table, as [`TABLES`] last returned
+    /// them. A change of the OID reveals a restore from a dump.
     oldest_table: Option<String>,
-    /// The marks of the latest commits, oldest first.
+    /// The descriptions of the latest commits, oldest first. Each includes the transaction id and
+    /// WAL position (see [`MARK`]).
     marks: VecDeque<String>,
-    /// The newest mark, until the manager takes it to store it.
+    /// The description of the newest commit, if the queue manager has not yet collected it to
+    /// persist it.
     unsaved: Option<String>,
-    /// The description of the last loss, and when it was found.
+    /// The alarm message from the last time that the database was found to have lost commits, and
+    /// the time of that discovery.
     loss: Option<(String, Instant)>,
     /// The description of the last suspected loss of commits, which the host could neither confirm
     /// nor rule out, and when it was found.
     possible_loss: Option<(String, Instant)>,
-    /// Whether a check has changed or removed marks since the last commit.
+    /// Whether the commit description that the queue manager has persisted may be out of date. It
+    /// is set when a check for lost commits modifies `marks`.
     is_stored_mark_stale: bool,
-    /// Whether the server refused the last check.
+    /// Whether the server returned an error for the most recent check for lost commits.
     is_check_refused: bool,
     has_warned: bool,
 }
@@ -105,7 +113,8 @@ impl State {
             .reduce(|a, b| format!("{a}; {b}"))
     }
 
-    /// Raises the alarm for commits up to `time` that cannot be checked because of `cause`.
+    /// Logs an error and raises an alarm that the database may have lost commits made up to `time`.
+    /// `cause` explains why the host cannot verify them.
     fn report_possible_loss(&mut self, database: &DatabaseName, time: &str, cause: &str) {
         let description = format!(
             "database \"{database}\" may have lost at-least-once transactions that it had \
@@ -123,9 +132,12 @@ fn time_of(mark: &str) -> &str {
     mark.rsplit(' ').next().unwrap_or_default()
 }
 
-/// Returns whether the last of `results`, from [`FLUSHED`], shows that the commit of `mark` was not
-/// flushed. Such a transaction took an id but wrote nothing, as with `txid_current()`, so a crash
-/// can undo its commit without losing data.
+/// Returns whether PostgreSQL committed a transaction without flushing the WAL. `mark` holds the
+/// WAL position before the commit, and the last of `results` holds the [`FLUSHED`] position after
+/// it.
+///
+/// This happens if a transaction was assigned an id but wrote nothing, for example by calling
+/// `txid_current()`. A crash can undo such a commit, but no data is lost.
 pub(crate) fn is_unflushed(mark: &Rows, results: &[Rows]) -> bool {
     let position = |rows: Option<&Rows>, index: usize| {
         let fields = text(rows, 0).ok()??;
@@ -137,13 +149,15 @@ pub(crate) fn is_unflushed(mark: &Rows, results: &[Rows]) -> bool {
     positions.is_some_and(|(flushed, before_commit)| flushed <= before_commit)
 }
 
-/// The latest at-least-once commits of handlers to one database.
+/// Tracks handlers' recent commits to one database, in order to detect if a failover or restore
+/// loses them. It covers at-least-once transactions, which leave no row in the inbox table.
 #[derive(Default)]
 pub(crate) struct PlainCommits(Mutex<State>);
 
 impl PlainCommits {
-    /// Queues the query for the open transaction's mark. Returns the position of its result, or
-    /// `None` if the server cannot supply marks.
+    /// Queues the [`MARK`] query, which reads the open transaction's id and WAL position so that
+    /// its commit can be verified later. Returns the query's index in the pipeline, or `None` if
+    /// the server does not support the query.
     pub(crate) fn queue_mark(
         &self,
         database: &DatabaseName,
@@ -166,7 +180,8 @@ impl PlainCommits {
         Ok(Some(step))
     }
 
-    /// Remembers a new commit by the result of [`MARK`].
+    /// Starts tracking a transaction that has just committed, so that its loss can be detected.
+    /// `mark` is the transaction's description from the [`MARK`] query.
     pub(crate) fn record_new(&self, mut mark: String) {
         if let (Some(table), Some(at)) = (&self.0.lock().oldest_table, mark.rfind(' ')) {
             mark.insert_str(at, &format!(" {table}"));
@@ -174,7 +189,8 @@ impl PlainCommits {
         self.record(mark);
     }
 
-    /// Remembers a commit by its mark. An empty mark is ignored.
+    /// Adds a commit to the list that is checked for lost commits. `mark` describes the commit (see
+    /// [`MARK`]), and is ignored if it is empty.
     pub(crate) fn record(&self, mark: String) {
         if mark.is_empty() {
             return;
@@ -188,12 +204,12 @@ impl PlainCommits {
         state.is_stored_mark_stale = false;
     }
 
-    /// Returns the commit mark that the manager must save in its store, if there is a new one. An
-    /// empty string means that no mark is left.
+    /// Returns the description of the newest tracked commit if it has changed since the last call.
+    /// The queue manager must persist it. An empty string means that no commits are tracked any
+    /// more.
     ///
-    /// A check for lost commits can change or remove marks. Such a change is not returned while an
-    /// alarm is raised, so that a restarted host repeats the check with the old mark and raises the
-    /// alarm again.
+    /// Changes made by a check for lost commits are held back while an alarm is active. If the host
+    /// restarts meanwhile, it checks the old description again and raises the same alarm.
     pub(crate) fn take_unsaved(&self) -> Option<String> {
         let mut state = self.0.lock();
         if state.is_stored_mark_stale && state.alarm().is_none() {
@@ -207,13 +223,15 @@ impl PlainCommits {
         self.0.lock().marks.is_empty()
     }
 
-    /// Returns the description of a certain or possible loss that was found within the last hour.
+    /// Returns the alarm message if a check within the last hour found that the database has lost
+    /// commits, or may have.
     pub(crate) fn loss(&self) -> Option<String> {
         self.0.lock().alarm()
     }
 
-    /// Reads the identity of a new connection's database, and checks that it has the remembered
-    /// commits. A standby is not checked, because it may lag.
+    /// Checks on a new connection that the database still has this host's recent commits, and
+    /// raises an alarm if not. Also stores the database's id in `connection`. A standby is not
+    /// checked, because it may lag.
     pub(crate) async fn verify(
         &self,
         database: &DatabaseName,
@@ -258,8 +276,9 @@ impl PlainCommits {
         Ok(())
     }
 
-    /// Reports a possible loss of the commits that were made before a table was recreated, and
-    /// forgets their marks. `tables` lists the recreated tables, as [`TABLES`] returns them.
+    /// Raises an alarm that a restore from a dump may have lost commits. `tables` lists the
+    /// recreated tables, as [`TABLES`] returns them. The commits made before those tables were
+    /// recreated are no longer tracked afterwards.
     fn report_recreated(&self, database: &DatabaseName, tables: &str) {
         let is_older = |mark: &str| {
             tables
@@ -290,13 +309,13 @@ impl PlainCommits {
         }
     }
 
-    /// Updates the commit marks to the PostgreSQL timeline in `identity`, so that each change of
-    /// the timeline is noticed only once. Returns the time of the newest commit whose loss cannot
-    /// be ruled out, if there is one.
+    /// Handles a change of PostgreSQL timeline, which follows a failover or a restore. Returns the
+    /// time of the newest commit that can no longer be verified, if any. All tracked commits are
+    /// relabelled with the timeline in `identity`, so that the change is reported only once.
     ///
-    /// A commit from another timeline can be verified only if the server was promoted directly from
-    /// that timeline and has not restarted since. After a crash or a second failover, the server
-    /// reports the end position of a later recovery, which can hide a lost commit.
+    /// A commit from an earlier timeline can be verified only if the server was promoted directly
+    /// from that timeline and has not restarted since. After a crash or a second failover, the
+    /// server reports where a later recovery ended, which can hide a lost commit.
     fn move_to_timeline(&self, identity: &str, was_standby: bool) -> Option<String> {
         let timeline = |identity: &str| u64::from_str_radix(identity.split_once('@')?.1, 16).ok();
         let mut newest = None;
@@ -316,9 +335,10 @@ impl PlainCommits {
         newest
     }
 
-    /// Returns the marks of the commits that were made on the database `identity`, which must still
-    /// have them. Commits that were made on another database cannot be checked, so they are
-    /// reported as possibly lost and forgotten.
+    /// Returns the tracked commits that the database with the id `identity` should contain.
+    ///
+    /// Commits that were made on a different database cannot be verified. They are reported as
+    /// possibly lost, and are no longer tracked.
     fn expected(&self, database: &DatabaseName, identity: &str) -> Vec<Scalar> {
         let is_own = |mark: &str| mark.split([' ', '@']).next() == identity.split('@').next();
         let mut state = self.0.lock();
@@ -331,8 +351,8 @@ impl PlainCommits {
         state.marks.iter().cloned().map(Scalar::Text).collect()
     }
 
-    /// Reports the commits in `missing` as lost, and forgets their marks. Commits that another
-    /// connection has already reported are skipped.
+    /// Raises an alarm that the database has lost the commits in `missing`, and stops tracking
+    /// them. Commits that another connection has already reported are skipped.
     fn report(&self, database: &DatabaseName, missing: &[Vec<Value>]) {
         let is_missing = |mark: &String| {
             let mut fields = missing.iter().flatten();

@@ -19,16 +19,18 @@ use crate::connection::{Connection, HOST_TIMEOUT, text};
 use crate::fault::Fault;
 use crate::inbox;
 
-/// The number of commits that are remembered.
+/// The number of recent commits that are tracked per database, in order to detect if a failover or
+/// restore loses them.
 pub(crate) const REMEMBERED: usize = 256;
 
-/// How long a loss is reported as an alarm.
+/// How long the alarm stays active after a database is found to have lost commits.
 pub(crate) const ALARM_TIME: Duration = Duration::from_secs(3_600);
 
 struct Commit {
     key: InboxKey,
     time: Instant,
-    /// How long the row is certain to be kept.
+    /// How long after `time` this commit's row is certain to remain in the inbox table. Later, the
+    /// row may have expired, so its absence does not prove that the commit was lost.
     lifetime: Duration,
 }
 
@@ -40,21 +42,26 @@ impl Commit {
 
 #[derive(Default)]
 struct State {
-    /// The identity of the table that holds the rows of `commits`.
+    /// The random id of the inbox table in which `commits` recorded their handled messages.
     inbox: String,
     /// The latest commits, oldest first.
     commits: VecDeque<Commit>,
-    /// The description of the last loss, and when it was found.
+    /// The alarm message from the last time that the database was found to have lost commits, and
+    /// the time of that discovery.
     loss: Option<(String, Instant)>,
-    /// The start time of the primary that was checked last, which identifies that server.
+    /// The primary server that was most recently checked for lost commits. A server is identified
+    /// by its start time.
     primary: Option<String>,
-    /// The last time at which a transaction committed on another server than `primary`.
+    /// When a transaction last committed on a server other than `primary`, for example on the old
+    /// primary after a failover.
     stray_commit: Option<Instant>,
 }
 
 impl State {
-    /// Switches to another inbox table, and reports the commits that can then no longer be checked
-    /// as possibly lost. `inbox` is empty if there is no table, or if the table has no identity.
+    /// Records that the database's inbox table has been replaced. The commits recorded in the old
+    /// table can no longer be verified, so they are reported as possibly lost.
+    ///
+    /// `inbox` is the new table's id. It is empty if the table is missing or has no id.
     #[cold]
     fn replace_inbox(&mut self, database: &DatabaseName, inbox: &str) {
         inbox.clone_into(&mut self.inbox);
@@ -75,7 +82,8 @@ impl State {
     }
 }
 
-/// The latest commits of handlers to one database.
+/// Tracks handlers' recent commits to one database, in order to detect if a failover or restore
+/// loses them. It remembers one row that each commit wrote to the inbox table.
 #[derive(Default)]
 pub(crate) struct RecentCommits(Mutex<State>);
 
@@ -106,11 +114,11 @@ impl RecentCommits {
         });
     }
 
-    /// Notes on which server a remembered transaction committed. `server` is that server's start
-    /// time.
+    /// Records that a transaction has committed on `server`, which is identified by its start time.
     ///
-    /// After a failover, the former primary can still commit after the new primary was checked for
-    /// lost commits. That check is then outdated (see [`Self::outdated_until`]).
+    /// After a failover, a transaction can still commit on the old primary. If the new primary has
+    /// already been checked for lost commits, the check missed this transaction and must be
+    /// repeated (see [`Self::outdated_until`]).
     pub(crate) fn committed_on(&self, server: Option<&str>) {
         let mut state = self.0.lock();
         if state.primary.as_deref() != server {
@@ -118,15 +126,18 @@ impl RecentCommits {
         }
     }
 
-    /// Returns the last time at which a transaction committed on a server other than the primary
-    /// that was checked last. Connections opened up to that time must not be reused, because their
-    /// check for lost commits did not cover that transaction.
+    /// Returns a cutoff time for pooled connections. Connections opened up to this time must not be
+    /// reused.
+    ///
+    /// Each connection checks for lost commits when it is opened. The cutoff is set when a
+    /// transaction later commits on a different server, such as the old primary after a failover,
+    /// because the earlier checks missed that transaction.
     pub(crate) fn outdated_until(&self) -> Option<Instant> {
         self.0.lock().stray_commit
     }
 
-    /// Returns whether one of the remembered commits is identified by the row `key`. `inbox` is the
-    /// identity of the row's inbox table.
+    /// Returns whether a commit is already tracked under the row `key` of the inbox table whose id
+    /// is `inbox`.
     pub(crate) fn contains(&self, inbox: &str, key: &InboxKey) -> bool {
         let state = self.0.lock();
         state.inbox == inbox && state.commits.iter().any(|it| it.key == *key)
@@ -136,14 +147,16 @@ impl RecentCommits {
         self.0.lock().commits.is_empty()
     }
 
-    /// Returns the description of a loss that was found within the last hour.
+    /// Returns the alarm message if a check within the last hour found that the database has lost
+    /// commits, or may have.
     pub(crate) fn loss(&self) -> Option<String> {
         let state = self.0.lock();
         let (description, found) = state.loss.as_ref()?;
         (found.elapsed() < ALARM_TIME).then(|| description.clone())
     }
 
-    /// Checks that the server of a connection has the remembered commits.
+    /// Checks that the database still has the inbox rows that this host's recent commits wrote.
+    /// Raises an alarm if any are missing.
     pub(crate) async fn verify(
         &self,
         database: &DatabaseName,
@@ -183,8 +196,9 @@ impl RecentCommits {
         Ok(())
     }
 
-    /// Reports a possible loss of commits if the inbox table's identity is `found` instead of
-    /// `expected`. Does nothing if another connection has already noticed the new table.
+    /// Reports a possible loss of commits if the inbox table has been replaced, that is, if its id
+    /// (`found`) differs from `expected`. Does nothing if another connection has already reported
+    /// the replacement.
     fn compare_inbox(&self, database: &DatabaseName, expected: &str, found: &str) {
         let mut state = self.0.lock();
         if found != expected && state.inbox == expected {
@@ -192,9 +206,11 @@ impl RecentCommits {
         }
     }
 
-    /// Starts a check for lost commits. `primary` is the start time of the server to check, or
-    /// `None` for a standby. Returns the inbox table's identity and the rows that it must contain,
-    /// or `None` if there are no rows to check.
+    /// Returns what a check for lost commits should find: the inbox table's id, and the keys of the
+    /// rows that recent commits wrote. Returns `None` if there are no such rows.
+    ///
+    /// Also records `primary` as the server that was checked last. Pass the server's start time, or
+    /// `None` for a standby.
     fn expected(&self, primary: Option<&str>) -> Option<(String, Vec<InboxKey>)> {
         let mut state = self.0.lock();
         if let Some(primary) = primary {
@@ -205,8 +221,8 @@ impl RecentCommits {
         (!keys.is_empty()).then(|| (state.inbox.clone(), keys))
     }
 
-    /// Reports the commits of the `missing` inbox rows as lost, and forgets them. Commits that
-    /// another connection has already reported are skipped.
+    /// Raises an alarm that the database has lost the commits that wrote the `missing` rows, and
+    /// stops tracking them. Commits that another connection has already reported are skipped.
     fn report(&self, database: &DatabaseName, missing: &[&InboxKey]) {
         let mut state = self.0.lock();
         let mut lost = Vec::new();

@@ -40,7 +40,9 @@ pub(crate) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// Returns whether the transaction must run [`WRITE_WAL`].
+    /// Returns whether an earlier commit may not have reached the synchronous standby. If so, this
+    /// transaction must run [`WRITE_WAL`], which makes its commit wait until the standby has caught
+    /// up.
     pub(crate) fn must_write(&self) -> bool {
         self.covers > self.replication.confirmed.load(SeqCst)
     }

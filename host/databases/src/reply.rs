@@ -21,7 +21,7 @@ pub(crate) enum Violation {
 pub(crate) struct Reply {
     /// The result of each statement that completed, in order.
     pub(crate) results: Vec<Rows>,
-    /// The ids of the parameters' types, if a statement was described.
+    /// The type OIDs of a statement's parameters, if they were requested with a `Describe` message.
     pub(crate) parameter_types: Vec<u32>,
     /// Whether a `COMMIT` statement really committed. In a failed transaction, PostgreSQL treats
     /// `COMMIT` as `ROLLBACK`.
@@ -59,7 +59,8 @@ impl Reply {
         }
     }
 
-    /// Returns the size of the largest row that is worth reading.
+    /// Returns the maximum size of the next row in bytes, which is what remains of the result's
+    /// size limit. Returns 0 if the result has already been rejected.
     pub(crate) fn row_bytes(&self) -> usize {
         self.violation.map_or(self.decoder.left(), |_| 0)
     }

@@ -23,8 +23,8 @@ pub(crate) enum Owner {
 #[derive(Debug, Default)]
 pub(crate) struct Savepoints {
     owners: Vec<Owner>,
-    /// The number of open savepoints that precede the first local setting that a nested transaction
-    /// made, or `None` if no such setting is in effect.
+    /// The savepoint depth of the first `SET LOCAL` (or equivalent) that ran inside a nested
+    /// transaction. It is `None` if no such setting is in effect.
     local_setting: Option<usize>,
 }
 
@@ -59,7 +59,8 @@ impl Savepoints {
         format!("ROLLBACK TO oncue_{position}")
     }
 
-    /// Records that the innermost savepoint, which is in a nested transaction, has a local setting.
+    /// Records that a nested transaction has run `SET LOCAL` (or equivalent) at the current
+    /// savepoint depth. Only the first such setting is tracked.
     pub(crate) fn note_local_setting(&mut self) {
         self.local_setting = self.local_setting.or(Some(self.owners.len()));
     }
@@ -68,8 +69,9 @@ impl Savepoints {
         self.local_setting = None;
     }
 
-    /// Returns whether a local setting has outlived its outermost nested transaction. A real
-    /// `COMMIT` would have ended the setting, but `RELEASE` does not.
+    /// Returns whether a `SET LOCAL` is still in effect although all the nested transactions around
+    /// it have committed. This happens because nested transactions are implemented with savepoints.
+    /// Unlike `COMMIT`, releasing a savepoint does not undo `SET LOCAL`.
     pub(crate) fn has_stale_setting(&self) -> bool {
         let Some(depth) = self.local_setting else {
             return false;

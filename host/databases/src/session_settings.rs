@@ -13,11 +13,12 @@ use parking_lot::Mutex;
 use crate::connection::{Connection, HOST_TIMEOUT, field, text};
 use crate::fault::Fault;
 
-/// The maximum number of server sessions that are remembered as checked.
+/// The maximum size of the cache of PostgreSQL sessions whose settings have already been checked.
 const REMEMBERED: usize = 4096;
 
-/// The query for the current role and the name of a changed setting. It leaves out the settings
-/// that the host sets in each transaction, and those that poolers set for every client.
+/// The query that detects changed session settings. It returns the current role, and the name of
+/// one setting that differs from its default, or NULL if none does. It ignores the settings that
+/// the host sets in each transaction, and those that connection poolers set for every client.
 const CHANGED: &str = "SELECT current_user::text, min(name) FROM pg_catalog.pg_settings
     WHERE source = 'session' AND setting IS DISTINCT FROM reset_val AND name NOT IN (
         'application_name', 'array_nulls', 'client_encoding', 'client_min_messages', 'DateStyle',
@@ -89,7 +90,8 @@ impl CheckedSessions {
     }
 }
 
-/// Checks the session of a transaction, whose statements may still be queued.
+/// Fails if the server session's settings differ from their defaults. The connection must be in a
+/// transaction, or have queued the statement that starts one.
 pub(crate) async fn check_open(connection: &mut Connection) -> Result<(), Fault> {
     connection.query(CHANGED_FIRST, &[], 0)?;
     if let Some(name) = text(connection.run(HOST_TIMEOUT).await?.last(), 0)? {
@@ -122,7 +124,8 @@ async fn examine(connection: &mut Connection) -> Result<(), Fault> {
     judge(&connection.run(HOST_TIMEOUT).await?)
 }
 
-/// Compares the settings of [`ESSENTIAL`] before and after a reset, which is then undone.
+/// Fails if any setting that [`ESSENTIAL`] reads differs from its default. To find the defaults, it
+/// resets the session inside a savepoint and then rolls back.
 async fn examine_essential(connection: &mut Connection) -> Result<(), Fault> {
     connection.query(ESSENTIAL, &[], 0)?;
     connection.command("SAVEPOINT oncue_settings")?;
@@ -143,7 +146,8 @@ async fn examine_essential(connection: &mut Connection) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Fails if the result of [`CHANGED`], or the role after its reset, shows a change.
+/// Fails if the session's role or one of its settings differs from the default. `results` holds the
+/// results of [`CHANGED`], `RESET ROLE` and `SELECT current_user`, in that order.
 fn judge(results: &[Rows]) -> Result<(), Fault> {
     if text(results.first(), 0)? != text(results.get(2), 0)? {
         return Err(Fault::SessionSetting("role".to_owned()));

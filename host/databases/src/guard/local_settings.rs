@@ -27,7 +27,8 @@ pub(crate) fn makes_local_setting(text: &str) -> bool {
     }
 }
 
-/// Returns whether the text calls `set_config` with a last argument other than the literal `false`.
+/// Returns whether the SQL in `text` may call `set_config` to change a setting for the current
+/// transaction only. Every call counts unless its `is_local` argument is the literal `false`.
 fn calls_set_config(text: &str) -> bool {
     let mut windows = text.as_bytes().windows(SET_CONFIG.len());
     if !windows.any(|it| it.eq_ignore_ascii_case(SET_CONFIG.as_bytes())) {

@@ -88,7 +88,8 @@ fn comment_length(text: &[u8]) -> Option<usize> {
     Some(at)
 }
 
-/// Returns the position after the quote that closes the one at `start`.
+/// Returns the offset just past the quoted string that begins at `start`, or `None` if the string
+/// is unterminated. `has_escapes` enables backslash escapes.
 fn quoted_length(text: &str, start: usize, has_escapes: bool) -> Option<usize> {
     let bytes = text.as_bytes();
     let (quote, mut at) = (bytes[start], start + 1);

@@ -26,9 +26,12 @@ const FORMATS: [&str; 4] = [
 ];
 
 /// The query that reads the server session's identity and settings, and the inbox table's file
-/// path. It runs after the claim, whose lock keeps the table from being replaced. It also
-/// reseeds `random()`, because `DISCARD ALL` does not undo an earlier handler's `setseed`, and
-/// turns `array_nulls` on, because a NULL in an array would otherwise become the text "NULL".
+/// path. It runs after the transaction has locked its inbox rows, so the table cannot be replaced
+/// meanwhile.
+///
+/// The query also has two side effects. It reseeds `random()`, because `DISCARD ALL` does not undo
+/// an earlier handler's `setseed`. It turns `array_nulls` on, because a NULL in an array would
+/// otherwise become the text "NULL".
 const SESSION: &str = "SELECT pg_backend_pid(), now(), pg_relation_filepath($1),
     current_setting('transaction_read_only'), current_setting('transaction_isolation'),
     current_setting('synchronous_commit'), extract(epoch FROM pg_postmaster_start_time())::text,
@@ -65,7 +68,8 @@ pub(crate) async fn begin(pool: &Arc<Pool>, begin: &Begin) -> Result<Begun, Faul
     Ok(transaction.into_begun(inbox, completed))
 }
 
-/// Queues the time limits, in milliseconds, and the other settings of a transaction.
+/// Queues the statements that set a transaction's timeouts and value formats. `statement` is the
+/// statement timeout and `idle` is the idle-in-transaction timeout, both in milliseconds.
 fn queue_settings(connection: &mut Connection, statement: u64, idle: u64) -> Result<(), Fault> {
     queue_limit(connection, "statement_timeout", statement)?;
     queue_limit(connection, "idle_in_transaction_session_timeout", idle)?;
@@ -126,8 +130,11 @@ impl OpenTransaction {
         Ok((inbox.identity, completed))
     }
 
-    /// Starts a transaction with `command`, applies its settings and claims its inbox rows. The
-    /// last two results are those of the claim, if there is one, and of [`SESSION`].
+    /// Starts a transaction with the SQL `command`, applies its settings, and inserts or locks an
+    /// inbox row for each of its messages.
+    ///
+    /// Returns the server session and the statements' results. The result of [`SESSION`] is last.
+    /// The result of the inbox statement, if one ran, comes just before it.
     async fn open(
         &mut self,
         command: &str,

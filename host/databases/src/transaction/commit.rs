@@ -99,7 +99,9 @@ fn end_handlers_work(connection: &mut Connection, statement_timeout: u64) -> Res
     deferred::suspend_role(connection)
 }
 
-/// Remembers a commit by its inbox row or by its `mark`, so that its loss can be detected.
+/// Records a commit, so that the host can detect later if the database has lost it. The commit is
+/// identified by a row that it wrote to the inbox table. If it wrote none, it is identified by
+/// `mark`, which holds its transaction id and WAL position.
 fn remember(pool: &Pool, facts: &Facts, completion: &Completion, mark: Option<&Rows>) {
     if let (Some(inbox), Some((key, _))) = (&facts.inbox, completion.rows.first()) {
         (pool.commits).record(&pool.name, &inbox.identity, key, completion.keep_for, 0);

@@ -28,15 +28,20 @@ const QUERY_CANCELED: &str = "57014";
 const SAVE_ROLE: &str =
     "SELECT pg_catalog.set_config('oncue.role', pg_catalog.current_setting('role'), true)";
 
-/// The query that returns to the role that [`SAVE_ROLE`] saved. It also saves the number of updates
-/// of the inbox table `$1` for [`LAST_STEP`].
+/// The query that runs just before `COMMIT`, to prepare for the handler's deferred triggers. It
+/// restores the handler's role, which [`SAVE_ROLE`] saved. It also saves the update count of the
+/// inbox table `$1`, so that [`LAST_STEP`] can detect a trigger that updates the table.
 const BEFORE_TRIGGERS: &str = "SELECT pg_catalog.set_config('oncue.inbox_updates',
         pg_catalog.pg_stat_get_xact_tuples_updated($1::pg_catalog.regclass)::pg_catalog.text, true),
     pg_catalog.set_config('role', pg_catalog.current_setting('oncue.role'), true)";
 
-/// The cursor that repeats the settings of [`Connection::require_durability`]. It fails with the
-/// text `$3` in its error if a trigger has updated the inbox table `$1`. The table's own trigger
-/// refuses deletions. The saved number is empty if a trigger has run `RESET ALL`.
+/// The statement that declares a cursor to guard the commit against the handler's deferred
+/// triggers. `COMMIT` runs a `WITH HOLD` cursor's query after those triggers.
+///
+/// The query reapplies the settings of [`Connection::require_durability`]. It also fails, with `$3`
+/// in the error message, if a trigger has updated the inbox table `$1`. That check is skipped if a
+/// trigger has erased the saved update count with `RESET ALL`. Deletions need no check, because the
+/// table's own trigger refuses them.
 const LAST_STEP: &str = "DECLARE oncue_commit NO SCROLL CURSOR WITH HOLD FOR SELECT
     pg_catalog.set_config('synchronous_commit', $2, true),
     pg_catalog.set_config('client_min_messages', 'warning', true),
@@ -44,14 +49,16 @@ const LAST_STEP: &str = "DECLARE oncue_commit NO SCROLL CURSOR WITH HOLD FOR SEL
         pg_catalog.pg_stat_get_xact_tuples_updated($1::pg_catalog.regclass)::pg_catalog.text)
     THEN $3 END)::integer";
 
-/// Queues the switch from the handler's role to the database user's, until [`queue_commit`].
+/// Queues statements that save the handler's current SQL role and then run `RESET ROLE`.
+/// [`queue_commit`] restores the saved role.
 pub(super) fn suspend_role(connection: &mut Connection) -> Result<(), Fault> {
     connection.query(SAVE_ROLE, &[], 0)?;
     connection.command("RESET ROLE")
 }
 
-/// Queues a durable `COMMIT` whose deferred triggers run with the handler's role, and ends the
-/// group. `synchronous_commit` is the server's value of that setting.
+/// Queues a durable `COMMIT`, followed by a pipeline sync point. The handler's SQL role is restored
+/// first, so that deferred triggers run with that role. `synchronous_commit` is the server's value
+/// of that setting.
 pub(super) fn queue_commit(
     connection: &mut Connection,
     inbox: Option<&str>,
@@ -74,8 +81,9 @@ pub(super) fn has_changed_inbox(error: &ServerError) -> bool {
     error.message.contains(INBOX_CHANGED)
 }
 
-/// Sends the queued commit of `backend` and reads the response. PostgreSQL does not apply
-/// `statement_timeout` to a `COMMIT`, so the host cancels one that exceeds the limit.
+/// Sends the queued `COMMIT` and reads the response. `backend` identifies the server session that
+/// runs the transaction. PostgreSQL does not apply `statement_timeout` to a `COMMIT`, so the host
+/// cancels the commit itself when that time is up, unless the commit is waiting for a standby.
 pub(super) async fn send_commit(
     pool: &Pool,
     backend: Backend,

@@ -59,7 +59,8 @@ fn server_error(sqlstate: &str, message: String) -> SqlError {
 
 struct OpenTransaction {
     lease: Lease,
-    /// The qualified name of the inbox table, or `None` in a plain transaction.
+    /// The schema-qualified name of the inbox table, which records handled messages. It is `None`
+    /// for an at-least-once transaction, which does not use the table.
     inbox: Option<String>,
     /// Whether the server made the transaction read-only, as a standby does.
     is_read_only: bool,
@@ -133,7 +134,8 @@ impl OpenTransaction {
         Ok(connection)
     }
 
-    /// Queues a rollback to the savepoint at `position`.
+    /// Queues a rollback to the savepoint at `position`. If `releases` is set, the savepoint is
+    /// then released too.
     fn roll_back(&mut self, position: usize, releases: bool) -> Result<(), Fault> {
         let connection = self.lease.connection()?;
         connection.command(&self.savepoints.roll_back_to(position))?;

@@ -32,12 +32,14 @@ pub(super) const CANCEL_DELAY: Duration = Duration::from_millis(500);
 /// A statement that always fails.
 const ABORT: &str = "SELECT 'oncue refused the result of the previous statement'::integer";
 
-/// The statement that reveals whether the server rounds floating-point results. Any function can
-/// change this setting and the server does not report it, so the statement follows each one that
-/// may return rows. Unlike a query, it needs no planning.
+/// The statement that reads `extra_float_digits`, which determines whether the server rounds
+/// floating-point results. Any SQL function can change that setting without the server reporting
+/// it. The host therefore reads it after every statement that may return rows. `SHOW` is used
+/// because it needs no planning.
 const FLOAT_DIGITS: &str = "SHOW extra_float_digits";
 
-/// The size of the result of [`FLOAT_DIGITS`], which must not count against the handler's limit.
+/// The size in bytes of the result of the host's [`FLOAT_DIGITS`] statement. These bytes do not
+/// count against the handler's limit on result size.
 const FLOAT_DIGITS_BYTES: usize = 41;
 
 /// Returns `false` only for a statement that certainly returns no rows.
@@ -58,8 +60,9 @@ fn rounds_floats(setting: Option<&Rows>) -> Result<bool, Fault> {
 }
 
 impl OpenTransaction {
-    /// Performs a handler's action. A failure aborts the transaction even if the server never saw
-    /// the statement, so that the handler's other statements cannot commit without it.
+    /// Runs an SQL operation for a handler. A failure aborts the transaction, even if the host
+    /// refused the statement without sending it. Otherwise the handler could commit only part of
+    /// its work.
     pub(super) async fn perform(&mut self, action: SqlAction) -> Result<Rows, Failure> {
         let aborts = aborts_on_failure(&action);
         match self.dispatch(action).await {
@@ -214,8 +217,9 @@ impl OpenTransaction {
         }
     }
 
-    /// Aborts the transaction after a statement whose result is refused. The statement may have
-    /// changed rows, which must not commit unnoticed.
+    /// Aborts the transaction on the server by running a statement that always fails. Call it after
+    /// the host has rejected a statement's result, for example as too large. That statement may
+    /// have changed rows, and those changes must not commit unnoticed.
     async fn abort_on_server(&mut self) -> Result<(), Fault> {
         let connection = self.lease.connection()?;
         connection.command(ABORT)?;
@@ -269,9 +273,9 @@ impl OpenTransaction {
         }
     }
 
-    /// Terminates the server session of a statement that a cancel request did not stop. The failure
-    /// is attributed to the handler only if the statement was really running, and was not lost on
-    /// the network.
+    /// Terminates the server session after a statement has timed out and a cancel request has not
+    /// stopped it. The returned failure blames the handler only if the server was still running the
+    /// statement. Otherwise the network may be at fault.
     async fn give_up(&mut self, limit: Duration) -> Failure {
         if !self.lease.terminate().await {
             return Fault::Timeout(limit).into();

@@ -22,7 +22,8 @@ pub(crate) fn encode(value: &Value) -> Parameter<'_> {
     }
 }
 
-/// Returns whether a value is, or contains, as many bytes as a UUID has.
+/// Returns whether `value` is a byte string of 16 bytes (the size of a UUID), or an array that
+/// contains one.
 pub(crate) fn has_uuid_bytes(value: &Value) -> bool {
     let fits = |scalar: &Scalar| matches!(scalar, Scalar::Bytes(it) if it.len() == UUID_BYTES);
     match value {

@@ -22,22 +22,25 @@ const UUID_TYPES: [u32; 2] = [2950, 2951];
 /// The ids of `json` and `jsonb` in `pg_type`.
 const JSON_TYPES: [u32; 2] = [114, 3802];
 
-/// The lowest id in `pg_type` that a domain can have.
+/// The lowest OID that a PostgreSQL domain type (`CREATE DOMAIN`) can have.
 const FIRST_DOMAIN: u32 = 10_000;
 
-/// The query that returns whether a type is built from `bytea` through domains and arrays.
+/// The query that returns whether the PostgreSQL type with OID `$1` is `bytea`, after unwrapping
+/// any domain and array types.
 const IS_BINARY: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid UNION
     SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END
     FROM pg_catalog.pg_type JOIN chain ON oid = id)
     SELECT EXISTS (SELECT FROM chain WHERE id = 17)";
 
-/// The query that returns whether a type is built from `uuid` through domains and arrays.
+/// The query that returns whether the PostgreSQL type with OID `$1` is `uuid`, after unwrapping any
+/// domain and array types.
 const IS_UUID: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid UNION
     SELECT CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END
     FROM pg_catalog.pg_type JOIN chain ON oid = id)
     SELECT EXISTS (SELECT FROM chain WHERE id = 2950)";
 
-/// The query that returns whether a type is built from `json` or `jsonb` through domains only.
+/// The query that returns whether the PostgreSQL type with OID `$1` is `json` or `jsonb`, after
+/// unwrapping any domain types. Arrays do not match.
 const IS_JSON: &str = "WITH RECURSIVE chain (id) AS (SELECT $1::pg_catalog.oid UNION
     SELECT typbasetype FROM pg_catalog.pg_type JOIN chain ON oid = id)
     SELECT EXISTS (SELECT FROM chain WHERE id IN (114, 3802))";
