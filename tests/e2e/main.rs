@@ -21,6 +21,7 @@ mod console;
 mod damage;
 mod databases;
 mod dev;
+mod disclosure;
 mod disk;
 mod document;
 mod drain;

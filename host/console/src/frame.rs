@@ -166,6 +166,11 @@ impl Frame {
         }
     }
 
+    /// Returns whether the caller may open the navigation entry with this URL path.
+    pub(super) fn may_open(&self, path: &str) -> bool {
+        self.sections.iter().any(|(address, _)| *address == path)
+    }
+
     /// Returns whether the navigation bar has no entries.
     pub(super) fn is_empty(&self) -> bool {
         self.sections.is_empty()
