@@ -139,6 +139,7 @@ fn deleting_a_dead_letter_destination_names_its_sources() {
     }
     let text = output(&host, &["queue", "delete", "dead"]);
     assert_has(&text, ": bound, named;");
+    assert_has(&text, ": amq.fanout;");
 }
 
 #[test]

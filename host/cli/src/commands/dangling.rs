@@ -65,6 +65,13 @@ pub(super) fn warn_of_dead_letter_sources(
     warn(context, found, &problem, fix);
 }
 
+/// Warns that the deletion of a queue has removed its bindings to `exchanges`.
+pub(super) fn warn_of_removed_bindings(context: &Context, exchanges: BTreeSet<String>) {
+    let problem = "the queue's bindings to these exchanges were deleted with it";
+    let fix = "a new queue of that name gets nothing from them until it is bound again";
+    warn(context, Ok(exchanges), problem, fix);
+}
+
 /// Warns if queues still name `queue` as their backout queue.
 pub(super) fn warn_of_backouts(context: &Context, queue: &str) {
     let problem = format!("these queues still have the backout queue \"{queue}\"");

@@ -303,6 +303,7 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
     done(context, &answer, &format!("queue \"{name}\" is deleted"))?;
     dangling::warn_of_backouts(context, name);
     dangling::warn_of_dead_letter_sources(context, name, &exchanges);
+    dangling::warn_of_removed_bindings(context, exchanges);
     Ok(())
 }
 

@@ -256,8 +256,8 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
         && declaration.arguments.rejects_publishes()
         && state.depth() < state.attributes.load().max_depth
     {
-        return "drain the queue faster, or raise its limit: delete the empty queue and declare it \
-            with a higher x-max-length-bytes"
+        return "drain the queue faster, or raise its limit: stop its publishers, delete the empty \
+            queue, declare it with a higher x-max-length-bytes, and restore its bindings"
             .to_owned();
     }
     if let (Subject::Queue(queue), Alarm::DepthHigh | Alarm::QueueFull) = (subject, alarm)
@@ -267,8 +267,9 @@ fn cure(shared: &ManagerState, subject: &Subject, alarm: Alarm) -> String {
         && declared.declaration.arguments.rejects_publishes()
         && length <= state.attributes.load().max_depth
     {
-        return "drain the queue faster, or raise its limit: delete the empty queue and declare it \
-            with a higher x-max-length. Raising max-depth does not change x-max-length"
+        return "drain the queue faster, or raise its limit: stop its publishers, delete the empty \
+            queue, declare it with a higher x-max-length, and restore its bindings. Raising \
+            max-depth does not change x-max-length"
             .to_owned();
     }
     if let (Subject::Queue(queue), Alarm::NoProgress | Alarm::ServiceInterval) = (subject, alarm)

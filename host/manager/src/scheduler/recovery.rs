@@ -160,7 +160,8 @@ impl Manager {
                     "the queue's definition is missing from the store, so the queue is paused; \
                      define the queue again, then resume it. If an AMQP client declares the queue \
                      with arguments or auto-delete, do not define the queue yourself. Instead, \
-                     resume, drain and delete the queue, so that the client can declare it again");
+                     stop its publishers, then resume, drain and delete the queue, so that the \
+                     client can declare it again. Then restore the queue's bindings");
                 row.paused = true;
             }
             self.recover_queue(queue, row, None, counts);

@@ -274,8 +274,9 @@ fn policy_reason(policy: &Raw) -> String {
         .map(|(key, _)| key.as_str());
     format!(
         "its settings ({settings}) will not apply to the queues or exchanges whose names match \
-         {pattern:?}; add the supported settings as arguments (for a queue, with the prefix \
-         \"x-\"), both to the imported file and to the clients' declarations",
+         {pattern:?}; RabbitMQ may not apply them to every match either. Run \"rabbitmqctl \
+         list_queues name effective_policy_definition\", and add only the settings that it shows, \
+         as \"x-\" arguments, to the imported file and to the clients' declarations",
         settings = Vec::from_iter(keys).join(", "),
         pattern = text(policy, "pattern").unwrap_or_default()
     )

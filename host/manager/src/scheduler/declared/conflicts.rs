@@ -79,8 +79,9 @@ pub(crate) fn limit_faults(
     let (before, after) = (state.attributes.load(), definition.resolve());
     let mut refuse = |attribute: &str, argument: &str, limit: u64| {
         let message = format!(
-            "cannot raise the limit {argument}={limit} that the queue was declared with; drain and \
-             delete the queue, and declare it with a higher {argument}"
+            "cannot raise the limit {argument}={limit} that the queue was declared with; stop its \
+             publishers, drain and delete the queue, declare it with a higher {argument}, and \
+             restore its bindings"
         );
         faults.push(Fault::new(attribute, message));
     };
