@@ -243,9 +243,17 @@ fn give_up(
     message: Option<&Message>,
     why: &str,
 ) -> Disposition {
+    let fix = match message {
+        Some(_) => "check the database, then redrive or discard the message",
+        None => {
+            "the message no longer exists (a restart loses non-persistent messages), so there is \
+             no dead letter. Check the database. If the transaction committed, the handler's puts \
+             may be lost; otherwise, put the message again"
+        }
+    };
     let detail = format!(
         "it is unknown whether database \"{database}\" committed the transaction for this \
-         message, because {why}; check the database, then redrive or discard the message",
+         message, because {why}; {fix}",
         database = intent.database
     );
     let queue = intent.key.queue.clone();
