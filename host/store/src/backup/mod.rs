@@ -23,6 +23,10 @@ pub use writer::Backup;
 /// backed-up store as a decimal number. The queue manager deletes the record when it first starts.
 pub const RESTORED_ROW: &str = "restored-from";
 
+/// The name of the host record which shows that a process has had `grants.database`. Restored
+/// messages may then have been committed to a database, even if the backup defines none.
+pub const GRANTED_DATABASE_ROW: &str = "granted-database";
+
 use crate::StoreError;
 
 /// A cursor into a [`Snapshot`]. Only the store interprets its fields. The default value is the

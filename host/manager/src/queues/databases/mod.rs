@@ -4,6 +4,7 @@
 //! `host/docs/design/databases.md` explains the protocol.
 
 pub(crate) mod effects;
+mod guard;
 pub(crate) mod identity;
 pub mod intent;
 pub(crate) mod last_commits;
@@ -17,6 +18,7 @@ use oncue_core::names::DatabaseName;
 use parking_lot::Mutex;
 
 use self::effects::InboxSecret;
+use self::guard::RestoreGuard;
 use self::identity::InboxIdentities;
 use self::intent::Doubt;
 use super::ManagerState;
@@ -53,6 +55,7 @@ pub struct SharedDatabases {
     /// The connection pools, or `None` if this manager has none.
     pub pools: Option<Arc<dyn Databases>>,
     pub(crate) secret: InboxSecret,
+    guard: RestoreGuard,
     identities: InboxIdentities,
     counts: Mutex<BTreeMap<DatabaseName, DatabaseCounts>>,
     uncounted: Mutex<BTreeMap<MessageId, u32>>,
@@ -63,6 +66,7 @@ impl SharedDatabases {
         Self {
             pools,
             secret: InboxSecret::default(),
+            guard: RestoreGuard::default(),
             identities: InboxIdentities::default(),
             counts: Mutex::default(),
             uncounted: Mutex::default(),

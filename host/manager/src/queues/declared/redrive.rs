@@ -81,14 +81,7 @@ impl ManagerState {
     /// That is the case if the message is from before a restore, and some database's
     /// `accept-restore` has not been set for that restore.
     fn is_guarded_by_id(&self, message: &Message) -> bool {
-        let databases = self.database_definitions.all();
-        if databases.is_empty() {
-            return false;
-        }
-        let origin = own_origin(self);
-        let store = format!("{origin:08x}");
-        message.header.id.origin != origin
-            && databases.iter().any(|(_, it)| it.accept_restore != store)
+        self.unaccepted_database().is_some() && message.header.id.origin != own_origin(self)
     }
 
     /// Returns a put that replaces a redriven dead letter with a new message, or `None` if the dead

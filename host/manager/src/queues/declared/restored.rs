@@ -15,21 +15,10 @@ impl ManagerState {
     /// returns whether it did. The risk arises if `put` gives a new id to a message from before a
     /// restore or repair. `original` is the message's old id.
     ///
-    /// Only the scheduler knows which processes may use a database. This function therefore assumes
-    /// that any destination with a process or a dead-letter exchange can lead to a database.
+    /// Every destination is assumed to lead to a database, because its handler may be deployed
+    /// later.
     pub(super) fn divert_restored(&self, original: MessageId, to: &Route, put: &mut Put) -> bool {
-        let origin = put.header.id.origin;
-        if original.origin == origin {
-            return false;
-        }
-        let declaration = to.queue.declaration();
-        let forwards = declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some());
-        if to.attributes.process.is_none() && !forwards {
-            return false;
-        }
-        let store = format!("{origin:08x}");
-        let databases = self.database_definitions.all();
-        if databases.iter().all(|(_, it)| it.accept_restore == store) {
+        if original.origin == put.header.id.origin || self.unaccepted_database().is_none() {
             return false;
         }
         let detail = format!(

@@ -11,36 +11,47 @@ use oncue_core::unit_of_work::Put;
 use oncue_store::StoreError;
 use oncue_store::embedded::SEQUENCE_BITS;
 
-use super::restores::{has_dead_letter_exchange, relays};
+use super::restores::{has_dead_letter_exchange, is_relay};
 use crate::queues::ManagerState;
 use crate::scheduler::catalog::Catalog;
 
 /// The processes whose messages can lead to a database commit, directly or through other handlers.
 /// If a message for such a process is put again, the database could commit its work twice.
 #[derive(Default)]
-pub(super) struct InboxUsers {
+pub(crate) struct InboxUsers {
     /// The processes that rely on an inbox to handle each message once.
     direct: BTreeSet<ProcessName>,
-    /// The processes that have no inbox table, but whose puts can reach a process in `direct`.
+    /// The processes that have no inbox table, but whose puts or failed messages are passed on.
     relays: BTreeSet<ProcessName>,
 }
 
 impl InboxUsers {
-    pub(super) fn of(catalog: &Catalog) -> Self {
-        let (mut users, mut databases) = (Self::default(), BTreeSet::new());
+    pub(crate) fn of(catalog: &Catalog) -> Self {
+        let mut users = Self::default();
+        if !catalog.shared.guards_restores() {
+            return users;
+        }
         for (name, process) in catalog.processes.iter() {
-            if let Some(database) = &process.attributes.grants.database {
+            if process.attributes.grants.database.is_some() {
                 users.direct.insert(name.clone());
-                if databases.insert(database) {
-                    users.relays.extend(relays(catalog, database));
-                }
+            } else if is_relay(&process.attributes) {
+                users.relays.insert(name.clone());
+            }
+        }
+        for entry in catalog.queues.iter() {
+            if let Some(process) = &entry.attributes.process
+                && !users.includes(process)
+                && (entry.attributes.backout_queue.is_some()
+                    || has_dead_letter_exchange(&catalog.shared, &entry.name))
+            {
+                users.relays.insert(process.clone());
             }
         }
         users
     }
 
-    /// Returns whether a process commits with a database, or can put to one that does.
-    pub(super) fn includes(&self, process: &ProcessName) -> bool {
+    /// Returns whether a process commits with a database, or may pass messages to one that does.
+    pub(crate) fn includes(&self, process: &ProcessName) -> bool {
         self.direct.contains(process) || self.relays.contains(process)
     }
 }

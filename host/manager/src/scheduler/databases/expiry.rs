@@ -24,7 +24,7 @@ impl<'a> RestoredExpiry<'a> {
     pub(crate) fn new(catalog: &'a Catalog) -> Self {
         Self {
             catalog,
-            has_databases: !catalog.shared.database_definitions.is_empty(),
+            has_databases: catalog.shared.guards_restores(),
             users: OnceCell::new(),
         }
     }

@@ -24,10 +24,10 @@ use oncue_core::trigger::explain::{Condition, Explanation};
 use oncue_core::trigger::{self, ConditionSource, HoldReason, TaskId, Verdict};
 use oncue_core::unit_of_work::Unit;
 
+pub(super) use self::committed_puts::InboxUsers;
 pub(super) use self::expiry::RestoredExpiry;
 use self::health::Health;
 use self::restores::Restored;
-pub(crate) use self::restores::relays;
 use super::alarms::Subject;
 use super::catalog::Catalog;
 use super::context::Context;

@@ -1,17 +1,20 @@
 //! Keeps a restored message from reaching a database a second time under a new id.
 //!
-//! A *relay* is a process without `grants.database` whose puts can reach a process with that grant,
-//! directly or through other relays. A relay has no inbox, so it handles a restored message again,
-//! and its new puts have ids that no inbox knows. Its queue therefore starts no task until an
-//! operator has accepted that risk. The same applies to a queue whose restored messages have met a
-//! different inbox table, or one that the store has no record of, or are older than the
-//! retention of its rows, and to a queue whose failed messages are passed on under new ids.
+//! A *relay* is a process without `grants.database` that can put messages. A relay has no inbox, so
+//! it handles a restored message again, and its new puts have ids that no inbox knows. Its queue
+//! therefore starts no task until an operator has accepted that risk. The same applies to a queue
+//! whose restored messages have met a different inbox table, or one that the store has no record
+//! of, or are older than the retention of its rows, and to a queue whose failed messages are passed
+//! on under new ids.
+//!
+//! The routes of a relay's puts are deliberately not traced. The current definitions show neither
+//! where the puts went after the backup, nor which handlers will be deployed later.
 
 use std::collections::BTreeSet;
 
 use oncue_core::definition::ProcessAttributes;
 use oncue_core::message::MessageId;
-use oncue_core::names::{DatabaseName, ProcessName, QueueName};
+use oncue_core::names::{DatabaseName, QueueName};
 use oncue_store::StoreError;
 
 use super::grants_of;
@@ -20,37 +23,17 @@ use crate::queues::databases::identity::{self, Mismatch};
 use crate::scheduler::catalog::Catalog;
 use oncue_core::queue_table::QueueEntry;
 
-/// Returns the processes that have no database themselves, but can pass messages to a process that
-/// uses `database`, either directly or through each other. Such a process is called a relay.
-pub(crate) fn relays(catalog: &Catalog, database: &DatabaseName) -> BTreeSet<ProcessName> {
-    let (mut relays, mut reached) = (BTreeSet::new(), BTreeSet::new());
-    for (name, process) in catalog.processes.iter() {
-        if process.attributes.grants.database.as_ref() == Some(database) {
-            reached.insert(name.clone());
-        }
-    }
-    while !reached.is_empty() {
-        let mut queues = Vec::new();
-        for entry in catalog.queues.iter() {
-            let process = entry.attributes.process.as_ref();
-            if process.is_some_and(|it| reached.contains(it))
-                || has_dead_letter_exchange(&catalog.shared, &entry.name)
-            {
-                queues.push(&entry.name);
-            }
-        }
-        reached.clear();
-        for (name, process) in catalog.processes.iter() {
-            let attributes = &process.attributes;
-            if attributes.grants.database.is_none()
-                && queues.iter().any(|queue| may_put(attributes, queue))
-                && relays.insert(name.clone())
-            {
-                reached.insert(name.clone());
-            }
-        }
-    }
-    relays
+/// Returns whether a process can put messages that no inbox table records.
+pub(super) fn is_relay(process: &ProcessAttributes) -> bool {
+    let grants = &process.grants;
+    grants.database.is_none()
+        && (process.output.is_some() || !grants.put.is_empty() || !grants.publish.is_empty())
+}
+
+/// Returns the queue's process if that process is a relay.
+fn relay_of<'a>(catalog: &'a Catalog, entry: &QueueEntry) -> Option<&'a ProcessAttributes> {
+    let process = catalog.processes.get(entry.attributes.process.as_ref()?)?;
+    is_relay(&process.attributes).then_some(&*process.attributes)
 }
 
 /// Returns whether a queue has a dead-letter exchange. Any such exchange is assumed to lead to a
@@ -61,17 +44,39 @@ pub(super) fn has_dead_letter_exchange(shared: &ManagerState, queue: &QueueName)
     declaration.is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
 }
 
-/// Returns whether a message on `queue` can reach `database` under a new id. That happens through a
-/// relay, or through a dead-letter exchange after one of the database's handlers has failed. The
-/// message may first move through backout queues.
-fn can_change_id(catalog: &Catalog, queue: &QueueName, database: &DatabaseName) -> bool {
-    let relays = relays(catalog, database);
+/// Returns whether a message on `queue` can reach a database under a new id. That happens through a
+/// relay, or through a dead-letter exchange after a database handler has failed. The message may
+/// first move through backout queues.
+fn can_change_id(catalog: &Catalog, queue: &QueueName) -> bool {
+    let has_inbox =
+        |entry: &QueueEntry| grants_of(catalog, entry).is_some_and(|it| it.database.is_some());
     backout_chain(catalog, queue).any(|entry| {
-        let process = entry.attributes.process.as_ref();
-        process.is_some_and(|it| relays.contains(it))
+        relay_of(catalog, entry).is_some()
             || (has_dead_letter_exchange(&catalog.shared, &entry.name)
-                && backout_chain(catalog, queue).any(|it| commits_with(catalog, it, database)))
+                && backout_chain(catalog, queue).any(has_inbox))
     })
+}
+
+/// Returns a queue with restored messages that a task of `entry` could pass on under new ids. That
+/// is the task's own queue, or a queue that its relay may get from or browse.
+fn source_at_risk<'a>(
+    catalog: &'a Catalog,
+    entry: &'a QueueEntry,
+    origin: u32,
+) -> Result<Option<&'a QueueName>, StoreError> {
+    let mut sources = Vec::from_iter(can_change_id(catalog, &entry.name).then_some(&entry.name));
+    if let Some(ProcessAttributes { grants, .. }) = relay_of(catalog, entry)
+        && !(grants.get.is_empty() && grants.browse.is_empty())
+    {
+        let queues = catalog.queues.iter().map(|it| &it.name);
+        sources.extend(queues.filter(|it| grants.may_get(it) || grants.may_browse(it)));
+    }
+    for queue in sources {
+        if oldest(catalog, queue)?.is_some_and(|id| id.origin != origin) {
+            return Ok(Some(queue));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns `queue`, its backout queue, that queue's backout queue, and so on.
@@ -98,17 +103,17 @@ fn with_other_queues(
     held: &QueueName,
     hint: String,
 ) -> String {
-    let (shared, relays) = (&catalog.shared, relays(catalog, database));
+    let shared = &catalog.shared;
     let origin = identity::own_origin(shared);
     let leads_to_database = |entry: &QueueEntry| {
-        let process = entry.attributes.process.as_ref();
-        process.is_some_and(|it| relays.contains(it))
+        relay_of(catalog, entry).is_some()
             || commits_with(catalog, entry, database)
             || has_dead_letter_exchange(shared, &entry.name)
             || entry.name.is_dead_letter()
             || catalog.processes.iter().any(|(_, it)| {
                 let grants = &it.attributes.grants;
-                grants.database.as_ref() == Some(database) && grants.may_get(&entry.name)
+                (grants.database.as_ref() == Some(database) || is_relay(&it.attributes))
+                    && grants.may_get(&entry.name)
             })
     };
     let mut others = Vec::new();
@@ -130,10 +135,6 @@ fn with_other_queues(
          those messages first",
         others.join(", ")
     )
-}
-
-fn may_put(attributes: &ProcessAttributes, queue: &QueueName) -> bool {
-    attributes.output.as_ref() == Some(queue) || attributes.grants.may_reach(queue)
 }
 
 /// Returns the id of a queue's oldest message, to check whether the queue has messages from before
@@ -170,7 +171,7 @@ pub(super) fn changed_inboxes(catalog: &Catalog) -> Vec<String> {
 /// Whether the store has messages from before a restore or a repair.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum Restored {
-    /// The queues have not been searched, because no database is defined.
+    /// The queues have not been searched, because no database is defined or granted.
     #[default]
     Unknown,
     No,
@@ -184,7 +185,7 @@ impl Restored {
     /// or if the inbox table may no longer recognize the messages.
     #[inline]
     pub(crate) fn refusal(&mut self, catalog: &Catalog, queue: &QueueName) -> Option<String> {
-        if matches!(self, Self::No) || catalog.shared.database_definitions.is_empty() {
+        if matches!(self, Self::No) || !catalog.shared.guards_restores() {
             return None;
         }
         let refusal = self.check(catalog, queue);
@@ -214,7 +215,7 @@ impl Restored {
         }
         let entry = catalog.queues.get(queue);
         let process = entry.and_then(|it| it.attributes.process.as_ref());
-        let (Self::Yes(origin), Some(process)) = (*self, process) else {
+        let (Self::Yes(origin), Some(entry), Some(process)) = (*self, entry, process) else {
             return Ok(None);
         };
         if let Some(mismatch) = identity::mismatches(&catalog.shared).remove(queue)
@@ -223,22 +224,23 @@ impl Restored {
             let why = with_other_queues(catalog, &mismatch.database, queue, mismatch.why);
             return Ok(Some(why));
         }
-        let store = format!("{origin:08x}");
-        let mut databases = catalog.shared.database_definitions.all();
-        databases.retain(|(_, attributes)| attributes.accept_restore != store);
-        if databases.is_empty() || oldest(catalog, queue)?.is_none_or(|id| id.origin == origin) {
+        let Some(name) = catalog.shared.unaccepted_database() else {
             return Ok(None);
-        }
-        databases.retain(|(name, _)| can_change_id(catalog, queue, name));
-        Ok(databases.first().map(|(name, _)| {
-            let hint = format!(
-                "the queue has messages from before a restore or a repair. When process \
-                 \"{process}\" handled or failed them, they may have been passed on under new ids \
-                 to a handler that uses database \"{name}\", so they could be committed twice. \
-                 Remove the messages that were already handled, then run \"oncue database alter \
-                 {name} accept-restore={store}\""
-            );
-            with_other_queues(catalog, name, queue, hint)
-        }))
+        };
+        let Some(source) = source_at_risk(catalog, entry, origin)? else {
+            return Ok(None);
+        };
+        let define = match catalog.shared.database_definitions.get(&name) {
+            Some(_) => "",
+            None => "define the database, ",
+        };
+        let hint = format!(
+            "queue \"{source}\" has messages from before a restore or a repair. When process \
+             \"{process}\" handled or failed them, they may have been passed on under new ids to a \
+             handler that uses database \"{name}\", so they could be committed twice. Remove the \
+             messages that were already handled, {define}then run \"oncue database alter {name} \
+             accept-restore={origin:08x}\""
+        );
+        Ok(Some(with_other_queues(catalog, &name, source, hint)))
     }
 }

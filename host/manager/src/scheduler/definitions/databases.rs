@@ -6,8 +6,9 @@ use oncue_core::code::Code;
 use oncue_core::definition::{DATABASE_ATTRIBUTES, DatabaseDefinition, DatabasePatch, Fault};
 use oncue_core::names::{DatabaseName, ProcessName};
 use oncue_core::quantity::number_of;
-use oncue_core::unit_of_work::{DATABASE_ROW, RecordKind};
+use oncue_core::unit_of_work::{DATABASE_ROW, RecordChange, RecordKind};
 use oncue_store::Recovered;
+use oncue_store::backup::GRANTED_DATABASE_ROW;
 
 use super::invalid;
 use crate::contract::database_command::{DatabaseCommand, DatabaseView, MAX_DATABASES};
@@ -17,8 +18,8 @@ use crate::queues::databases::identity::record_retention;
 use crate::queues::databases::last_commits;
 use crate::scheduler::catalog::Catalog;
 use crate::scheduler::context::Context;
-use crate::scheduler::databases::{relays, store_secret};
-use crate::scheduler::rows::{delete_row, host_rows, read, row};
+use crate::scheduler::databases::store_secret;
+use crate::scheduler::rows::{delete_row, find, host_rows, read, row};
 use crate::scheduler::staged::{Staged, answering};
 use crate::scheduler::views::origins;
 
@@ -68,13 +69,28 @@ fn delete(catalog: &Catalog, name: DatabaseName, force: bool) -> Result<Staged<(
         return Err(ApiError::new(Code::DatabaseInUse, text));
     }
     let change = delete_row(RecordKind::Host, format!("{DATABASE_ROW}{name}"));
-    let mut staged = Staged::write(vec![change]);
+    let granted = current_grant(catalog);
+    let mut staged = Staged::write(vec![change, grant_row(granted.as_ref())]);
     let retention = record_retention(&catalog.shared, &name, None);
     staged.unit.writes.extend(retention);
     Ok(staged.after(move |manager, now| {
+        manager.shared.set_granted_database(granted);
         install(&mut manager.cx, &name, None);
         manager.cx.announce("database", name.as_str(), now);
     }))
+}
+
+/// Returns the `grants.database` of any process that has one.
+fn current_grant(catalog: &Catalog) -> Option<DatabaseName> {
+    (catalog.processes.iter()).find_map(|(_, it)| it.attributes.grants.database.clone())
+}
+
+/// Returns the change that remembers a `grants.database`, or forgets it for `None`.
+pub(super) fn grant_row(granted: Option<&DatabaseName>) -> RecordChange {
+    match granted {
+        Some(name) => row(RecordKind::Host, GRANTED_DATABASE_ROW, name),
+        None => delete_row(RecordKind::Host, GRANTED_DATABASE_ROW.to_owned()),
+    }
 }
 
 /// Returns why a database may not be deleted, with the fix, or `None` if it may.
@@ -162,8 +178,13 @@ pub(crate) fn with_databases(
     })
 }
 
-/// Restores the stored database definitions.
+/// Restores the stored database definitions and the remembered grant.
 pub(crate) fn recover_databases(cx: &mut Context, recovered: &Recovered) -> Result<(), ApiError> {
+    let granted = match find(recovered, RecordKind::Host, GRANTED_DATABASE_ROW) {
+        Some(bytes) => Some(read(RecordKind::Host, GRANTED_DATABASE_ROW, bytes)?),
+        None => current_grant(&cx.catalog),
+    };
+    cx.shared.set_granted_database(granted);
     for (name, row, bytes) in host_rows::<DatabaseName>(recovered, DATABASE_ROW) {
         install(cx, &name, Some(read(RecordKind::Host, row, bytes)?));
     }
@@ -179,6 +200,9 @@ fn install(cx: &mut Context, name: &DatabaseName, definition: Option<DatabaseDef
     if before == after {
         return;
     }
+    cx.shared.refresh_restore_guard();
+    let may_release =
+        before.as_ref().map(|it| &it.accept_restore) != after.as_ref().map(|it| &it.accept_restore);
     if let Some(pools) = &cx.shared.databases.pools {
         pools.define(name, after);
         if before.is_none() {
@@ -188,8 +212,7 @@ fn install(cx: &mut Context, name: &DatabaseName, definition: Option<DatabaseDef
     // Tasks end after their unit of work, and their successors start under the new definition.
     let users: BTreeSet<_> = users(&cx.catalog, name).map(|(it, _)| it.clone()).collect();
     cx.tasks.stop_where(|task| users.contains(&task.process));
-    let relays = relays(&cx.catalog, name);
-    cx.clear_holds_where(|process| users.contains(process) || relays.contains(process));
+    cx.clear_holds_where(|process| may_release || users.contains(process));
 }
 
 /// Returns each process with a grant for the database, and whether it commits its messages there.

@@ -11,6 +11,7 @@ use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::RecordKind;
 
+use self::databases::grant_row;
 use self::queues::{prepare_queues, queue_rows};
 use super::catalog::Catalog;
 use super::context::Context;
@@ -42,6 +43,10 @@ impl Manager {
             let known = self.cx.catalog.processes.get(name);
             let paused = known.is_some_and(|entry| entry.paused);
             rows.push(process_row(name, definition, paused));
+        }
+        let granted = (processes.iter()).find_map(|(_, it)| it.resolve().grants.database);
+        if granted.is_some() {
+            rows.push(grant_row(granted.as_ref()));
         }
         let mut frozen = BTreeSet::new();
         let (mut altered, mut new) = (Vec::new(), Vec::new());
@@ -78,6 +83,9 @@ impl Manager {
                     manager.shared.remove_queue_state(&entry.name);
                 }
                 return written;
+            }
+            if granted.is_some() {
+                manager.shared.set_granted_database(granted);
             }
             for (name, definition) in processes {
                 manager.install_process(&name, definition);

@@ -13,7 +13,7 @@ use oncue_store::Recovered;
 
 use super::stored::read_rows;
 use crate::scheduler::catalog::Catalog;
-use crate::scheduler::databases::relays;
+use crate::scheduler::databases::InboxUsers;
 use crate::scheduler::rows::{delete_row, row};
 
 /// The prefix of the rows that record in which store each schedule was set. The value is that
@@ -68,11 +68,7 @@ impl RestoredSchedules {
         let Some(process) = entry.and_then(|it| it.attributes.process.as_ref()) else {
             return put;
         };
-        let handler = catalog.processes.get(process);
-        let is_direct = handler.is_some_and(|it| it.attributes.grants.database.is_some());
-        let mut databases = catalog.shared.database_definitions.all();
-        databases.retain(|(name, _)| relays(catalog, name).contains(process));
-        if !is_direct && databases.is_empty() {
+        if !InboxUsers::of(catalog).includes(process) {
             return put;
         }
         let detail = "this scheduled run may already have been handled before a restore or a \

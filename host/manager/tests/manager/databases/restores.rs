@@ -20,6 +20,12 @@ fn restored(expiry: Option<u64>) -> Bank {
 
 /// Does the same as [`restored`], from a backup with the inbox records that `is_saved` selects.
 fn restored_with(expiry: Option<u64>, is_saved: fn(&String) -> bool) -> Bank {
+    let mut bank = restored_without_database(expiry, is_saved);
+    bank.define(LEDGER);
+    bank
+}
+
+fn restored_without_database(expiry: Option<u64>, is_saved: fn(&String) -> bool) -> Bank {
     let mut old = Bank::serving(&[], &[]);
     let options = PutOptions {
         expiry,
@@ -47,7 +53,6 @@ fn restored_with(expiry: Option<u64>, is_saved: fn(&String) -> bool) -> Bank {
     new.rig.define("out", &[]);
     new.rig.define("in", &[("trigger", "none")]);
     new.put_back(header);
-    new.define(LEDGER);
     new
 }
 
@@ -184,6 +189,59 @@ fn restored_messages_wait_for_an_operator_if_they_may_have_been_passed_on_under_
         bank.define(&[("accept-restore", "00000002")]);
         assert_eq!(bank.rig.waiting(), 1);
     }
+}
+
+/// Deploys a relay for the queue `in`, and returns the number of tasks that have started.
+fn start_relay(bank: &mut Bank) -> usize {
+    bank.rig
+        .plugin("relay", &[("grants.put", "out")], &[("in", &[])]);
+    bank.rig.define("in", &[("trigger", "first")]);
+    bank.rig.waiting()
+}
+
+fn assert_held_until_accepted(mut bank: Bank) {
+    assert_eq!(bank.rig.waiting(), 0);
+    assert_eq!(bank.rig.reason("in"), Some("start-failed"));
+    bank.define(&[("accept-restore", "00000002")]);
+    assert_eq!(bank.rig.waiting(), 1);
+}
+
+#[test]
+fn a_relay_is_held_even_if_no_current_route_leads_to_a_database() {
+    let mut bank = restored(None);
+    start_relay(&mut bank);
+    assert_held_until_accepted(bank);
+}
+
+#[test]
+fn a_relay_is_held_if_it_may_get_restored_messages_from_another_queue() {
+    let mut bank = restored(None);
+    bank.rig.define("other", &[]);
+    move_first(&bank, "other");
+    bank.rig.put("in", "b");
+    bank.rig.process("relay", &[("grants.get", "other")]);
+    start_relay(&mut bank);
+    assert_held_until_accepted(bank);
+}
+
+#[test]
+fn a_former_grant_holds_a_relay_even_if_the_database_is_not_yet_defined() {
+    let mut old = restored_without_database(None, |_| false);
+    old.rig.process("teller", GRANTS);
+    let (handle, teller) = (old.rig.handle.clone(), "teller".parse().unwrap());
+    old.rig.ask(handle.processes().delete(teller)).unwrap();
+    let memory = Arc::new(old.rig.memory.restarted(true));
+    let (config, clock) = (super::config(&old.database), Arc::clone(&old.rig.clock));
+    let mut bank = Bank::over(config, old.database.clone(), memory, clock);
+    assert_eq!(start_relay(&mut bank), 0);
+    bank.define(LEDGER);
+    assert_held_until_accepted(bank);
+}
+
+#[test]
+fn a_store_without_a_database_or_a_grant_holds_no_relay() {
+    let mut bank = restored_without_database(None, |_| false);
+    assert_eq!(start_relay(&mut bank), 1);
 }
 
 #[test]
