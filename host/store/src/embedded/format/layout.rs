@@ -52,6 +52,9 @@ pub(crate) const PROGRESS_KEY: &[u8] = b"p";
 pub(crate) const FLUSH_KEY: &[u8] = b"l";
 /// The key of the metadata row that lists the most recent owners of a shared store.
 pub(crate) const TERMS_KEY: &[u8] = b"t";
+/// The key of the metadata row that replaces the origin of a shared store's new message ids after a
+/// loss of commits.
+pub(crate) const ORIGIN_KEY: &[u8] = b"i";
 
 /// The keyspaces whose lowest key in use is recorded in a metadata row; see [`bounds`].
 pub(crate) const BOUNDED: [Space; 4] = [Space::Due, Space::Expiry, Space::Dedup, Space::Tasks];

@@ -1,18 +1,20 @@
 //! The additional duties of a shared store's owner: starting from a copy, renewing the lease and
 //! handing over.
 
-use oncue_core::unit_of_work::Unit;
+use oncue_core::unit_of_work::{DATABASE_ROW, RecordKind, Unit};
 
 use super::copy::{CopyState, LocalCopy};
 use super::salvaged_copy::flush_before_closing;
 use super::term_history::TermHistory;
+use crate::backup::GRANTED_DATABASE_ROW;
 use crate::cluster::{Reason, Role, SharedLog};
 use crate::disk::is_shortage;
 use crate::embedded::batch::Progress;
 use crate::embedded::commit::inbox::weight;
 use crate::embedded::directory::{DataDir, Marker};
 use crate::embedded::engine::{Damage, Engine, WriteFault};
-use crate::embedded::format::layout::{OPENING_KEY, SEQUENCE_BITS};
+use crate::embedded::format::codec::encode;
+use crate::embedded::format::layout::{OPENING_KEY, ORIGIN_KEY, SEQUENCE_BITS, Space};
 use crate::embedded::open::load;
 use crate::embedded::open::recovery::{self, LOST_OPENINGS_MAX, Opened};
 use crate::embedded::options::OpenError;
@@ -87,7 +89,10 @@ fn open(
     options: &EmbeddedOptions,
 ) -> Result<Opened, StoreError> {
     let mut recovered = Recovered {
-        origin: log.mark().unwrap_or_default().origin,
+        origin: match engine.meta::<u32>(ORIGIN_KEY)? {
+            0 => log.mark().unwrap_or_default().origin,
+            renewed => renewed,
+        },
         unclean: !reason.is_planned(),
         ..Recovered::default()
     };
@@ -100,7 +105,17 @@ fn open(
     let seen = engine.meta::<u32>(OPENING_KEY)?.saturating_add(lost);
     let opening = log.claim(seen).map_err(WriteFault::Write)?;
     let terms = TermHistory::next_row(&engine, log.member.nonce())?;
-    engine.write_unflushed([recovery::opening_row(opening), terms])?;
+    let mut rows = Vec::new();
+    let accepts_loss = log.member.host_state.lock().accepts_loss;
+    if accepts_loss && has_handler_databases(&recovered) {
+        // The surviving messages may have been handled in the lost commits. A new origin makes the
+        // queue manager treat them as restored.
+        recovered.origin = options.random.fork().u32(1..);
+        let row = encode(Space::Meta, ORIGIN_KEY, &recovered.origin);
+        rows.push(((Space::Meta, ORIGIN_KEY.into()), Some(row)));
+    }
+    rows.extend([recovery::opening_row(opening), terms]);
+    engine.write_unflushed(rows)?;
     log.accept_loss().map_err(WriteFault::Write)?;
     Ok(Opened {
         engine,
@@ -108,6 +123,14 @@ fn open(
         progress,
         recovered,
         first_fresh: u64::from(opening) << SEQUENCE_BITS,
+    })
+}
+
+/// Returns whether a database for handlers is defined or has been granted.
+fn has_handler_databases(recovered: &Recovered) -> bool {
+    recovered.records.iter().any(|(kind, name, _)| {
+        *kind == RecordKind::Host
+            && (name.starts_with(DATABASE_ROW) || name == GRANTED_DATABASE_ROW)
     })
 }
 
