@@ -47,8 +47,8 @@ impl From<ApiError> for Obstacle {
     }
 }
 
-/// The prefix that marks a queue manager's name as unverified in a received dead letter's source
-/// queue. A name is unverified if the sender's access token is not bound to that name.
+/// The prefix for a queue manager name that the sender's access token does not prove. It is used
+/// when recording where a received dead letter came from, as in `orders@unverified.paris`.
 const UNVERIFIED: &str = "unverified.";
 
 /// The extra number of properties, and the extra bytes, that a received message with an invalid
@@ -93,7 +93,7 @@ fn salvage(options: &mut PutOptions) -> Option<Salvaged> {
     Some(Salvaged { faults, properties })
 }
 
-/// Collects the puts for one received channel batch.
+/// Converts a batch of messages from another queue manager into puts on local queues.
 pub(super) struct Arrivals<'a> {
     shared: &'a ManagerState,
     rights: &'a SenderRights,
@@ -330,8 +330,9 @@ impl<'a> Arrivals<'a> {
         Err(ApiError::new(Code::NotPermitted, why))
     }
 
-    /// Checks that a put fits on its queue, counting the batch's earlier puts, and adds it to that
-    /// count. If a client declared the queue, the declaration's settings and limits apply too.
+    /// Reserves room for `put` on its queue, or fails if the queue is full. Earlier puts of the
+    /// same batch count towards the queue's depth. If an AMQP client declared the queue, the
+    /// declared settings and limits apply too.
     fn take_room(&mut self, route: &Route, put: &mut Put) -> Result<(), Obstacle> {
         let (queue, max) = (route.queue.name.clone(), route.attributes.max_depth);
         let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
@@ -360,12 +361,14 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
-    /// Guards against forged replies to handlers' requests. If a message's reply-to is a manager's
-    /// `oncue.replies` queue and the sender may not put there, the message could make a handler put
-    /// a forged reply on the sender's behalf. Unless it can be a genuine request, such a message is
-    /// marked in its `oncue-request` property.
+    /// Flags a received message that could be used to forge a reply, by setting its `oncue-request`
+    /// property.
     ///
-    /// Dead letters are marked too, because they can be redriven.
+    /// Handlers receive replies on the `oncue.replies` queue. A sender that may not put there could
+    /// still name that queue as the reply-to address, and so make a handler put there on its
+    /// behalf. Such a message is flagged unless it could be a genuine request from a handler.
+    ///
+    /// Dead letters are flagged too, because they can be redriven.
     fn mark_request(&self, put: &mut Put, is_stray: bool) {
         let Some(reply_to) = &put.header.reply_to else {
             return;

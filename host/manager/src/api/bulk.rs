@@ -59,7 +59,8 @@ impl Handle {
         }
     }
 
-    /// Settles the messages of a page that are not in flight, and returns their number.
+    /// Applies to each message in `page` its [`Disposition`], such as a move or a removal, and
+    /// commits the changes. Messages in flight are skipped. Returns the number of messages changed.
     pub(super) async fn settle_page<'a>(
         &self,
         queue: &QueueName,
@@ -110,7 +111,8 @@ impl Messages<'_> {
         self.clear_messages(queue, false).await
     }
 
-    /// Works like [`Self::clear`]. With `ready_only`, keeps the messages that no get could take.
+    /// Removes a queue's messages like [`Self::clear`]. If `ready_only` is set, removes only the
+    /// messages that are ready for delivery.
     pub(super) async fn clear_messages(
         self,
         queue: &QueueName,
@@ -278,8 +280,8 @@ impl Clear<'_> {
         Ok(removed)
     }
 
-    /// Scans the queue once and removes messages in any state, unless `ready_only` is set. Returns
-    /// the number removed.
+    /// Scans the queue once, removes the messages that predate the clear operation, and returns
+    /// their number. If `ready_only` is set, only messages that are ready for delivery are removed.
     async fn remove_browsed(&mut self) -> Result<u64, ApiError> {
         let (before, end) = (self.removed, self.end);
         self.damaged = 0;
@@ -305,8 +307,8 @@ impl Clear<'_> {
     }
 }
 
-/// A batch of claimed messages from one queue, with their settlements. The messages are released if
-/// the batch is dropped without a commit.
+/// A batch of messages that a bulk operation has taken from one queue, each with the action to
+/// apply to it. Dropping the batch without committing it returns the messages to the queue.
 struct BulkUnit<'a> {
     queue: &'a QueueName,
     held: ClaimedMessages<'a>,
@@ -333,12 +335,11 @@ impl<'a> BulkUnit<'a> {
         self.settles.push((message, disposition));
     }
 
-    /// Replaces the move that was last added to this batch with a removal and a new put, if a plain
-    /// move is not enough.
+    /// Converts the batch's last action from a move into a removal and a new put, if necessary.
     ///
-    /// If the destination queue is on another queue manager, the put goes to the transmission
-    /// queue. A put is also needed if a dead letter must get the priority scale or time to live of
-    /// a declared queue, because a move can change neither.
+    /// This is necessary if the destination is on another queue manager. The put then goes to the
+    /// transmission queue. It is also necessary if an AMQP-declared destination requires a
+    /// different priority or time to live, because a move cannot change either.
     fn route_last(&mut self) -> Result<(), ApiError> {
         let shared = &self.held.handle.shared;
         if let Some((message, disposition)) = self.settles.last_mut()

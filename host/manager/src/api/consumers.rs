@@ -18,9 +18,10 @@ impl Consumers<'_> {
         Receiver::new(self.handle.clone(), mailbox)
     }
 
-    /// Returns the number of a queue's consumers. Ready messages are first dispatched to the
-    /// consumers that can take them, so that a count of ready messages taken afterwards excludes
-    /// those messages.
+    /// Returns the number of consumers of `queue`.
+    ///
+    /// As a side effect, it first delivers ready messages to any consumers that have room. If the
+    /// caller counts the ready messages next, that count excludes the delivered ones.
     #[must_use]
     pub fn count(self, queue: &QueueName) -> u32 {
         if let Some(subscribers) = self.shared.consumers.get(queue) {
@@ -68,7 +69,8 @@ impl Consumers<'_> {
         self.shared.consumers.totals()
     }
 
-    /// Returns the number of messages that a connection's receivers hold.
+    /// Returns the number of messages that were delivered on `connection` and are not yet
+    /// acknowledged.
     #[must_use]
     pub fn unacked_of(self, connection: u64) -> u64 {
         self.shared.consumers.held_by(connection)

@@ -17,24 +17,29 @@ use crate::observe::traces::Sending;
 use crate::queues::declared::{Admission, Loss, Reservations};
 use crate::queues::{Phase, QueueState};
 
-/// What a publish results in if its unit of work commits.
+/// The expected result of publishing one message: how many queues get a copy, and whether a queue
+/// rejected it. The result is final only once the unit of work commits.
 #[derive(Default)]
 pub(super) struct Verdict {
     copies: u32,
-    /// A queue that rejected its copy because of its declared length limit.
+    /// A destination queue that rejected the published message because it had reached its AMQP
+    /// length limit.
     pub(super) rejected_by: Option<QueueName>,
 }
 
-/// The queue, size and send span of a copy.
+/// The tracing data for putting a published message on one queue: the queue's name, the message's
+/// size and the send span.
 type Traced = (QueueName, u64, Option<Sending>);
 
 /// Tracks the copies of published messages in one unit of work until its commit has completed. A
 /// publish to an exchange puts one copy on each queue that it is routed to.
 #[derive(Default)]
 pub(super) struct Copies {
-    /// The position of each copy among the unit's puts, and the local queue that stores it.
+    /// One entry for each copy of a published message. It holds the index of the copy's put in the
+    /// unit of work, and the local queue that stores the copy.
     placed: Vec<(usize, Arc<QueueState>)>,
-    /// One entry for each of `placed` if tracing is enabled.
+    /// The tracing data for each put in `placed`, in the same order. It is empty if tracing is
+    /// disabled.
     traced: Vec<Traced>,
     began: u64,
     reservations: Reservations,
@@ -100,7 +105,9 @@ impl Copies {
         Ok(verdict)
     }
 
-    /// Builds a message's copies. Returns false if the message must be routed again first.
+    /// Builds one put for each destination queue of a published message, and stores the puts in
+    /// `self.built`. Returns `false` if the destinations are out of date, for example because a
+    /// queue was deleted. The caller must then route the message again.
     fn build_all(
         &mut self,
         handle: &Handle,
@@ -168,7 +175,8 @@ impl Copies {
         Ok(())
     }
 
-    /// Submits the unit of work to which the copies were added.
+    /// Submits `unit`, which holds the puts of the published messages, to the store. Returns the
+    /// pending commit.
     pub(super) fn submit(&mut self, handle: &Handle, unit: Unit) -> Commit {
         self.began = handle.shared.trace_time();
         let commit = handle.shared.store.commit(unit);
@@ -178,8 +186,11 @@ impl Copies {
         commit
     }
 
-    /// Commits the unit of work and counts its copies, even if the returned future is dropped while
-    /// the commit is pending. Returns whether every copy was a duplicate.
+    /// Commits `unit` and updates the metrics for its published messages. Both complete even if the
+    /// future is dropped while the commit is pending.
+    ///
+    /// Returns `true` if every copy of those messages was a duplicate according to its idempotency
+    /// key.
     pub(super) async fn commit(
         &mut self,
         handle: &Handle,
@@ -201,20 +212,21 @@ impl Copies {
         Ok(repeated)
     }
 
-    /// Returns whether the unit of work must take no more messages, because too many dropped copies
-    /// are waiting to be reported when it commits.
+    /// Returns whether the caller must stop adding messages to this unit of work. Each message that
+    /// a queue discards is remembered until the commit so that it can be reported, and that list is
+    /// now full.
     pub(super) fn is_full(&self) -> bool {
         self.reservations.is_full()
     }
 
-    /// Reports the copies that were dropped instead of being put. A commit does this itself, so
-    /// call this directly only if the unit of work is not committed.
+    /// Reports the published messages that their destination queues discarded. This happens
+    /// automatically after a commit, so call it directly only if the unit of work is not committed.
     pub(super) fn count_drops(&mut self, handle: &Handle) {
         handle.shared.count_committed(&mut self.reservations);
     }
 
-    /// Stops waiting for a pending commit. If the unit of work has dropped copies to report, a
-    /// background task waits for the commit and reports them.
+    /// Stops waiting for `commit`. If any queue discarded a published message, a background task
+    /// waits for the commit and then reports the discarded messages.
     pub(super) fn abandon(mut self, handle: &Handle, commit: Commit) {
         if self.reservations.has_counts() {
             drop(PendingCopies {
@@ -225,7 +237,8 @@ impl Copies {
         }
     }
 
-    /// Counts and traces the copies after their commit has succeeded.
+    /// Updates the metrics and emits trace spans for the published messages. Call it after their
+    /// commit has succeeded.
     pub(super) fn committed(mut self, handle: &Handle, receipt: &Receipt) {
         self.count_drops(handle);
         let answer = |place: &usize| receipt.puts.get(*place).copied();
@@ -246,8 +259,8 @@ impl Copies {
     }
 }
 
-/// A guard for copies that are being committed. If the request is dropped, a task waits for the
-/// commit instead.
+/// A guard for the pending commit of published messages. If the request is cancelled, the guard
+/// hands the commit to a background task, so that the metrics are still updated.
 struct PendingCopies<'a> {
     handle: &'a Handle,
     copies: &'a mut Copies,
@@ -271,7 +284,8 @@ impl Drop for PendingCopies<'_> {
 }
 
 impl Handle {
-    /// Counts a publish that has completed, and returns its result.
+    /// Updates the exchange's statistics after a publish, and returns whether the message was
+    /// routed, rejected or unroutable.
     pub(super) fn published(&self, routed: Routed, verdict: Verdict, repeated: bool) -> Published {
         let publish = routed.publish;
         let is_routed = verdict.copies > 0 || verdict.rejected_by.is_some();
@@ -291,7 +305,8 @@ impl Handle {
         }
     }
 
-    /// Converts the error of a commit that contained copies of `routed`.
+    /// Converts the commit error of a publish to an API error. If one of the destination queues in
+    /// `routed` caused the error, its name is shown only to callers who may see that queue.
     #[cold]
     pub(super) fn publish_error(&self, routed: Option<&Routed>, error: CommitError) -> ApiError {
         self.shared.note_refusal(&error);
@@ -321,8 +336,9 @@ pub(super) fn forget_queue(routed: &mut Routed, queue: &QueueName) -> bool {
     had_queue
 }
 
-/// Rewords a queue's refusal so that only callers who may see the queue learn its name. A publisher
-/// names only the exchange, unless it uses the default exchange.
+/// Rewrites the error with which `queue` refused a published message, so that only callers who may
+/// see the queue learn its name. The error is unchanged for the default exchange, because there the
+/// publisher named the queue itself.
 #[cold]
 pub(super) fn refused_by(routed: &Routed, queue: &QueueName, error: ApiError) -> ApiError {
     let exchange = &routed.publish.exchange;

@@ -83,9 +83,11 @@ impl DeadLetterFilter {
                 .is_none_or(|text| self.redactor.detail(record).contains(text.as_str()))
     }
 
-    /// Returns the filter for finding older members of a message group on another queue. If the
-    /// caller may not browse that queue, the conditions on the error text are removed. The result
-    /// could otherwise reveal what those texts contain.
+    /// Returns a copy of this filter for searching another queue for older dead letters of the same
+    /// message groups.
+    ///
+    /// If the caller may not browse `queue`, the `cause` and `detail` conditions are removed. The
+    /// caller could otherwise use them to test guesses about error messages that it may not read.
     fn for_other_queue(&self, queue: &QueueName) -> Self {
         let mut filter = self.clone();
         if !self.browsable.has(queue) {
@@ -127,8 +129,8 @@ pub struct DeadLettersDone {
     /// message is in flight or was `not-permitted`, or if its source queue is deleted or being
     /// cleared.
     pub stayed: u64,
-    /// The part of `stayed` that waits for an older dead letter of the same message group, which is
-    /// on another queue.
+    /// The number of dead letters that were not redriven because an older dead letter of the same
+    /// message group is on another queue. They are also counted in `stayed`.
     pub held_back: u64,
     /// The number of dead letters that a redrive skipped because they have expired.
     pub expired: u64,
@@ -137,8 +139,8 @@ pub struct DeadLettersDone {
     /// The plugins that handle the redriven messages and began compiling a new version during the
     /// redrive. Each plugin's old version handles the messages until the new version is ready.
     pub compiling: Vec<PluginName>,
-    /// The plugins that handle the redriven messages and whose newest file was rejected. An older
-    /// version of each plugin handles the messages.
+    /// The plugins that will handle the redriven messages with an older version, because their
+    /// newest file was rejected.
     pub quarantined: Vec<PluginName>,
     /// The queues to which a redrive returned messages. The caller's rights on these queues
     /// determine whether it may see the names in `compiling` and `quarantined`.
@@ -280,10 +282,12 @@ impl DeadLetters<'_> {
         Ok(answer)
     }
 
-    /// Returns whether redriving an in-doubt dead letter could repeat its database transaction. The
-    /// inbox table detects duplicates by message id. It misses the duplicate if the transaction
-    /// committed under one id and the handler sees another, for example after an import or a queue
-    /// move.
+    /// Returns whether redriving this dead letter could run its database transaction twice. This
+    /// concerns only messages that were dead-lettered because the outcome of their commit was
+    /// unknown.
+    ///
+    /// The inbox table normally prevents a second run by recording the ids of handled messages.
+    /// That fails if the message gets a new id, for example after an import or a queue move.
     fn evades_inbox(self, message: &Message, record: &DeadLetter) -> bool {
         if record.reason != DeadLetterReason::InDoubt {
             return false;
@@ -323,11 +327,12 @@ impl DeadLetters<'_> {
         Ok(selected.map(|(_, origin, _)| origin).collect())
     }
 
-    /// Finds the dead letters on other queues that belong to the message groups selected by a
-    /// redrive of `queue`. Returns the sequence number of the oldest for each group.
+    /// Returns, for each message group, the sequence number of its oldest dead letter outside
+    /// `queue`. A redrive uses this to keep each group in order.
     ///
-    /// The dead-letter queue and the backout queues are searched. Only dead letters that the same
-    /// filter would redrive are considered.
+    /// Only the groups that `filter` selects on `queue` are included. The search covers the
+    /// dead-letter queue and the backout queues, and ignores dead letters that `filter` would not
+    /// redrive.
     async fn oldest_elsewhere(
         self,
         queue: &QueueName,
@@ -489,7 +494,7 @@ fn group_of(message: &Message, record: &DeadLetter) -> Option<MessageGroup> {
     Some((record.queue.clone(), name))
 }
 
-/// The dead letters that a redrive or discard will settle.
+/// The dead letters that were selected to be redriven or discarded.
 #[derive(Default)]
 struct Selection {
     /// At most [`MAX_REDRIVE`] messages, each with the queue that it came from and its group.

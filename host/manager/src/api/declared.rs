@@ -52,7 +52,8 @@ impl Declared<'_> {
     }
 
     /// Returns whether a queue has limits or settings that can make a publish fail, or `None` if
-    /// the queue is missing. The result can be false only for a queue that a client declared.
+    /// the queue does not exist. Queues that were not declared by an AMQP client always give
+    /// `Some(true)`.
     #[must_use]
     pub fn can_refuse_copies(self, name: &QueueName) -> Option<bool> {
         if name.is_remote() {
@@ -72,7 +73,8 @@ impl Declared<'_> {
         Some(is_restricted || declaration.arguments.rejects_publishes())
     }
 
-    /// Returns whether a queue exists and does not delete itself.
+    /// Returns whether a queue exists and is permanent. A queue is temporary if it was declared as
+    /// non-durable, as auto-delete or with `x-expires`.
     #[must_use]
     pub fn is_lasting(self, name: &QueueName) -> bool {
         let queue = self.find(name);
@@ -194,9 +196,9 @@ impl Declared<'_> {
         deleted.map_err(|error| self.refusal(error))
     }
 
-    /// Deletes a non-empty queue that was defined rather than declared by a client. The deletion
-    /// can fail at any step, so the consumers are only suspended at first. They are cancelled once
-    /// the queue is gone.
+    /// Deletes a non-empty queue that an operator or a plugin created. The deletion can fail at any
+    /// step, so the consumers are only suspended at first. They are cancelled once the queue is
+    /// gone.
     async fn delete_defined(self, name: &QueueName) -> Result<(), ApiError> {
         let queues = self.handle.queues();
         // A lease makes the deletion fail, so the consumers must keep their messages.
@@ -209,8 +211,8 @@ impl Declared<'_> {
         queues.delete(name.clone(), true).await.map(drop)
     }
 
-    /// Checks that a deletion could remove all messages of a queue. The store finds a damaged
-    /// message only by reading it, and cannot remove it.
+    /// Reads all messages of a queue that is about to be deleted, and fails if any is corrupt. The
+    /// store cannot remove a corrupt message, and detects corruption only by reading.
     async fn check_readable(self, queue: &QueueState) -> Result<(), ApiError> {
         let (name, depth) = (&queue.name, queue.depth());
         let (mut readable, mut cursor) = (0, None);

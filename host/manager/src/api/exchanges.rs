@@ -21,7 +21,8 @@ use crate::contract::routing::{
 };
 use crate::queues::rerouting::resolve_live;
 
-/// The maximum number of steps that a trace lists.
+/// The maximum number of routing steps that are listed when showing how an exchange would route a
+/// message.
 const MAX_STEPS: usize = 1000;
 
 /// What a change would do if it were made now.
@@ -139,7 +140,8 @@ impl Exchanges<'_> {
         found.skip(skip).take(max).filter_map(view).collect()
     }
 
-    /// Returns where a message would go. Only visible exchanges and queues are named.
+    /// Simulates a publish to `exchange`, and returns the routing steps and the destination queues.
+    /// Exchanges and queues are named only if `is_visible` returns true for them.
     ///
     /// # Errors
     /// `unknown-exchange`.
@@ -177,8 +179,8 @@ impl Exchanges<'_> {
         })
     }
 
-    /// Sets the function that decides whether a token is only a subscriber of an exchange, which
-    /// means that it may neither publish to the exchange nor define it. A subscriber's queues may
+    /// Sets the callback that decides whether an access token has subscribe-only rights on an
+    /// exchange. Such a token may neither publish to the exchange nor define it, and its queues may
     /// not apply back pressure to publishers. Only the first call has an effect.
     pub fn set_subscriber_check(self, check: SubscriberCheck) {
         let rights = &self.shared.declared.subscriber_rights;
@@ -195,19 +197,20 @@ impl Exchanges<'_> {
         routed.map_err(|error| self.refusal(error))
     }
 
-    /// Reports that an `Unroutable` message was dropped, which means that it was neither refused
-    /// nor returned to its publisher. This raises an alarm if an alternate exchange should have
-    /// kept the message.
+    /// Records that a published message matched no queue and was silently dropped. Do not call it
+    /// if the message was refused or returned to its publisher. It raises an alarm if an alternate
+    /// exchange should have kept the message.
     pub fn report_dropped(self, publish: &Publish) {
         self.shared.report_dropped(publish);
     }
 
-    /// Commits `unit` together with the copies of `publishes`, and returns the result of each
-    /// publish. The results are only `Routed` and `Unroutable`.
+    /// Publishes messages and commits `unit` in one atomic step. Returns `Routed` or `Unroutable`
+    /// for each entry of `publishes`.
     ///
     /// # Errors
-    /// Those of [`Self::route`] and [`super::Handle::put`]. Nothing is committed then, and the
-    /// unit's owner still holds its messages. A queue that rejects its copy gives `queue-full`.
+    /// Those of [`Self::route`] and [`super::Handle::put`], or `queue-full` if a destination queue
+    /// rejects a message. After an error, nothing is committed, and the messages that `unit` took
+    /// are not released.
     pub async fn commit_publishing(
         self,
         unit: Unit,
@@ -280,7 +283,8 @@ impl Exchanges<'_> {
         }
     }
 
-    /// Routes the publishes of one unit of work, and checks that their copies fit into it.
+    /// Finds the destination queues of each publish. Fails if the fan-out would create too many
+    /// copies, or too many bytes, for one unit of work.
     fn route_all(self, publishes: Vec<Publish>) -> Result<Vec<Routed>, ApiError> {
         let (mut all, mut extra_copies, mut extra_bytes) = (Vec::new(), 0, 0);
         for publish in publishes {

@@ -22,9 +22,10 @@ pub(super) const MAX_FOUND: u64 = 64 << 20;
 /// A failed unit of work, with references to the task's other failed units.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// The failed unit. Bodies are complete for messages that are still on a queue.
+    /// The saved details of the failed unit of work. A truncated message body is replaced with the
+    /// full body if the message is still on a queue.
     pub unit: FailedUnit,
-    /// The message ids of the task's other retained failed units.
+    /// The task's other saved failures, each identified by the id of its first message.
     pub others: Vec<MessageId>,
 }
 
@@ -91,8 +92,10 @@ impl Tasks<'_> {
     }
 }
 
-/// Returns the error that explains the missing case, if a database refused the commit in the
-/// task's last failure, or in its last failure on `message`.
+/// Returns a `no-case` error if the task failed because a database refused its commit. The error
+/// explains that such a failure cannot be replayed, so it was not saved.
+///
+/// Only the task's last failure is examined, or its last failure on `message` if that is given.
 pub(super) fn refused_commit(record: &TaskRecord, message: Option<MessageId>) -> Option<ApiError> {
     let detail = match message {
         Some(message) => &record.messages.iter().rfind(|it| it.id == message)?.detail,
@@ -109,7 +112,8 @@ pub(super) fn refused_commit(record: &TaskRecord, message: Option<MessageId>) ->
     })
 }
 
-/// Returns the error that explains why no failed unit is available for a known task.
+/// Returns the error that explains why a task has no saved failure to export, for example because
+/// it succeeded or is still running.
 fn nothing_kept(record: &TaskRecord) -> ApiError {
     let id = record.id;
     let text = match record.outcome {

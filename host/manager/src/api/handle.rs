@@ -119,8 +119,10 @@ impl Handle {
     }
 
     /// Records that a shutdown was requested. If the host is killed during the shutdown, the
-    /// messages in flight return to their queues without counting a failed attempt. No queue
-    /// expires from now on, because its clients are about to be disconnected.
+    /// messages in flight return to their queues without counting a failed attempt.
+    ///
+    /// This also suspends the deletion of unused queues (`x-expires`), because the shutdown is
+    /// about to disconnect their clients.
     pub fn stop_was_asked(&self) {
         self.shared.declared.suspend_expiry();
         self.shared.in_flight.clear_suspects();
@@ -313,7 +315,7 @@ resources! {
     messages: Messages,
     /// Gets messages for external consumers, and settles their leases.
     leases: Leases,
-    /// Opens receivers for clients that subscribe to queues, and lists their subscriptions.
+    /// Manages and lists the subscriptions of clients that consume from queues.
     consumers: Consumers,
     /// Summarises, redrives, discards and imports dead letters.
     dead_letters: DeadLetters,

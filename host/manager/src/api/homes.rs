@@ -294,9 +294,8 @@ impl Homes<'_> {
             .inspect(|_| dead_letters.report(shared))
     }
 
-    /// Returns whether this manager also stores a queue that the manager `by` claims to store. A
-    /// queue that is moving away counts as stored here until the final phase of a move to `by`, in
-    /// which `by` is told to start serving it.
+    /// Returns whether this manager and the manager `by` both claim to store `queue`. There is no
+    /// conflict if the queue is moving to `by` and the move has reached its final phase.
     fn disputes(self, queue: &QueueName, by: &ManagerName) -> bool {
         let is_handed_over = |it: Move| it.other == *by && it.phase == MovePhase::Opening;
         self.shared.queue_state(queue).is_some()

@@ -121,8 +121,9 @@ impl DeadLetters<'_> {
         Ok(counts)
     }
 
-    /// Checks that importing `letters` would push no message out of a `drop-head` queue. If only
-    /// some of them fit, the error is `unit-too-large`, so that the client sends smaller batches.
+    /// Checks that `letters` fit within the queue's declared length limit. A `drop-head` queue
+    /// would otherwise discard its oldest messages to make room. If only some of the letters fit,
+    /// the error is `unit-too-large`, so that the client sends smaller batches.
     fn check_import_room(
         self,
         queue: &QueueState,
@@ -198,8 +199,9 @@ impl DeadLetters<'_> {
             && self.handle.messages().body(body)? == letter.body)
     }
 
-    /// Returns whether the dead letter was imported to another queue that may hold it. The store
-    /// compares idempotency keys only within one queue.
+    /// Returns whether `letter` was already imported to a queue other than `queue`. It checks the
+    /// letter's source queue, that queue's backout queues and the dead-letter queue. The store
+    /// cannot detect such a duplicate itself, because idempotency keys are scoped to one queue.
     fn was_imported_elsewhere(
         self,
         queue: &QueueName,
@@ -251,7 +253,8 @@ impl DeadLetters<'_> {
     }
 }
 
-/// Checks that a dead letter is not imported to a backout queue that would delete it.
+/// Refuses to import a dead letter to a queue that deletes messages automatically, such as an
+/// auto-delete queue. The letter's own source queue is always allowed.
 fn check_retention(queue: &QueueState, letter: &ExportedLetter) -> Result<(), ApiError> {
     if queue.name == letter.record.queue || queue.keeps_dead_letters() {
         return Ok(());

@@ -22,10 +22,12 @@ use crate::queues::declared::Reservations;
 use crate::queues::lease_end::consumer_failed;
 use crate::queues::pending::settlement;
 
-/// The maximum number of leases in one settlement, which is as many as one get can return.
+/// The maximum number of leased messages that one request may acknowledge, return or reject. It
+/// equals the number that one get can return.
 pub const MAX_SETTLED: usize = MAX_GET as usize;
 
-/// The maximum total size of the copies that one settlement sends to dead-letter exchanges.
+/// The maximum total size, in bytes, of the messages that one batch of acknowledgements and
+/// rejections may send to dead-letter exchanges.
 const MAX_DEAD_LETTER_BYTES: u64 = 64 << 20;
 
 /// A request to settle leases and to put messages, all or nothing.

@@ -27,7 +27,8 @@ use crate::contract::routing::{Published, Routed};
 /// many copies of messages.
 const UNIT_MESSAGES: usize = 1024;
 
-/// The total size of the copies at which a unit of work is closed, in bytes.
+/// The batch size of a publisher, in bytes. No more messages are added to a unit of work once it
+/// reaches this size. A message counts once for each destination queue.
 const UNIT_BYTES: u64 = 4 << 20;
 
 /// The limit on the number of message copies that await a result. At this limit,
@@ -55,7 +56,7 @@ struct Entry {
 
 enum State {
     Unsent,
-    /// The message is in a unit of work that the store has not answered.
+    /// The message has been submitted to the store, and the result of the commit is not known yet.
     Sent(Verdict),
     Done(Result<Verdict, ApiError>),
 }
@@ -63,7 +64,8 @@ enum State {
 /// A submitted unit of work.
 struct Flight {
     commit: Commit,
-    /// The numbers of the entries that the unit covers.
+    /// The messages that the unit of work covers. Messages are numbered in the order in which they
+    /// were pushed to the publisher.
     entries: Range<usize>,
     copies: Copies,
 }
@@ -76,7 +78,7 @@ pub struct Publisher {
     entries: VecDeque<Entry>,
     /// The number of the first entry. Entries are numbered in the order of their push.
     first: usize,
-    /// The number of the next entry to submit.
+    /// The sequence number of the next message to submit to the store.
     next: usize,
     weight: (usize, u64),
     flights: VecDeque<Flight>,
@@ -242,7 +244,8 @@ impl Publisher {
         }
     }
 
-    /// Changes the state of the sent messages in a range of entries.
+    /// Replaces the state of each message in the range `entries` that is in [`State::Sent`]. `next`
+    /// computes the new state.
     fn resolve(&mut self, entries: Range<usize>, mut next: impl FnMut(&Routed, Verdict) -> State) {
         let range = self.positions(entries);
         for entry in self.entries.range_mut(range) {
@@ -258,7 +261,8 @@ impl Publisher {
         entries.start.saturating_sub(self.first)..entries.end.saturating_sub(self.first)
     }
 
-    /// Handles the result of the oldest unit of work. Returns whether there was one.
+    /// Polls the oldest commit in progress, and handles its result if it has finished. Returns
+    /// whether a commit finished.
     fn poll_flight(&mut self, cx: &mut Context<'_>) -> bool {
         let polled = self.flights.front_mut();
         let Some(Poll::Ready(result)) = polled.map(|it| Pin::new(&mut it.commit).poll(cx)) else {
@@ -293,7 +297,9 @@ impl Publisher {
         }
     }
 
-    /// Decides whether to submit a refused unit's messages again, and removes the cause if it can.
+    /// Returns whether to retry the messages in `entries` after their commit failed with `error`.
+    /// If so, also prepares the retry, for example by removing a deleted destination queue,
+    /// starting a pause or halving the batch size.
     #[cold]
     fn prepares_retry(&mut self, entries: Range<usize>, error: &CommitError) -> bool {
         let (mut count, mut had_queue) = (0, false);

@@ -49,7 +49,8 @@ struct Received {
     at: Timestamp,
     messages: u64,
     dead_letters: u64,
-    /// The number of dead letters in the last batch, which every response reports.
+    /// The number of messages in the last received batch that became dead letters. Every response
+    /// to the sender includes this number.
     last_dead_letters: u64,
     overflowing: Overflowing,
     /// The cursor of an incremental scan that deletes outdated records of message groups blocked by

@@ -234,7 +234,8 @@ impl Receiver {
         Ok(Some((delivery?, ready)))
     }
 
-    /// Gives a message its tag. A message that needs no acknowledgement is added to `verdicts`.
+    /// Builds the [`Delivery`] for a message and assigns it the next delivery tag. With `auto_ack`,
+    /// adds an acknowledgement to `verdicts`. Otherwise the message is tracked as unacknowledged.
     fn deliver(
         &mut self,
         held: Held,

@@ -69,8 +69,11 @@ impl Handle {
         Ok(answers)
     }
 
-    /// Returns the internal idempotency key for a forwarded put, or `None` if the put's own key is
-    /// used. `of_queue` is the queue's idempotency window.
+    /// Generates an idempotency key for a put that another host forwarded, so that retrying the
+    /// request creates no duplicate. Returns `None` if the client's own key is used instead.
+    ///
+    /// `index` is the put's position in the request. `of_queue` is how long the queue remembers
+    /// idempotency keys.
     fn hidden_key(
         &self,
         put: &PutRequest,

@@ -14,13 +14,16 @@ use crate::contract::put;
 use crate::queues::route::Route;
 
 impl Handle {
-    /// Returns relaxed queue attributes for a retried put, which must get its original result even
-    /// if the queue's limits were tightened since. With `max_depth` set to 0, the put can match its
-    /// idempotency key but never create a message.
+    /// Returns relaxed queue attributes for a retried put, or `None` if the normal attributes
+    /// apply.
+    ///
+    /// A retry must get its original result, even if the queue's limits were tightened since. The
+    /// relaxed attributes have a `max_depth` of 0, so the put can match its idempotency key but
+    /// never create a message.
     ///
     /// # Errors
     /// `duplicate-key` if a persistent put has the key of a non-persistent message, `put-disabled`
-    /// if a put that may only be a repeat is none, or a failed read.
+    /// if `is_repeat_only` is set but the put is not a retry, or a failed read.
     #[inline]
     pub(super) fn attributes_of_repeat(
         &self,

@@ -32,7 +32,7 @@ pub struct NewValue {
     pub ttl: Option<Millis>,
 }
 
-/// Returns the key under which the store keeps a key of the handler.
+/// Converts a key of a handler's key-value state to its stored form, by prefixing the bucket name.
 fn stored_key(key: &str) -> String {
     format!("{BUCKET}{SEPARATOR}{key}")
 }

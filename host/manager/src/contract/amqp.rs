@@ -25,9 +25,11 @@ const PERSISTENT: u8 = 2;
 /// The longest expiration that RabbitMQ accepts (ten years), in milliseconds.
 const MAX_EXPIRATION: Millis = 315_360_000_000;
 
-/// The AMQP header names under which consumers receive text properties named [`CC`] and [`BCC`].
-/// AMQP requires headers with the original names to be arrays of routing keys, so a consumer that
-/// published the message again would be refused.
+/// The AMQP header name under which consumers receive a text property named [`CC`]. The next
+/// constant does the same for [`BCC`].
+///
+/// The properties are renamed because `CC` and `BCC` headers must be arrays of routing keys. With
+/// text in those headers, a consumer could not republish the message.
 const CC_PROPERTY: &str = "oncue-property-CC";
 const BCC_PROPERTY: &str = "oncue-property-BCC";
 
@@ -180,8 +182,11 @@ fn without_replaced_keys(copy: Publication) -> Publication {
     }
 }
 
-/// Returns the priority of a forwarded or resent copy on a defined queue. The AMQP priority is
-/// preferred, because a declared queue has scaled the stored priority or set it to 0.
+/// Returns the priority for a copy of `original` that is forwarded or resent to an operator-defined
+/// queue.
+///
+/// Uses the publisher's AMQP priority if there is one. The stored priority is only a fallback,
+/// because a client-declared queue rescales it or sets it to 0.
 pub(crate) fn priority_of_copy(original: &Header) -> u8 {
     let published = original
         .amqp

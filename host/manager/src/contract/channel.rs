@@ -57,16 +57,20 @@ pub trait ChannelLink: Send + Sync + 'static {
 /// allows everything.
 #[derive(Clone, Default)]
 pub struct SenderRights {
-    /// The token's identity. The first batch binds the sender's name to this identity.
+    /// The identity of the sender's access token. The first batch from a sending manager reserves
+    /// that manager's name for this identity.
     pub identity: Option<String>,
     /// The queues that the sender may put to. Messages for other queues become dead letters.
     pub queues: VisibleQueues,
     /// The queues on which the sending manager may put, get and browse on behalf of its clients. A
     /// manager needs this right to keep serving a queue that it has moved here.
     pub forwards: VisibleQueues,
-    /// The server-named queues that the sender may use as a message's reply-to, apart from its own,
-    /// which are always allowed. They may be on this manager or on a third one. The restriction is
-    /// needed because a handler replies to such a queue without a grant.
+    /// The queues with server-generated names that the sender may use as a message's reply-to. They
+    /// may be on this manager or on a third one. Queues on the sending manager itself are always
+    /// allowed.
+    ///
+    /// A handler needs no permission to reply to such a queue, so the sender's choice must be
+    /// restricted.
     pub reply_addresses: VisibleQueues,
     /// The only manager name that the sender may use, if the token specifies a name.
     pub manager: Option<ManagerName>,

@@ -121,8 +121,8 @@ pub enum Ending {
     Orderly,
     /// The client disappeared. One of its unacknowledged messages may have crashed it.
     Lost,
-    /// The host ended it for its own reasons, and the client is expected to reconnect. Nothing is
-    /// counted against its messages, and its auto-delete queues are kept.
+    /// The host closed the receiver through no fault of the client, which is expected to reconnect.
+    /// No failed attempt is counted for unacknowledged messages, and auto-delete queues are kept.
     Interrupted,
 }
 
@@ -210,7 +210,8 @@ pub struct ConsumerUsage {
     pub consumers: u32,
     /// The number of messages that the consumers would take now.
     pub credit: u64,
-    /// Whether the prefetch limits allow more messages than `credit`.
+    /// Whether `credit` is capped by memory, meaning that the consumers' prefetch limits alone
+    /// would allow more messages.
     pub is_limited_by_memory: bool,
     pub unacked: u64,
     /// The total size of the unacknowledged messages' bodies.

@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 pub type DatabaseFuture<'a, T> =
     Pin<Box<dyn Future<Output = Result<T, DatabaseError>> + Send + 'a>>;
 
-/// The reason why a call to a database failed. The texts of the last two variants name the
-/// database. No text may contain a credential.
+/// The reason why a call to a database failed. The error messages of `Conflict` and `Unavailable`
+/// include the database's name. No error message may contain a credential.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DatabaseError {
     /// The handler's own SQL is at fault. From a commit, this means that the transaction was
@@ -88,8 +88,9 @@ pub struct InboxKey {
 pub struct Begin {
     pub database: DatabaseName,
     pub process: ProcessName,
-    /// The inbox rows to [claim](Transaction::claim), which may be empty. `None` begins a plain
-    /// transaction, which needs no inbox table.
+    /// The rows of the inbox table to [lock](Transaction::claim), so that their messages are
+    /// processed only once. The list may be empty. `None` begins an at-least-once transaction,
+    /// which needs no inbox table.
     pub claims: Option<Vec<InboxKey>>,
     /// How long the transaction may be idle before the server ends it, in milliseconds. This frees
     /// the locks of a host that has vanished.
@@ -116,7 +117,8 @@ pub struct Completion {
     pub keep_for: Millis,
 }
 
-/// A committed transaction, identified by one of its inbox rows.
+/// A committed database transaction, identified by a row that it wrote to the inbox table. The row
+/// is used to check later that the database has not lost the commit.
 #[derive(Clone, Debug)]
 pub struct PastCommit {
     /// The identity of the inbox table, as in [`Begun::inbox`].
@@ -136,7 +138,7 @@ pub struct Lookup {
     /// The value of each key, in order, or `None` if no transaction has completed the key. To bound
     /// its size, the list may end early, but it covers at least one key.
     pub values: Vec<Option<Bytes>>,
-    /// How much longer the row of each of `values` is kept, in milliseconds.
+    /// The remaining retention time of each row, in milliseconds, in the same order as `values`.
     pub kept_for: Vec<Millis>,
 }
 
@@ -144,9 +146,11 @@ pub struct Lookup {
 /// handler must be unable to name them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallSavepoint {
-    /// A call begins. It must be unable to roll back to a savepoint of an earlier call.
+    /// Creates the savepoint at the start of a handler call. The handler must then be unable to
+    /// roll back to any savepoint from an earlier call.
     Set,
-    /// The call succeeded. Nested transactions that it left open are kept.
+    /// Releases the savepoint after a successful handler call. Changes in nested transactions that
+    /// the handler left open are kept.
     Release,
     /// The call failed. Its changes are discarded, and so is its savepoint.
     RollBack,
@@ -204,8 +208,9 @@ pub trait Databases: Send + Sync + 'static {
     /// remain.
     fn prune(&self, name: &DatabaseName) -> DatabaseFuture<'static, bool>;
 
-    /// Returns the latest put time of a handled message whose inbox row is known to be pruned. This
-    /// must not block.
+    /// Returns how far the inbox table, which records processed messages, is known to have been
+    /// pruned. The result is the put time of the newest message whose row was deleted. This must
+    /// not block.
     fn pruned_through(&self, _name: &DatabaseName) -> Option<Timestamp> {
         None
     }
@@ -213,10 +218,11 @@ pub trait Databases: Send + Sync + 'static {
     /// Returns the current numbers of a database's connections.
     fn pool(&self, name: &DatabaseName) -> PoolStatus;
 
-    /// Asks the pool to include past commits in its check for [`Self::lost_commits`]. The pool has
-    /// not seen these commits succeed, because they were made before the database was defined on
-    /// this manager, or because their outcome was in doubt. They are given oldest first. This must
-    /// not block.
+    /// Asks the connection pool to verify that the database still has these commits, which are
+    /// listed oldest first. [`Self::lost_commits`] reports any loss. This must not block.
+    ///
+    /// Use this for commits that the pool did not see succeed. Either their outcome was unknown at
+    /// the time, or they were made before the database was defined on this manager.
     fn expect_commits(&self, _name: &DatabaseName, _commits: Vec<PastCommit>) {}
 
     /// Returns an opaque value that identifies the newest plain (at-least-once) commit. The manager
@@ -226,15 +232,19 @@ pub trait Databases: Send + Sync + 'static {
         None
     }
 
-    /// Makes [`Self::lost_commits`] cover a stored result of [`Self::take_plain_commit`].
+    /// Asks the connection pool to verify that the database still has an earlier at-least-once
+    /// commit. `_mark` is the value that [`Self::take_plain_commit`] returned for that commit.
+    /// [`Self::lost_commits`] reports any loss.
     fn expect_plain_commit(&self, _name: &DatabaseName, _mark: String) {}
 
-    /// Returns whether there are plain commits whose loss [`Self::ping`] would detect.
+    /// Returns whether the connection pool is tracking any at-least-once commits. If so,
+    /// [`Self::ping`] also verifies that the database has not lost them.
     fn expects_plain_commits(&self, _name: &DatabaseName) -> bool {
         false
     }
 
-    /// Returns whether there are commits whose loss a new connection would detect.
+    /// Returns whether the connection pool is tracking any past commits. If so, a new connection
+    /// verifies that the database has not lost them.
     fn expects_commits(&self, _name: &DatabaseName) -> bool {
         false
     }

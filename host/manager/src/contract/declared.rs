@@ -29,7 +29,8 @@ pub struct DeleteIf {
     pub empty: bool,
 }
 
-/// A connection as the owner of exclusive queues. Clones refer to the same connection.
+/// A handle that tracks the exclusive queues owned by one client connection. Clones refer to the
+/// same connection.
 #[derive(Clone, Debug, Default)]
 pub struct Connection(Arc<Mutex<ExclusiveQueues>>);
 
@@ -116,26 +117,31 @@ pub struct Discarded {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Loss {
-    /// The private queues of the queue's token are full.
+    /// The exclusive, server-named queues of one access token have reached their combined size
+    /// limit.
     OverShare,
-    /// A subscriber's queue has used up its share of the store.
+    /// The destination queue has used up its quota of the store's capacity. It belongs to a
+    /// subscriber, which is not allowed to block publishers.
     StoreShare,
-    /// A subscriber's private queues exceed their share of a message's copies.
+    /// Copying the message to all of one subscriber's exclusive, server-named queues would have
+    /// exceeded that subscriber's fan-out quota.
     FanOut,
     /// The dead-letter exchange does not exist.
     NoExchange,
-    /// No queue took the dead letter.
+    /// The dead-letter exchange routed the message to no queue that accepts it.
     NoQueue,
     /// The dead letter was not copied to one of its destination queues, because that would have
     /// formed a cycle. Other destinations received their copies.
     Cycle,
-    /// The dead letter exceeded a limit on its branches or copies.
+    /// Dead-lettering the message would have created too many copies of it.
     TooManyCopies,
     /// This queue refused its copy of a dead letter, because it was at its `reject-publish` limit.
     /// Other destinations received their copies.
     Full,
-    /// `drop-head` pushed out a dead letter that an operator had redriven.
+    /// An operator moved a dead letter back to a `drop-head` queue, which then dropped it to stay
+    /// within its length limit.
     Redriven,
-    /// The message expired or was pushed out although a consumer had prefetch credit for it.
+    /// The message expired, or was dropped by the queue's length limit, while waiting to be sent to
+    /// a consumer that was below its prefetch limit.
     Unsent,
 }

@@ -22,6 +22,7 @@ pub struct DefinitionSet {
     pub databases: Vec<(DatabaseName, DatabasePatch)>,
     /// The exchanges, declared queues and bindings. A binding is only ever added.
     pub topology: Topology,
-    /// The caller against whose quota the topology counts.
+    /// The caller that applies the definitions. The objects in `topology` count towards this
+    /// caller's quota.
     pub creator: Creator,
 }

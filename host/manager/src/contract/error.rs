@@ -40,7 +40,8 @@ pub enum Suggestion {
     Manager(ManagerName),
     /// The queue that has the problem, if the request reached it through an exchange.
     Cause(QueueName),
-    /// A complete message that describes the host, for example its channels or its workers.
+    /// A detailed error message that replaces the generic one. It reveals information about the
+    /// host, such as its channels or workers.
     Details(String),
 }
 

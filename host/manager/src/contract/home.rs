@@ -46,11 +46,11 @@ pub enum HomeRequest {
     /// Announces that the sending manager has moved these queues to the receiver, so that the
     /// receiver can report a conflict.
     Given(#[serde(deserialize_with = "list")] Vec<QueueName>),
-    /// Asks which of these queues the receiver believes to be stored on a manager that the sender
-    /// does not know. The second list names the managers to which the sender has channels.
+    /// Asks the receiver which of the listed queues are stored on a manager that is unknown to the
+    /// sender. The second list names the known managers, to which the sender has channels.
     ///
-    /// A sender that was restored from a backup needs this, because it cannot ask an unknown
-    /// manager whether a queue has moved there.
+    /// A sender that was restored from a backup must find out whether its queues have since moved.
+    /// It cannot ask an unknown manager directly.
     UnknownHomes(
         #[serde(deserialize_with = "list")] Vec<QueueName>,
         #[serde(deserialize_with = "list")] Vec<ManagerName>,
@@ -141,9 +141,10 @@ type Told<T> = Answer<Result<T, ApiError>>;
 /// A scheduler command for queue moves. These commands are serialized with definition changes.
 #[derive(Debug)]
 pub enum HomeOrder {
-    /// Starts or cancels the move of a queue to another manager. If the destination's agreement is
-    /// needed and missing, nothing starts. The reply then lists the requirements that the
-    /// destination must confirm.
+    /// Starts or cancels the move of a queue to another manager.
+    ///
+    /// If the move needs an [`Agreement`] from the destination and none is given, the move does not
+    /// start. The reply then lists the requirements that the destination must confirm.
     Move(QueueName, MoveOrder, Option<Agreement>, Told<Option<Needs>>),
     /// Describes the tasks or leases that must end before the queue's move to another manager can
     /// continue. The reply is `None` if there are none.

@@ -51,8 +51,11 @@ pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Opti
     Some(key)
 }
 
-/// Makes the idempotency key of a resend match only earlier resends of `original`. If it matched
-/// another put, such as the original's own, the original would be removed without a copy.
+/// Prefixes the idempotency key of a resent copy with the id of the `original` message, so that the
+/// key matches only earlier resends of that message.
+///
+/// Otherwise the copy could be skipped as a duplicate of another put, such as the one that created
+/// the original. The original would then be removed without a copy.
 pub(crate) fn scope_to_original(options: &mut PutOptions, original: MessageId) {
     let Some(key) = valid_key(options) else {
         return;

@@ -264,8 +264,8 @@ impl From<&PluginUpdate> for PluginView {
     }
 }
 
-/// The prefix of the keys under which a host publishes the plugin files that it cannot share with
-/// the other hosts.
+/// The key prefix for the entries in a host's status report that explain why it cannot share files,
+/// such as plugins, with the other hosts.
 pub const UNSHARED: &str = "unshared-";
 
 /// The loading progress of plugin files that are neither active nor rejected yet.

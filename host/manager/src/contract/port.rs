@@ -86,8 +86,9 @@ pub struct PutOptions {
     /// The flag is set when the put was forwarded by a queue manager on which puts are disabled.
     #[serde(skip)]
     pub is_repeat_only: bool,
-    /// Whether the idempotency key may have the reserved prefix of messages that are routed through
-    /// an exchange. Only a queue manager derives such keys, and no caller can set the flag.
+    /// Whether the idempotency key may start with `oncue.exchange/`, which is reserved for messages
+    /// routed through an exchange. Only a queue manager generates such keys, so clients cannot set
+    /// this flag.
     #[serde(skip)]
     pub allows_copy_key: bool,
     /// The exchange, routing key and AMQP properties, if the message is published to an exchange.

@@ -25,8 +25,8 @@ pub const MAX_TEXT: usize = 256;
 /// a message as a duplicate.
 pub const IMPORT_KEY_PREFIX: &str = "oncue-import:";
 
-/// The prefix of the idempotency keys of scheduled puts. The keys are predictable, so a client that
-/// could use one would make the schedule skip that run as a duplicate.
+/// The idempotency key prefix that is reserved for scheduled puts. These keys are predictable. If a
+/// client could use one first, the scheduled put would be skipped as a duplicate.
 pub(crate) const SCHEDULE_KEY_PREFIX: &str = "oncue.schedule/";
 
 /// The prefix of the fallback idempotency key for a handler's request. The fallback is used if a
@@ -56,7 +56,7 @@ pub(crate) fn is_valid_key(key: &str) -> bool {
     (1..=MAX_TEXT).contains(&key.len()) && reserved_key_prefix(key).is_none()
 }
 
-/// Returns the idempotency key of a put, unless it has none or may not use the one that it has.
+/// Returns the put's idempotency key, or `None` if the key is missing or invalid.
 #[inline]
 pub(crate) fn valid_key(options: &PutOptions) -> Option<&str> {
     let key = options.idempotency_key.as_deref()?;

@@ -23,8 +23,9 @@ pub const REQUEST: &str = "oncue-request";
 /// The value of [`REQUEST`] for a message that did not originate from a handler's request.
 pub(crate) const NO_REQUEST: &str = "none";
 
-/// The value of [`REQUEST`] for a message that arrived over a channel without the property, from a
-/// manager that is not known to be the requester.
+/// A placeholder for a missing [`REQUEST`] property. It is set on a message that arrives from
+/// another queue manager without the property, unless that manager is known to have made the
+/// request itself.
 pub(crate) const UNTAGGED: &str = "untagged";
 
 /// The default time to live of a message on `oncue.replies`, in milliseconds. A reply is kept for

@@ -74,7 +74,8 @@ impl Routed {
         &self.publish
     }
 
-    /// Returns the queues. Those that the default exchange names may not exist.
+    /// Returns the destination queues. A queue reached through the default exchange may not exist,
+    /// because its name is taken directly from the routing key.
     #[must_use]
     pub fn queues(&self) -> &[QueueName] {
         &self.queues
@@ -122,7 +123,7 @@ pub(crate) fn refusal_of_copy(
 /// The result of a publish.
 #[derive(Debug)]
 pub enum Published {
-    /// Each of this many queues has a copy.
+    /// The message was put on its destination queues. `queues` is their number.
     Routed {
         queues: u32,
         /// Whether every copy in the unit of work was a duplicate according to its idempotency key.
@@ -134,7 +135,8 @@ pub enum Published {
     /// The named queue rejected its copy of the message, because it is at its length limit and was
     /// declared to reject publishes then. The other queues received their copies.
     Rejected(QueueName),
-    /// No queue has a copy, unless the error is `commit-unknown`.
+    /// The publish failed, and no queue received the message. If the error is `commit-unknown`,
+    /// however, the message may have been stored.
     Refused(ApiError),
 }
 

@@ -102,7 +102,7 @@ impl Transfer {
         }
     }
 
-    /// Decodes a request in either of its forms.
+    /// Decodes a request, with or without the `WithAmqp` wrapper.
     ///
     /// # Errors
     /// The request is damaged or malformed.

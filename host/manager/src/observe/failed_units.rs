@@ -61,7 +61,7 @@ pub struct KeptPut {
     pub body: KeptBody,
 }
 
-/// A state key as the failed unit read it.
+/// An entry of a handler's key-value state, with the value that a failed unit of work read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptState {
     pub bucket: String,

@@ -14,7 +14,8 @@ use super::ManagerState;
 use super::rerouting::resolve_publish;
 use crate::contract::routing::Publish;
 
-/// How long the alarm stays raised after the last loss, in milliseconds.
+/// How long the alarm stays raised after an unusable alternate exchange last caused a message to be
+/// dropped, in milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
 
 /// The maximum number of exchanges for which lost messages are tracked. Further exchanges need no
@@ -27,7 +28,8 @@ const MAX_EXCHANGES: usize = 1_000;
 pub(crate) struct AlternateLosses(Mutex<BTreeMap<ExchangeName, Timestamp>>);
 
 impl AlternateLosses {
-    /// Records a loss. Returns whether it is the exchange's first recent one.
+    /// Records that `exchange` dropped a message because its alternate exchange was unusable.
+    /// Returns true if this adds the exchange to the list of those with recent drops.
     fn note(&self, exchange: &ExchangeName, now: Timestamp) -> bool {
         let mut exchanges = self.0.lock();
         if let Some(time) = exchanges.get_mut(exchange) {
@@ -37,12 +39,14 @@ impl AlternateLosses {
         exchanges.len() < MAX_EXCHANGES && exchanges.insert(exchange.clone(), now).is_none()
     }
 
-    /// Returns the losses, to be saved for the next run.
+    /// Returns the time at which each exchange last dropped a message, so that the alarm can be
+    /// restored after a restart.
     pub(crate) fn snapshot(&self) -> BTreeMap<ExchangeName, Timestamp> {
         self.0.lock().clone()
     }
 
-    /// Continues from the previous run's [`Self::snapshot`].
+    /// Restores the record of dropped messages from a [`Self::snapshot`] that was saved before the
+    /// restart.
     pub(crate) fn restore(&self, saved: BTreeMap<ExchangeName, Timestamp>) {
         *self.0.lock() = saved;
     }
@@ -69,11 +73,11 @@ impl ManagerState {
         }
     }
 
-    /// Checks whether a publish reaches no queue because it falls back to an alternate exchange
-    /// that cannot route any message. If so, returns the exchange that fell back and its alternate
-    /// exchange.
+    /// Checks whether a message reaches no queue because of an unusable alternate exchange, meaning
+    /// one that is missing or leads to no queue. If so, returns `(exchange, alternate)`.
     ///
-    /// This repeats the routing, so that the check adds no cost to messages that do reach a queue.
+    /// This routes the message a second time, which keeps the cost of the check out of normal
+    /// routing.
     #[cold]
     pub(crate) fn unusable_alternate(
         &self,
@@ -96,7 +100,8 @@ impl ManagerState {
         unusable.filter(|_| queues.is_empty())
     }
 
-    /// Records that an exchange has lost a message because of its alternate.
+    /// Records that `exchange` dropped an unmatched message, because its alternate exchange is
+    /// missing or leads to no queue.
     #[cold]
     pub(crate) fn note_alternate_loss(&self, exchange: &ExchangeName, alternate: &ExchangeName) {
         if self.alternate_losses.note(exchange, self.now()) {

@@ -226,11 +226,11 @@ impl Channel {
         origins.is_some_and(|known| known.sender != self.origin())
     }
 
-    /// Makes a channel that has never sent a batch wait for a reset after a restore. Other channels
-    /// detect the restore themselves, because they have recorded the id of the old store.
-    /// `original` is that id.
+    /// Makes an unused channel wait for a reset after the store was restored from a backup.
+    /// `original` is the store's id before the restore.
     ///
-    /// Returns the write that makes the change durable, or `None` if the channel needs no change.
+    /// Returns the write that makes the change durable. Returns `None` if the channel has sent a
+    /// batch before, because it has then recorded the old id and detects the restore by itself.
     pub(crate) fn mark_restored(&self, original: u32) -> Option<StateWrite> {
         let mut status = self.status.lock();
         if status.progress.origins.is_some() {

@@ -6,7 +6,8 @@ use oncue_store::StoreError;
 
 use super::ManagerState;
 
-/// Fails if a read had to omit `damaged` messages of a queue.
+/// Returns a corruption error unless `damaged` is 0. `damaged` is the number of unreadable messages
+/// that a read of `queue` skipped.
 pub(crate) fn check_complete(queue: &QueueName, damaged: u64) -> Result<(), StoreError> {
     if damaged == 0 {
         return Ok(());

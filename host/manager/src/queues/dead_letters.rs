@@ -31,8 +31,9 @@ impl NewDeadLetters {
 }
 
 impl QueueState {
-    /// Returns whether the queue can serve as a backout queue. It cannot if a client declared it
-    /// with rules that remove waiting messages, or if it is being deleted.
+    /// Returns whether the queue can safely hold other queues' failed messages, as their backout
+    /// queue. Returns false if the queue is being deleted, or if a client declared it as temporary,
+    /// with a message time to live or with a length limit that drops messages.
     pub(crate) fn keeps_dead_letters(&self) -> bool {
         self.declaration().is_none_or(Declaration::retains_messages) && !self.is_deleting()
     }

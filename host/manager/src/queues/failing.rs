@@ -68,7 +68,8 @@ impl FailingQueues {
         }
     }
 
-    /// Keeps a former backout queue among the queues whose dead letters are counted and listed.
+    /// Ensures that the dead letters on the queue `holder` are still counted and listed after it
+    /// stops being a backout queue.
     pub(crate) fn keep_holder(&self, holder: &QueueName) {
         let uncounted = DeadLetterCount {
             of: (0, 0, 0),

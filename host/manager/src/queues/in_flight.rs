@@ -53,7 +53,8 @@ fn abbreviation(queue: &QueueName) -> String {
     format!("oncue.long-name.{hash:016x}")
 }
 
-/// Returns the marks with each abbreviated queue name replaced by its full name from `queues`.
+/// Returns a copy of the in-flight file's entries, `marks`, with full queue names. The file
+/// abbreviates long names, so these are looked up in `queues`.
 pub(crate) fn with_full_names<'a>(
     marks: &[Mark],
     queues: impl Iterator<Item = &'a QueueName>,

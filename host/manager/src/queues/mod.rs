@@ -87,7 +87,8 @@ const MAX_COMPARED_NAMES: usize = 10_000;
 pub struct ManagerState {
     /// The message store.
     pub store: Arc<dyn Store>,
-    /// The same object as `store`.
+    /// The store wrapper that reports body sizes to queues' length limits. It is the same object as
+    /// `store`, but with its concrete type.
     body_sizes: Arc<declared::BodySizes>,
     /// Tracks whether this host still owns the shared store. `None` if the store is local.
     tenure: Option<tenure::OwnerTerm>,

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use super::QueueState;
 
-/// The maximum number of remembered puts per queue. Further puts are merged into the last entry,
-/// which can only make the trigger fire earlier.
+/// The maximum number of put times per queue that are tracked for `trigger-max-wait`. Further puts
+/// are merged into the last entry, which can make the trigger fire early but never late.
 const MAX_PUTS: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
@@ -23,11 +23,13 @@ struct MovedPut {
     committed: Timestamp,
 }
 
-/// For each queue, the puts whose put time was changed from the time of the put call to the time of
-/// the commit. Only puts that may still be on the queue are listed. Each list is in ascending order
-/// of both times.
+/// Remembers when handlers called put, for messages that are stamped with the later commit time
+/// instead. Such a message at the front of a queue would otherwise hide older messages from
+/// `trigger-max-wait`.
 ///
-/// The lists are not in [`QueueState`], so that they add nothing to the size of an idle queue.
+/// Each queue's list covers the puts that may still be on the queue, in ascending order of both
+/// call time and commit time. The lists are not in [`QueueState`], so that they add nothing to the
+/// size of an idle queue.
 #[derive(Debug, Default)]
 pub(crate) struct MovedPuts(Mutex<BTreeMap<QueueName, Vec<MovedPut>>>);
 
@@ -52,11 +54,11 @@ impl MovedPuts {
         }
     }
 
-    /// Returns the time from which `trigger-max-wait` is measured. This is `oldest`, the oldest put
-    /// time according to the store, unless a remembered put was called earlier.
+    /// Returns the time since which messages have been waiting on `queue`, for `trigger-max-wait`.
     ///
-    /// Also forgets the puts that were committed before `oldest`, because they no longer hide the
-    /// age of any message.
+    /// `oldest` is the put time of the queue's first message, which may be the time of its commit.
+    /// If a recorded put call was earlier, its time is returned instead. Records of puts committed
+    /// before `oldest` are removed, because they no longer affect the result.
     pub(crate) fn waiting_since(&self, queue: &QueueName, oldest: Timestamp) -> Timestamp {
         let mut queues = self.0.lock();
         let Some(puts) = queues.get_mut(queue) else {
@@ -67,7 +69,7 @@ impl MovedPuts {
         puts.first().map_or(oldest, |put| put.called.min(oldest))
     }
 
-    /// Removes the list of a deleted queue.
+    /// Removes the recorded put times of a deleted queue.
     pub(super) fn forget(&self, queue: &QueueName) {
         self.0.lock().remove(queue);
     }

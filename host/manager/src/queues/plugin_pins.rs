@@ -51,7 +51,8 @@ impl PluginPins {
         pins.unsaved.entry(plugin.clone()).or_insert(stored);
     }
 
-    /// Returns the rows to commit.
+    /// Returns the store writes for the plugins' rollback and rollout records that have changed
+    /// since the last save.
     pub(crate) fn unsaved(&self) -> Vec<RecordChange> {
         let pins = self.0.lock();
         let rows = pins.unsaved.iter().map(|(plugin, pin)| RecordChange {

@@ -14,7 +14,8 @@ use super::state::QueueState;
 /// The number of queue states that each thread caches.
 const KEPT: usize = 2;
 
-/// Cached queue states, each with the number of its manager, most recently used first.
+/// Cached queue states, most recently used first. The `u64` identifies the queue manager, because
+/// one process can run several.
 type RecentQueues = [Option<(u64, Arc<QueueState>)>; KEPT];
 
 thread_local! {

@@ -19,15 +19,17 @@ use super::ManagerState;
 const NAMESPACE: &str = "oncue/manager";
 const KEY: &str = "request-secret";
 
-/// The request secret to use until one has been saved in the store. It is generated once, so that
-/// concurrent first requests all save the same value.
+/// The secret key used to match replies to handlers' requests, until a key has been saved in the
+/// store. It is generated only once, so that concurrent first requests all save the same key.
 #[derive(Default)]
 pub(crate) struct RequestSecret(OnceLock<Bytes>);
 
-/// Derives the tags of requests.
+/// Computes an unguessable tag, an HMAC of the message id, for each request that a handler sends.
+/// The tag ties a reply to its request.
 pub(crate) struct RequestTagger {
     key: hmac::Key,
-    /// The write that must be committed with a request, if the secret is not stored yet.
+    /// The store write that saves the secret key, or `None` if the key is already saved. It must be
+    /// committed together with the request.
     pub(crate) write: Option<StateWrite>,
 }
 

@@ -80,7 +80,9 @@ pub(super) fn resolve_publish<'a>(
     resolve_live(table, &publish.exchange, &keys, &headers, is_live, trace)
 }
 
-/// Works like [`resolve`], as if the queues that are not live had no bindings.
+/// Returns a message's destination queues as [`resolve`] does, but ignores queues for which
+/// `is_live` returns false. If an exchange matches only such queues, the message goes to its
+/// alternate exchange.
 pub(crate) fn resolve_live<'a>(
     table: &'a ExchangeTable,
     exchange: &'a ExchangeName,

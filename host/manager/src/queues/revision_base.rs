@@ -21,8 +21,9 @@ pub(crate) fn read(store: &dyn Store) -> Result<u64, StoreError> {
     Ok(bytes.map_or(0, u64::from_be_bytes))
 }
 
-/// Returns the write that sets a new revision base for a restored store. `now` is the wall-clock
-/// time of the store's first start.
+/// Returns a store write that sets a new offset for the revision numbers of key-value state, so
+/// that clients do not see a revision repeat after a restore. `now` is the wall-clock time of the
+/// first start after the restore.
 pub(crate) fn renewal(now: Timestamp) -> StateWrite {
     let base = now.0.saturating_mul(1000);
     StateWrite {

@@ -86,9 +86,12 @@ impl Route {
         }
     }
 
-    /// Gives a forwarded or resent copy the name of its new queue as its only routing key, if the
-    /// original came through the default exchange. There a key is the address of a queue, which
-    /// dead-lettering and clients' retries use again. On a named exchange it describes the message.
+    /// Replaces the routing keys of a forwarded or resent message with the name of its new queue,
+    /// if the original was published to the default exchange.
+    ///
+    /// On the default exchange, the routing key is a queue name, and dead-lettering and client
+    /// retries route by it again. On other exchanges, the key describes the message and is left
+    /// unchanged.
     #[cold]
     pub(crate) fn readdress_copy(&self, publication: &mut Publication) {
         // With its own name as the key, such a queue would drop the dead letter as a cycle.
@@ -132,9 +135,12 @@ impl Route {
 }
 
 impl ManagerState {
-    /// Returns the stored idempotency key of a put that asks for persistence, if the key belongs to
-    /// a message that the queue's default made non-persistent. The store cannot refuse such a put,
-    /// because that key has no [mark](IdempotencyKey::mark_non_persistent).
+    /// Detects a persistent put that reuses the idempotency key of a non-persistent message.
+    /// Returns the key in its stored form, or `None` if there is no such conflict.
+    ///
+    /// This covers messages that are non-persistent because of the queue's default. The store
+    /// cannot detect that case, because a key is [marked](IdempotencyKey::mark_non_persistent) only
+    /// if the sender explicitly asked for a non-persistent message.
     #[inline]
     pub(crate) fn non_persistent_key(
         &self,

@@ -49,8 +49,8 @@ impl ManagerState {
         Ok(queues)
     }
 
-    /// Removes each `QUEUE@MANAGER` whose queue is also listed under its local name, so that the
-    /// queue gets one copy.
+    /// Removes duplicate destinations, so that each queue gets one copy of a message. If the same
+    /// queue is listed as both `QUEUE` and `QUEUE@MANAGER`, only `QUEUE` is kept.
     #[inline]
     pub(crate) fn remove_aliases(&self, queues: &mut Vec<QueueName>) {
         if queues.len() > 1 && queues.iter().any(QueueName::is_remote) {
@@ -142,7 +142,8 @@ impl ManagerState {
         }
     }
 
-    /// Adds a change to a plan. Returns whether it changes an exchange or a binding.
+    /// Validates a change to an exchange or a binding and stages it in `plan`. Returns false if the
+    /// change has no effect.
     pub(crate) fn plan_change(
         &self,
         plan: &mut Plan<'_>,
@@ -200,7 +201,9 @@ impl ManagerState {
     }
 }
 
-/// Returns the queues of the matching bindings, and those that the default exchange names.
+/// Returns the queues to which `exchange` routes a message with these routing keys and headers. If
+/// the message reaches the default exchange, each routing key is also treated as a queue name.
+/// `trace` is called for each routing step.
 pub(crate) fn resolve<'a>(
     table: &'a ExchangeTable,
     exchange: &'a ExchangeName,

@@ -6,10 +6,12 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
-/// How long the alarm stays raised after the last refusal, in milliseconds.
+/// How long the alarm stays raised after a queue last refused a put because it had used up its
+/// quota of a resource, in milliseconds.
 const ALARM_TIME: Millis = 60_000;
 
-/// The resource and the time of each queue's last refusal.
+/// The queues that recently refused a put because they had used up their quota of a resource. Each
+/// entry holds the resource's name and the time of the latest refusal.
 #[derive(Debug, Default)]
 pub(crate) struct ShareRefusals(Mutex<BTreeMap<QueueName, (&'static str, Timestamp)>>);
 
@@ -18,8 +20,9 @@ impl ShareRefusals {
         self.0.lock().insert(queue.clone(), (resource, now));
     }
 
-    /// Returns each queue with the description of its alarm. A queue whose alarm must be cleared is
-    /// returned once with `None`.
+    /// Returns the alarm text for each queue that recently refused a put because its quota was used
+    /// up. When a queue's alarm times out, the queue is listed one last time with `None`, so that
+    /// the caller clears the alarm.
     pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
         let mut alarms = Vec::new();
         self.0.lock().retain(|queue, (resource, time)| {

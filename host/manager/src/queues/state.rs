@@ -52,7 +52,8 @@ pub struct QueueState {
     pub(super) moving: Box<HotCounters>,
     /// Whether the queue was deleted. A new queue with the same name gets a new state.
     pub(super) gone: AtomicBool,
-    /// The position of the queue in the order of registration. It tells queues of one name apart.
+    /// A serial number that is assigned when the queue is registered. It distinguishes this queue
+    /// from a deleted queue of the same name.
     pub(super) serial: AtomicU64,
     /// Whether the queue has been idle since the scheduler last checked it, so that the periodic
     /// sweep can skip it. Only the scheduler writes this flag.

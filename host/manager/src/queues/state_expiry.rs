@@ -16,7 +16,8 @@ use parking_lot::RwLock;
 use super::ManagerState;
 use crate::contract::state_value;
 
-/// The namespace of the rows. No plugin can have this name.
+/// The key-value namespace for the index of expiring state keys and the list of plugins that use
+/// expiry. No plugin can have this name, so it cannot collide with a handler's state.
 pub(crate) const NAMESPACE: &str = "oncue/state-expiry";
 
 /// The first character of the key of every row in [`NAMESPACE`]. No state key of a plugin starts
@@ -32,7 +33,8 @@ const PLUGIN_ROW: &str = "\u{1e}plugin/";
 /// would pass a value's expiry header to handlers as part of the value.
 pub(crate) const GUARD_ROW: &str = "oncue/state-expiry";
 
-/// Returns the change that writes [`GUARD_ROW`]. It must commit together with an expiring value.
+/// Returns the write for [`GUARD_ROW`], the marker that keeps versions without state expiry from
+/// opening the store. It must be in the same commit as a state value that has an expiry.
 #[cold]
 pub(crate) fn guard() -> RecordChange {
     let reason = b"\"a plugin's state has keys that expire\"";

@@ -21,20 +21,21 @@ use crate::contract::error::ApiError;
 /// is stored as a process definition that they cannot parse.
 pub(crate) const AMQP_ROW: &str = "oncue/amqp";
 
-/// The first revision of the process attributes whose workers understand AMQP properties.
+/// The lowest `attributes_revision` that a worker must report to be considered able to handle AMQP
+/// properties.
 pub(crate) const AMQP_REVISION: u32 = 2;
 
 /// Tracks whether the store has been marked with [`AMQP_ROW`].
 #[derive(Default)]
 pub(crate) struct AmqpGate {
-    /// Whether the row is known to be durable.
+    /// Whether the marker row [`AMQP_ROW`] is known to be stored durably.
     is_marked: AtomicBool,
     pending: Mutex<Pending>,
 }
 
 #[derive(Default)]
 struct Pending {
-    /// The commit that writes the row.
+    /// The commit in progress that writes the marker row [`AMQP_ROW`].
     commit: Option<Commit>,
     /// The name and version of a connected worker that is too old.
     old_worker: Option<(String, String)>,
@@ -67,7 +68,9 @@ impl ManagerState {
         }
     }
 
-    /// Works like [`Self::require_amqp`], but does not mark the store.
+    /// Checks that no older host or worker prevents the use of AMQP features. Unlike
+    /// [`Self::require_amqp`], this does not write the marker that keeps older versions from
+    /// opening the store.
     #[inline]
     pub(crate) fn allows_amqp(&self) -> Result<(), ApiError> {
         match self.amqp_gate.is_marked.load(Ordering::Acquire) {
@@ -90,7 +93,8 @@ impl ManagerState {
         }
     }
 
-    /// Returns why a queue cannot be defined yet, if it has an encoded name.
+    /// Returns a validation error if `queue` has an escaped AMQP name while a host or worker that
+    /// is too old to understand such names is connected.
     pub(crate) fn encoded_name_fault(&self, queue: &QueueName) -> Option<Fault> {
         let error = queue.is_encoded().then(|| self.check_amqp().err())??;
         Some(Fault {
@@ -110,7 +114,8 @@ impl ManagerState {
         }
     }
 
-    /// Submits [`AMQP_ROW`], unless it is stored or is being stored.
+    /// Starts writing [`AMQP_ROW`], the marker that keeps versions without AMQP support from
+    /// opening the store. No write is started if the marker is already stored or being written.
     #[cold]
     pub(crate) fn mark_for_amqp(&self) {
         let mut pending = self.amqp_gate.pending.lock();
@@ -137,9 +142,11 @@ impl ManagerState {
         }));
     }
 
-    /// Adds the marker row [`AMQP_ROW`] to `unit` if the marker was submitted in its own commit but
-    /// is not yet known to be durable. This ensures that the unit's data is never stored without
-    /// the marker, even if that other commit fails.
+    /// Ensures that `unit` cannot store AMQP data without [`AMQP_ROW`], the marker that keeps older
+    /// versions from opening the store.
+    ///
+    /// The marker is first submitted in a separate commit, which may fail. Until that commit is
+    /// known to have succeeded, this adds the marker to `unit` too.
     #[inline]
     pub(crate) fn add_amqp_mark(&self, unit: &mut Unit) {
         let is_marked = || self.amqp_gate.is_marked.load(Ordering::Acquire);

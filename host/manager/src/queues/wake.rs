@@ -58,7 +58,8 @@ pub(crate) struct Wakeups {
     wakes_loop: AtomicBool,
     /// Whether a task has emptied the queue and is waiting for another message.
     idle_wait: AtomicBool,
-    /// The number of additional tasks that are waiting on the empty queue.
+    /// The number of tasks that are waiting for a message on the empty queue, excluding the first
+    /// waiter, which `idle_wait` tracks.
     extra_waits: AtomicU32,
     /// The number of waiting tasks that may start on a message before its put is durable.
     uncommitted_waits: AtomicU32,
@@ -142,11 +143,11 @@ impl Wakeups {
         }
     }
 
-    /// Tries to avoid waking the scheduler, by leaving new messages to running tasks that are about
-    /// to check the queue.
+    /// Returns true if a running task will soon poll the queue and pick up the new messages, so
+    /// that the scheduler need not be woken.
     ///
-    /// Returns false if no task is about to check the queue. Also returns false if a task is idle
-    /// on this queue, or if slow handlers may be occupying the threads.
+    /// Returns false if no task is about to poll, if a task is waiting idle on this queue, or if
+    /// slow handlers may be occupying the threads.
     fn is_left_to_tasks(&self, target: &impl WakeTarget) -> bool {
         !self.idle_wait.load(SeqCst)
             && self.polling.load(SeqCst) > 0
@@ -154,12 +155,12 @@ impl Wakeups {
             && self.leave(|polling| polling > 0)
     }
 
-    /// Hands responsibility for new messages to the tasks that are about to check the queue.
-    /// Returns false if there are too few such tasks, in which case the caller must wake the
-    /// scheduler.
+    /// Tries to leave new messages to the running tasks that are about to poll the queue. `suffice`
+    /// receives the number of those tasks and returns whether they are enough. If this method
+    /// returns false, the caller must wake the scheduler.
     ///
-    /// The flag is set before the tasks are counted. A task that stops concurrently therefore
-    /// either sees the flag or is not counted.
+    /// The `left` flag is set before the tasks are counted. A task that stops polling concurrently
+    /// therefore either sees the flag or is not counted.
     pub(crate) fn leave(&self, suffice: impl Fn(u32) -> bool) -> bool {
         self.left.store(true, SeqCst);
         suffice(self.polling.load(SeqCst)) || !self.take_left()
@@ -207,8 +208,9 @@ impl Wakeups {
         self.polling.fetch_add(1, SeqCst);
     }
 
-    /// Records that a task is no longer about to check the queue. Returns true if the task was
-    /// expected to fetch new messages, in which case the caller must wake the scheduler.
+    /// Removes the calling task from the count of tasks that will soon poll the queue. Returns true
+    /// if new messages arrived that those tasks were expected to fetch, in which case the caller
+    /// must wake the scheduler.
     #[must_use]
     pub(crate) fn stop_polling(&self) -> bool {
         self.polling.fetch_sub(1, SeqCst);
@@ -234,8 +236,8 @@ impl Wakeups {
         (!taken).then(|| IdleWait(&self.idle_wait))
     }
 
-    /// Registers an additional waiting task. Returns `None` if more tasks would be waiting than
-    /// there are threads to run them.
+    /// Registers a task that waits on the empty queue while another task is already waiting.
+    /// Returns `None` if the waiting tasks would outnumber the `workers` threads that can run them.
     pub(crate) fn begin_extra_wait(&self, workers: usize) -> Option<CountedWait<'_>> {
         let before = self.extra_waits.fetch_add(1, SeqCst);
         let wait = CountedWait(&self.extra_waits);

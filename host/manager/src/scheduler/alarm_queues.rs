@@ -54,8 +54,8 @@ pub(crate) struct AlarmQueues {
 pub(crate) struct Receiver {
     queue: Arc<QueueState>,
     outbox: Outbox,
-    /// The commit in progress, with the alarm notifications that it puts and the number of dropped
-    /// notifications that it reports.
+    /// The commit in progress, the alarm notifications that it puts on the queue, and the number of
+    /// earlier notifications that it reports as dropped.
     under_way: Option<(Commit, Vec<Notice>, u64)>,
     not_before: Timestamp,
     /// The time at which delivery of alarm notifications to this queue stalled. A successful put

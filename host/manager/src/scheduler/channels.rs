@@ -295,7 +295,8 @@ impl ChannelTable {
         (wanted.resolve().usage != Usage::Transmission).then(|| Fault::new("usage", message))
     }
 
-    /// Puts a durable channel definition into effect.
+    /// Creates or updates a channel in memory after its definition has been stored, and returns the
+    /// channel.
     pub(super) fn install(
         &mut self,
         cx: &mut Context,

@@ -26,7 +26,8 @@ pub(super) const ROW: &str = "checkpoint";
 /// The interval between checkpoints, in milliseconds.
 const PERIOD: Millis = 60_000;
 
-/// The clock state, alarm start times and recent losses that are saved for the next run.
+/// The state that is saved periodically so that it survives a restart: the clock state, the start
+/// time of each alarm, and the records of recently lost messages and database commits.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Checkpoint {
@@ -65,7 +66,8 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Returns the current checkpoint, which the caller commits.
+    /// Returns a store row with a snapshot of the clock and alarm state, and schedules the next
+    /// checkpoint. The caller must commit the row.
     pub(super) fn row(&mut self, cx: &mut Context, now: Timestamp) -> RecordChange {
         self.next = now.after(PERIOD);
         cx.alarms.receivers.last_sent = None;

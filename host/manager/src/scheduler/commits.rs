@@ -37,7 +37,8 @@ impl Commits {
         self.submit_traced(unit, held, Vec::new());
     }
 
-    /// Submits the settlement of claimed messages, and emits `spans` once it is durable.
+    /// Submits a commit that applies the outcomes in `settles`, such as removal, to messages that
+    /// `owner` has claimed. Emits the trace `spans` once the commit is durable.
     pub(super) fn settle(&mut self, owner: OwnerId, settles: Vec<Settle>, spans: Vec<Span>) {
         let held = settles.iter().map(|it| (it.queue.clone(), it.sequence));
         let held = Some((owner, held.collect()));

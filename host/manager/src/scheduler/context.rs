@@ -79,7 +79,8 @@ impl Context {
         }
     }
 
-    /// Adds or removes a queue as a receiver of alarms. A new receiver gets the raised alarms.
+    /// Subscribes a queue to alarm notifications, or unsubscribes it, to match its definition. A
+    /// newly subscribed queue is sent the alarms that are currently raised.
     pub(super) fn update_alarm_receiver(&mut self, name: &QueueName, now: Timestamp) {
         let entry = self.catalog.queues.get(name);
         if !entry.is_some_and(|entry| entry.attributes.receives_alarms) {

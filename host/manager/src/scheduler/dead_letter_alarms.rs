@@ -22,8 +22,10 @@ use super::context::Context;
 use super::rows::{delete_row, host_rows, row};
 use crate::queues::ManagerState;
 
-/// The prefix of the store rows that name holders which no local definition may name: former
-/// backout queues, and queues that received dead letters from another queue manager.
+/// The name prefix of the store rows that mark a queue as holding dead letters.
+///
+/// These rows cover queues that no local `backout-queue` attribute may point to: former backout
+/// queues, and queues that received dead letters from another queue manager.
 const FORMER_ROW_PREFIX: &str = "former-backout/";
 
 /// The number of messages that a scan reads at a time.
@@ -36,7 +38,8 @@ const SWEEP_BYTES: u64 = 4 << 20;
 /// [`SWEEP_BYTES`]. There is a maximum because large bodies are not read.
 const MESSAGE_BYTES: (u64, u64) = (4 << 10, 1 << 20);
 
-/// The delay before a scan that missed messages or failed is repeated.
+/// The delay before a queue's dead letters are counted again after a failed or incomplete scan, in
+/// milliseconds.
 const RESCAN_DELAY: Millis = 60_000;
 
 /// Numbers of dead letters by the queue that they came from.
@@ -51,7 +54,8 @@ type Version = (u64, u64);
 pub(crate) struct DeadLetterAlarms {
     /// Queues that were named as a backout queue since the host started.
     backout_queues: BTreeSet<QueueName>,
-    /// Other queues that may have a row with the prefix [`FORMER_ROW_PREFIX`].
+    /// The queues, besides `backout_queues`, that the store may have marked as holding dead
+    /// letters. Such a mark is a row with the prefix [`FORMER_ROW_PREFIX`].
     recorded: BTreeSet<QueueName>,
     /// The scan state of each non-empty backout or dead-letter queue.
     holders: BTreeMap<QueueName, Holder>,
@@ -78,9 +82,11 @@ struct Scan {
     arrived: Origins,
 }
 
-/// Returns the current backout queue of `queue`, if changing the attribute to `next` would stop
-/// using it. Returns `None` if that backout queue is not defined or is the manager's dead-letter
-/// queue.
+/// Returns the backout queue that `queue` would stop using if its `backout-queue` attribute were
+/// set to `next`.
+///
+/// Returns `None` if nothing changes, or if the current backout queue is undefined or is the
+/// manager's dead-letter queue.
 pub(super) fn former_holder(
     catalog: &Catalog,
     queue: &QueueName,
@@ -97,14 +103,17 @@ pub(super) fn former_holder_row(holder: &QueueName) -> RecordChange {
     row(RecordKind::Host, &name, &true)
 }
 
-/// The holder and the source queue of each dead letter in a batch from another queue manager. The
-/// source queue need not be defined here, so nothing else identifies the holder as a backout queue.
+/// The dead letters in a batch from another queue manager. Each entry is the local backout queue
+/// that receives the message, followed by the queue on which the message failed.
+///
+/// The second queue may be defined only on the sender. This list is then the only sign that the
+/// first queue is used as a backout queue.
 #[derive(Default)]
 pub(crate) struct ReceivedDeadLetters(Vec<(QueueName, QueueName)>);
 
 impl ReceivedDeadLetters {
-    /// Finds the dead letters that `unit` puts on backout queues, and adds a row for each of those
-    /// queues to `unit`.
+    /// Finds the dead letters that `unit` puts on backout queues. Adds a metadata row to `unit` for
+    /// each of those queues, so that they are still monitored for dead letters after a restart.
     pub(crate) fn record(shared: &ManagerState, unit: &mut Unit) -> Self {
         let letters = Vec::from_iter(unit.puts.iter().filter_map(|put| {
             let (holder, origin) = (&put.queue, &put.dead_letter.as_ref()?.queue);
@@ -161,7 +170,8 @@ impl Holder {
         }
     }
 
-    /// Reads the next page of the scan, and returns its cost against [`SWEEP_BYTES`].
+    /// Counts the dead letters in the next page of the queue's messages. Returns the number of
+    /// bytes to deduct from the read budget [`SWEEP_BYTES`].
     fn read_page(&mut self, store: &dyn Store, queue: &QueueName, now: Timestamp) -> u64 {
         let (least, most) = MESSAGE_BYTES;
         let Some(mut scan) = self.scan.take() else {
@@ -229,7 +239,8 @@ impl DeadLetterAlarms {
         }
     }
 
-    /// Continues the scans in progress, starting with the scan that has waited longest.
+    /// Continues counting the dead letters on backout and dead-letter queues, within a read budget.
+    /// The queue that was read least recently goes first.
     fn scan(&mut self, store: &dyn Store, now: Timestamp) {
         let scanning = self.holders.iter_mut().filter(|(_, it)| it.scan.is_some());
         let mut scanning: Vec<_> = scanning.collect();

@@ -108,8 +108,8 @@ impl DueMessages {
         cx.shared.store.next_due()
     }
 
-    /// Returns the settlement that keeps an expired dead letter instead of deleting it, or `None`
-    /// if the message is not to be kept.
+    /// Returns the action that keeps an expired dead letter on its queue. Returns `None` if the
+    /// message is not a dead letter, or if the host is configured to delete expired dead letters.
     fn keep_expired(
         &self,
         catalog: &Catalog,
@@ -198,8 +198,11 @@ impl DueMessages {
     }
 }
 
-/// Claims a batch of due messages, or returns `None` if there are none. The expired messages of
-/// declared queues go to the discard backlog instead, and the batch ends early if that is full.
+/// Claims a batch of messages whose delay, lease or time to live has ended. Returns `None` if there
+/// are none.
+///
+/// Expired messages of client-declared queues go to a separate list of messages to discard, instead
+/// of being returned. The batch ends early if that list is full.
 fn claim_batch(
     shared: &ManagerState,
     restored: &RestoredExpiry<'_>,

@@ -14,7 +14,7 @@ use crate::contract::state_value::has_expired;
 use crate::queues::ManagerState;
 use crate::queues::state_expiry::{NAMESPACE, parse_index_key};
 
-/// The maximum number of keys in one batch.
+/// The maximum number of expired key-value entries that one commit deletes.
 const BATCH_KEYS: usize = 256;
 
 /// The size limit of a batch, in bytes. A batch ends early once the values read for it reach this
@@ -28,7 +28,8 @@ pub(crate) struct ExpiredState {
 }
 
 impl ExpiredState {
-    /// Submits the next batch, unless one is being written or no key has expired.
+    /// Submits a commit that deletes the next batch of expired key-value entries. Does nothing if
+    /// the previous commit is pending or no entry has expired.
     pub(super) fn sweep(&mut self, cx: &Context, now: Timestamp) {
         let (shared, host) = (&cx.shared, &cx.catalog.host);
         if !shared.expiring_plugins.any() || self.writing.is_some() {
@@ -47,7 +48,8 @@ impl ExpiredState {
         }
     }
 
-    /// Continues with the next batch once the previous one is durable.
+    /// Checks the pending commit that deletes expired key-value entries, and submits the next batch
+    /// once it is durable.
     #[inline]
     pub(super) fn poll(&mut self, cx: &Context, now: Timestamp) {
         let Some(commit) = &mut self.writing else {
@@ -62,7 +64,8 @@ impl ExpiredState {
     }
 }
 
-/// Returns a unit of work that deletes the keys that expired first, with their index rows.
+/// Returns a unit of work that deletes one batch of expired key-value entries, earliest expiry
+/// first. It also deletes their rows in the expiry index.
 fn batch(shared: &ManagerState, now: Timestamp) -> Result<Unit, StoreError> {
     let (store, mut unit, mut bytes) = (&shared.store, Unit::default(), 0);
     for row in store.state_keys(NAMESPACE, None, BATCH_KEYS)? {

@@ -36,7 +36,8 @@ const NOTE_TIME: Duration = Duration::from_secs(600);
 pub(crate) struct Inheritance {
     /// The random id of the host process that wrote this state.
     nonce: u64,
-    /// The owner's clock state, which is more recent than the checkpoint's.
+    /// The clock state of the host that owns the store. It is sent with each heartbeat, so it is
+    /// newer than the copy that is periodically saved in the store.
     pub(crate) time: TimeNote,
     pub(crate) in_flight: Vec<Mark>,
 }

@@ -39,7 +39,7 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    /// Returns a queue's note, creating it if necessary.
+    /// Returns the scheduler's bookkeeping entry for a queue, creating it if necessary.
     pub(super) fn note(&mut self, queue: &QueueName) -> &mut Note {
         self.by_queue.entry(queue.clone()).or_default()
     }

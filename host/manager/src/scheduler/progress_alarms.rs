@@ -91,7 +91,9 @@ impl Stalls {
         self.remember_expiry(ran, queue);
     }
 
-    /// Keeps a queue failing for the next hour, unless one of its messages succeeds.
+    /// Records that a message of `queue` expired after failed attempts. The queue then counts as
+    /// failing for the next hour, or until one of its messages succeeds. `ran` is the current
+    /// monotonic time.
     pub(super) fn remember_expiry(&mut self, ran: Millis, queue: &QueueName) {
         let stall = self.by_queue.entry(queue.clone()).or_default();
         stall.failed_message_expired(ran);

@@ -16,23 +16,29 @@ use super::context::Context;
 use super::progress_alarms::Stalls;
 use crate::contract::declared::Loss;
 
-/// How long a loss is remembered, in milliseconds.
+/// How long lost messages or lost database commits are remembered for their alarms, in
+/// milliseconds.
 const REMEMBERED: Millis = 3_600_000;
 
-/// How much later than its saved time a loss must recur to cause an early checkpoint, in
-/// milliseconds. It is longer than the interval of checkpoints, so continuous losses cause none.
+/// How far the saved time of a recurring data loss may lag behind its latest occurrence, in
+/// milliseconds. A larger lag causes an early checkpoint.
+///
+/// This exceeds the regular checkpoint interval, so continuous losses cause no extra checkpoints.
 const MAX_LAG: Millis = 120_000;
 
 /// The maximum number of queues whose expired messages are remembered.
 const MAX_QUEUES: usize = 1_000;
 
-/// The stored form of the recent losses. Each entry has the time of its last loss.
+/// The recent losses of messages and of database commits, which are saved so that their alarms
+/// survive a restart. Each entry has the time of the latest occurrence.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SavedLosses {
-    /// The declared queues that dropped messages, with the number and the last cause.
+    /// The client-declared queues that dropped messages. Each value is the number of dropped
+    /// messages, followed by the cause and the time of the latest drop.
     queues: BTreeMap<QueueName, (u64, Loss, Timestamp)>,
-    /// The exchanges that dropped messages because of an unusable alternate.
+    /// The exchanges that dropped unmatched messages because their alternate exchange could not
+    /// route any message, each with the time of the latest drop.
     exchanges: BTreeMap<ExchangeName, Timestamp>,
     /// The queues on which messages expired after failed attempts.
     expiries: BTreeMap<QueueName, Timestamp>,
@@ -41,8 +47,9 @@ pub(crate) struct SavedLosses {
 }
 
 impl SavedLosses {
-    /// Reads the losses of a checkpoint. Unreadable losses are ignored, because a cause that only
-    /// a newer version knows must not prevent a start.
+    /// Deserializes the saved records of data loss, and returns an empty set if they cannot be
+    /// parsed. A newer release may have saved a cause that this release does not know, and that
+    /// must not keep the host from starting.
     pub(super) fn or_none<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let value = serde_json::Value::deserialize(from)?;
         Ok(serde_json::from_value(value).unwrap_or_default())
@@ -52,14 +59,17 @@ impl SavedLosses {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct LostCommits {
     detail: String,
-    /// When the database's connection pool last reported the loss.
+    /// When the connection pool last reported that the database has lost committed transactions.
     reported: Timestamp,
-    /// Whether the pool reported the loss in this run, and so decides when the alarm clears.
+    /// Whether the connection pool has reported these lost commits since the host started. If so,
+    /// the alarm clears when the pool stops reporting them. Otherwise the entry predates the
+    /// restart, and expires with age.
     #[serde(skip)]
     is_current: bool,
 }
 
-/// The recent losses that only the scheduler knows, and the content of the last checkpoint.
+/// Tracks recent data loss for alarms: messages that expired after failed attempts, and commits
+/// that a database lost. It also keeps a copy of the last saved records, to detect unsaved changes.
 #[derive(Default)]
 pub(crate) struct RecentLosses {
     expiries: BTreeMap<QueueName, Timestamp>,
@@ -86,8 +96,9 @@ impl RecentLosses {
         !self.databases.is_empty()
     }
 
-    /// Records the losses that the connection pools report now. Returns their descriptions,
-    /// together with those of recent losses from before the restart.
+    /// Records which databases have lost committed transactions, according to the connection pools'
+    /// current `reports`. Returns the alarm texts for these databases, and for recent losses from
+    /// before the host restarted.
     pub(super) fn update_lost_commits(
         &mut self,
         reports: Vec<(DatabaseName, String)>,
@@ -107,7 +118,8 @@ impl RecentLosses {
     }
 }
 
-/// Restores the losses of the previous run. The periodic checks then raise their alarms again.
+/// Loads the records of data loss that were saved before the host restarted. The periodic checks
+/// then raise their alarms again.
 pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLosses) {
     let (now, ran) = (cx.shared.now(), cx.shared.clock.ran());
     let is_recent = |time: Timestamp| now.since(time) < REMEMBERED;
@@ -124,7 +136,8 @@ pub(crate) fn restore(cx: &mut Context, stalls: &mut Stalls, mut saved: SavedLos
     };
 }
 
-/// Returns the losses for a new checkpoint.
+/// Returns a snapshot of the recent data losses to store in a checkpoint, so that their alarms
+/// survive a restart.
 pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
     let losses = &mut cx.losses;
     losses
@@ -139,7 +152,8 @@ pub(super) fn save(cx: &mut Context, now: Timestamp) -> SavedLosses {
     losses.saved.clone()
 }
 
-/// Returns whether a crash would now clear the alarm for a loss, or shorten it noticeably.
+/// Returns whether a recent data loss is missing from the last checkpoint, or is saved there with a
+/// much older time. After a crash, its alarm would then be missing or would clear too early.
 pub(super) fn has_unsaved(cx: &Context) -> bool {
     let saved = &cx.losses.saved;
     let queues = cx.shared.declared.losses.snapshot();

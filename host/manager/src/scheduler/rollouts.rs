@@ -184,7 +184,8 @@ impl Rollouts {
         }
     }
 
-    /// Returns a plugin's view, including its rollout.
+    /// Returns the API representation of a plugin, including the progress of any gradual rollout of
+    /// a new version.
     pub(crate) fn plugin_view(&self, update: &PluginUpdate) -> PluginView {
         PluginView {
             rollout: self.all.get(&update.name).map(Entry::view),

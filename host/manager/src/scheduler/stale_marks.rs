@@ -11,17 +11,19 @@ use oncue_store::{Store, StoreError};
 use super::context::Context;
 use crate::tasks::request_marks::{NAMESPACE, deletion};
 
-/// The maximum number of marks that one periodic check examines.
+/// The maximum number of `RequestMark` records that one periodic cleanup examines. Each record
+/// notes that a handler sent a request for a message.
 const BATCH_MARKS: usize = 256;
 
 /// The interval between two scans for the request marks of messages that no longer exist, in
 /// milliseconds. It is also the delay before the first scan.
 const PASS_INTERVAL: Millis = 10 * 60_000;
 
-/// The progress of the search for stale request marks.
+/// The progress of the periodic cleanup of `RequestMark` records. Each record notes that a handler
+/// sent a request for a message, and is obsolete once that message is gone.
 pub(crate) struct StaleMarks {
     next_pass: Timestamp,
-    /// The key of the last mark that the current pass has examined.
+    /// The key of the last record that the cleanup scan has examined, or `None` between scans.
     cursor: Option<String>,
 }
 
@@ -33,7 +35,8 @@ impl StaleMarks {
         }
     }
 
-    /// Deletes the stale request marks in the next batch, if a scan is due or in progress.
+    /// Examines the next batch of `RequestMark` records, and deletes those whose message no longer
+    /// exists. Does nothing unless a scan is due or in progress.
     pub(super) fn sweep(&mut self, cx: &Context, now: Timestamp) {
         let host = &cx.catalog.host;
         if now < self.next_pass || host.store_stopped || host.draining {
@@ -50,8 +53,11 @@ impl StaleMarks {
     }
 }
 
-/// Examines one batch of request marks after the key `after`, and deletes those whose message no
-/// longer exists. Returns the key at which to continue, or `None` after the last mark.
+/// Deletes the obsolete entries in one batch of `RequestMark` records, starting after the key
+/// `after`. Each record notes that a handler sent a request for a message, and is obsolete once
+/// that message is gone.
+///
+/// Returns the key at which to continue, or `None` after the last record.
 fn delete_batch(store: &dyn Store, after: Option<&str>) -> Result<Option<String>, StoreError> {
     let mut keys = store.state_keys(NAMESPACE, after, BATCH_MARKS)?;
     let mut unit = Unit::default();

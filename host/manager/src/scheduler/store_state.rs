@@ -17,7 +17,8 @@ use crate::queues::ManagerState;
 /// Whether the store accepts writes.
 #[derive(Default)]
 pub(crate) struct StoreState {
-    /// The state that the store last reported.
+    /// The reason that the store last reported for refusing writes, or `None` if it is writable
+    /// according to its last report.
     pub(super) told: Option<StopReason>,
     /// The reason why the store accepts no writes, if any. Unlike `told`, this also covers the case
     /// that the host's ownership lease has expired and the store has not noticed yet.
@@ -26,8 +27,8 @@ pub(crate) struct StoreState {
 }
 
 impl StoreState {
-    /// Returns whether the scheduler's view of the store's health differs from what the store last
-    /// reported, such as after a lease expiry that the store has not noticed. The store then sends
+    /// Returns whether `stopped` differs from the state that the store last reported. For example,
+    /// the host's lease may have expired without the store noticing. In that case, the store sends
     /// no event when writes become possible again.
     pub(super) fn is_unreported(&self) -> bool {
         self.stopped != self.told

@@ -194,9 +194,11 @@ fn take_unsettled<'a>(
     Ok(taken)
 }
 
-/// Returns whether a message that the crash recovery file lists was really still being handled at
-/// the crash. The file's entry is removed shortly after the outcome is committed. A message that is
-/// now gone, delayed or leased had therefore already been handled.
+/// Returns whether a message listed in the crash recovery file was still being handled when the
+/// host crashed.
+///
+/// The file can be out of date, because an entry is removed shortly after the message's outcome is
+/// committed. A message that is now gone, delayed or leased had already been handled.
 pub(super) fn is_free(
     shared: &ManagerState,
     queue: &QueueName,

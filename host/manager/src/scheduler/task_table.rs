@@ -39,7 +39,8 @@ pub(crate) struct ActiveTask {
     pub(crate) trace: Trace,
     /// The time from the event that fired the trigger to the task's start, in milliseconds.
     pub(crate) start_latency: Millis,
-    /// The value of [`QueueState::removals`] when the task started.
+    /// The number of commits that had removed messages from the queue when the task started
+    /// ([`QueueState::removals`]). A higher value later shows that the queue has made progress.
     pub(crate) removals: u64,
     /// The trigger's type.
     pub(crate) kind: &'static str,

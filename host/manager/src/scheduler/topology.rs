@@ -44,19 +44,21 @@ fn target_reason(error: ApiError) -> String {
     }
 }
 
-/// The declared queues that a definition set creates.
+/// The new queues that a definitions file creates as if an AMQP client had declared them.
 #[derive(Default)]
 pub(super) struct NewDeclarations {
     pub(super) queues: BTreeMap<QueueName, Declaration>,
-    /// The names of the entries in `queues` that the definition set only declares, without setting
-    /// any attributes.
+    /// The names in `queues` that appear only in the `declared` table of the definitions file, and
+    /// have no entry in its `queue` table.
     implied: BTreeSet<String>,
 }
 
 impl NewDeclarations {
-    /// Adds a queue definition to `set` for each queue that the set declares and that does not
-    /// exist yet. Each declared queue in the set's definitions gets the attributes that its
-    /// declaration implies, unless the set overrides them.
+    /// Expands the AMQP-style queue declarations in a definitions file into ordinary queue
+    /// definitions in `set`. Returns the declarations whose queues do not exist yet.
+    ///
+    /// A declared queue's attributes are derived from its declaration, unless `set` gives them
+    /// explicitly. Conflicts with existing queues are added to `faults`.
     pub(super) fn add_to(
         catalog: &Catalog,
         set: &mut DefinitionSet,
@@ -135,8 +137,11 @@ impl NewDeclarations {
     }
 }
 
-/// Adds a set's exchanges and bindings to `plan`, and returns the changes. `new_queues` and
-/// `channels` have the queues that the same set creates and the channels that it defines.
+/// Adds the exchanges and bindings of a definitions file to `plan`, and returns the changes. Errors
+/// are added to `faults`.
+///
+/// `new_queues` and `channels` come from the same file, so bindings may refer to them before they
+/// exist.
 pub(super) fn plan_routing(
     shared: &ManagerState,
     plan: &mut Plan<'_>,

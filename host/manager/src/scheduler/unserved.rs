@@ -83,9 +83,11 @@ pub(super) fn awaits_clients(catalog: &Catalog, entry: &QueueEntry) -> bool {
         && (catalog.shared.queue_state(&entry.name)).is_some_and(|it| it.declared.is_some())
 }
 
-/// Returns the text that replaces the reason `no-process` for a declared queue without a process,
-/// or `None` for any other queue. Clients consume such a queue, so its owner needs a consumer
-/// rather than a process.
+/// Describes whether a client-declared queue without a handler has consumers. Returns `None` for
+/// any other queue.
+///
+/// The text replaces the usual `no-process` explanation, because such a queue is meant to be
+/// consumed by clients and needs no handler.
 pub(super) fn consumers_text(catalog: &Catalog, entry: &QueueEntry) -> Option<&'static str> {
     let (shared, name) = (&catalog.shared, &entry.name);
     let queue = shared.queue_state(name);
@@ -98,7 +100,8 @@ pub(super) fn consumers_text(catalog: &Catalog, entry: &QueueEntry) -> Option<&'
     })
 }
 
-/// Rewords the explanation of a declared queue that has no process.
+/// Adjusts the `explain` command's output for a client-declared queue without a handler, so that it
+/// refers to consumers instead of a missing process definition.
 pub(super) fn explain_declared(catalog: &Catalog, entry: &QueueEntry, view: &mut Explanation) {
     let Some(why) = consumers_text(catalog, entry) else {
         return;

@@ -6,11 +6,15 @@ use oncue_core::names::DatabaseName;
 
 use crate::contract::port::PortError;
 
-/// The maximum total size of the puts that commit with a transaction, in bytes. They must fit into
-/// an inbox row, and into one commit of a shared store with the shortest lease.
+/// The maximum total size of the messages that a unit of work may put if it has an exactly-once
+/// database transaction, in bytes.
+///
+/// The messages must fit into one row of the database's inbox table of processed messages. They
+/// must also fit into one commit of a shared store, even with the shortest ownership lease.
 const MAX_PUT_BYTES: u64 = 32 << 20;
 
-/// Checks that puts of `bytes` in total can commit with an exactly-once database.
+/// Fails if a unit of work's outgoing messages, `bytes` in total, are too large to be saved in its
+/// exactly-once transaction on `database`.
 pub(super) fn check_put_bytes(bytes: u64, database: &DatabaseName) -> Result<(), PortError> {
     if bytes > MAX_PUT_BYTES {
         return Err(PortError::TooLarge(format!(

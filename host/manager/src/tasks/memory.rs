@@ -35,7 +35,7 @@ pub(super) struct MemoryAccount {
     grant: u64,
     /// The memory usage that the sandbox last reported, in bytes.
     pub(super) sandbox: AtomicU64,
-    /// The bytes that are borrowed from the reserve.
+    /// The number of bytes that the task has borrowed from the host-wide memory reserve.
     borrowed: AtomicU64,
 }
 

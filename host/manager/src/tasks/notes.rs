@@ -94,7 +94,8 @@ impl Notes {
         }
     }
 
-    /// Returns the hints for a record with the given failure detail and log.
+    /// Returns troubleshooting hints for the task's history record. They are derived from the
+    /// handler's behaviour, its error message `detail` and its `log`.
     pub(super) fn hints(&self, spec: &TaskSpec, detail: Option<&str>, log: &str) -> Vec<String> {
         let noticed = self.noticed.lock();
         let mut notes = Vec::new();

@@ -27,7 +27,8 @@ use crate::queues::{ManagerState, QueueState, state_expiry};
 #[derive(Clone, Debug)]
 pub(crate) struct TakenMessage {
     pub(crate) delivered: Arc<Delivered>,
-    /// What the commit does with the message. `None` releases it.
+    /// The action that the commit applies to the message, such as removing it. `None` returns the
+    /// message to its queue unchanged.
     pub(crate) disposition: Option<Disposition>,
     /// The index of the message's entry in the file that tracks in-flight messages for crash
     /// recovery.
@@ -61,8 +62,8 @@ pub(crate) struct OpenUnit {
     pub(crate) owner: OwnerId,
     pub(crate) taken: Vec<TakenMessage>,
     pub(crate) puts: Vec<Put>,
-    /// The results of the handler's publishes, which are counted after the commit, and the
-    /// destinations that are checked before it.
+    /// The results of the handler's publishes, which are added to the statistics after the commit.
+    /// Also lists the destination queues that must still exist when the unit of work commits.
     pub(super) publishes: Option<Box<PublishCounts>>,
     /// The puts that forward a message and inherit its expiry. Each entry has the put's id and the
     /// inherited expiry time, beyond which the copy must not live.
@@ -89,7 +90,8 @@ pub(crate) struct OpenUnit {
     /// The message that the handler is working on. For a trigger-style handler, this is the message
     /// that it got most recently.
     pub(crate) input: Option<MessageId>,
-    /// The number of requests that were made for `input`.
+    /// The number of request/reply calls that the handler has made while working on the message
+    /// `input`.
     pub(crate) requests: u32,
     /// The data that the current handler call has read, which is saved if the call fails.
     pub(crate) call_reads: CallReads,
@@ -205,7 +207,8 @@ impl OpenUnit {
         self.puts.push(put);
     }
 
-    /// Notes that a put depends on the bindings or the declaration of `queue`.
+    /// Remembers `queue` so that the commit can check that it has not been deleted since the put.
+    /// This is used for queues that are reached through an exchange or were declared by a client.
     #[cold]
     pub(super) fn note_destination(&mut self, queue: &Arc<QueueState>) {
         self.publishes
@@ -213,8 +216,11 @@ impl OpenUnit {
             .note_destination(queue);
     }
 
-    /// Returns a noted destination that was deleted after the handler put to it. The unit must not
-    /// commit then, because the store would give the message to any new queue of the same name.
+    /// Returns a queue that was deleted after the handler put a message to it. Only queues passed
+    /// to `note_destination` are checked.
+    ///
+    /// The unit of work must not commit in that case, because the store would give the message to
+    /// any new queue of the same name.
     #[inline]
     pub(super) fn deleted_destination(&self) -> Option<&QueueName> {
         let noted = self.publishes.as_ref()?;
@@ -388,15 +394,16 @@ impl OpenUnit {
     }
 }
 
-/// Returns whether a put must keep the time of the handler's put call, instead of taking the commit
-/// time.
+/// Returns whether a new message keeps the timestamp of the handler's `put` call, instead of being
+/// stamped with the commit time.
 ///
-/// This is needed on a queue with `trigger-max-wait`. The trigger reads only the put time of the
-/// queue's first message, so that time must not be later than those of the messages behind it.
+/// It does so on a queue with `trigger-max-wait`. That trigger looks only at the queue's first
+/// message, which must therefore have the oldest timestamp.
 ///
-/// If the queue also has a default expiry or `x-message-ttl`, the put takes the commit time anyway.
-/// Its lifetime must stay exact, because nothing else distinguishes the queue's expiry from a
-/// message's own. The time of the put call is then recorded separately for the trigger.
+/// The exception is a queue that also has a default expiry or `x-message-ttl`. There, the interval
+/// from timestamp to expiry must stay exact, because only that interval shows whether the queue or
+/// the sender set the expiry. The message gets the commit time, and the time of the `put` call is
+/// recorded separately for the trigger.
 fn keeps_put_time(shared: &ManagerState, put: &Put, now: Timestamp) -> bool {
     let keeps = shared.look_up(&put.queue, |queue| {
         let attributes = queue.attributes.load();
@@ -413,7 +420,8 @@ fn keeps_put_time(shared: &ManagerState, put: &Put, now: Timestamp) -> bool {
     keeps == Some(true)
 }
 
-/// Returns whether a put has a delay, an expiry, or an envelope that may hold a delay.
+/// Returns whether a put may have a delay or an expiry. This is always true for a put to another
+/// queue manager, whose delay is stored in its routing envelope instead of in `due`.
 fn has_timer(put: &Put) -> bool {
     put.due.is_some() || put.header.expires.is_some() || envelope::target(&put.header).is_some()
 }

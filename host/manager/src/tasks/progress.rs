@@ -47,7 +47,8 @@ pub(crate) struct Progress {
     pub(crate) unrecorded: bool,
     /// The last part of the failed call's log output.
     pub(crate) log_tail: String,
-    /// Recordings that are stored with the record.
+    /// The recorded inputs of failed handler calls. They are stored with the task's history record,
+    /// so that the calls can be replayed.
     pub(crate) recordings: StoredRecordings,
     pub(super) worker: Option<WorkerName>,
     pub(super) detail: Option<String>,

@@ -126,7 +126,8 @@ impl Task {
     }
 }
 
-/// Validates a publish, and returns the put to the exchange's stand-in queue.
+/// Validates a publish and converts it to a put to the queue `exchange.NAME`. That queue takes the
+/// place of the exchange in handler tests and replays.
 pub(super) fn stand_in_put(mut publish: Publish) -> Result<PutRequest, PortError> {
     prepare(&mut publish).map_err(port_error)?;
     Ok(copy_for(&publish.exchange.stand_in(), &publish))

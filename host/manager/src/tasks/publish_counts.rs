@@ -21,7 +21,8 @@ pub(super) enum PublishEvent {
     },
     /// A queue's copy was left out because of a limit.
     DroppedCopy(QueueName, Loss),
-    /// A message was lost, because the exchange's alternate could not keep it.
+    /// A message was dropped because it matched no binding of `exchange`, and the fallback exchange
+    /// `alternate` cannot route any message.
     UnusableAlternate {
         exchange: ExchangeName,
         alternate: ExchangeName,
@@ -35,7 +36,9 @@ pub(super) enum PublishEvent {
 #[derive(Clone, Debug, Default)]
 pub(super) struct PublishCounts {
     events: BTreeMap<PublishEvent, u64>,
-    /// The bound or declared queues that the unit puts to, as they were at its first put to each.
+    /// The destination queues that were reached through an exchange or declared by a client. Each
+    /// reference is taken at the first put, so that the commit can detect if the queue has since
+    /// been deleted or recreated.
     destinations: BTreeMap<QueueName, Weak<QueueState>>,
 }
 
@@ -49,7 +52,8 @@ impl PublishCounts {
         entry.or_insert_with(|| Arc::downgrade(queue));
     }
 
-    /// Returns whether a noted destination was deleted, even if a new queue has its name.
+    /// Returns whether `queue` is in `destinations` and has been deleted since it was added. This
+    /// stays true if a new queue is created under the same name.
     pub(super) fn was_deleted(&self, queue: &QueueName) -> bool {
         let noted = self.destinations.get(queue);
         noted.is_some_and(|it| it.upgrade().is_none_or(|state| state.is_gone()))

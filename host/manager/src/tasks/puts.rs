@@ -252,9 +252,11 @@ impl Task {
         Ok((put, sending))
     }
 
-    /// Tags an outgoing message with the request that it belongs to. This applies only to
-    /// replies, and to messages that ask for a reply on `oncue.replies`. `own_tag` is set if the
-    /// message is itself the request.
+    /// Sets the message property that matches a reply to its request. Only replies, and messages
+    /// whose reply-to queue is `oncue.replies`, are affected.
+    ///
+    /// A new request uses `own_tag` as the value. Any other message inherits the value from the
+    /// input message that it answers or forwards.
     fn link_to_request(
         &self,
         unit: &OpenUnit,
@@ -316,8 +318,10 @@ impl Task {
         }
     }
 
-    /// Returns whether a put is persistent. Fails if it would repeat a message that the queue's
-    /// default made non-persistent.
+    /// Returns whether a put is persistent, according to its options or else the queue's default.
+    ///
+    /// Fails if the put asks for persistence on a queue that defaults to non-persistent, and its
+    /// idempotency key already belongs to a non-persistent message.
     fn persistence(&self, options: &PutOptions, route: &Route) -> Result<bool, PutError> {
         let taken = self.shared.non_persistent_key(options, route);
         if let Some(key) = taken.map_err(PutError::Store)? {

@@ -11,7 +11,8 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::StateWrite;
 use oncue_store::{Store, StoreError};
 
-/// The state namespace of the marks. The key is the message's id.
+/// The key-value namespace that records for which messages a handler has sent requests. Each key is
+/// a message id, and each value is a `RequestMark`.
 pub(crate) const NAMESPACE: &str = "oncue/requests";
 
 /// The size of one entry in a [`RequestMark`], in bytes. An entry holds the digest of a request's
@@ -26,7 +27,8 @@ pub(crate) struct RequestMark {
 }
 
 impl RequestMark {
-    /// Reads a message's mark, which is empty if no request was sent for the message.
+    /// Reads the record of which handlers have sent requests while processing `message`. The record
+    /// is empty if none has.
     pub(crate) fn read(store: &dyn Store, message: MessageId) -> Result<Self, StoreError> {
         let stored = store.state(NAMESPACE, &message.to_string())?;
         let entries = stored.map_or_else(Vec::new, |(bytes, _)| bytes.to_vec());
@@ -44,7 +46,8 @@ impl RequestMark {
         })
     }
 
-    /// Returns the write that adds a handler's first request to the mark.
+    /// Returns the write that records a handler's first request for this message. `digest`
+    /// identifies the handler, and `until` is when the request's idempotency key expires.
     pub(crate) fn add(mut self, digest: &[u8; 32], until: Timestamp) -> StateWrite {
         self.entries.extend_from_slice(digest);
         self.entries.extend_from_slice(&until.0.to_be_bytes());
@@ -61,7 +64,8 @@ pub(crate) fn is_marked(store: &dyn Store, message: MessageId) -> Result<bool, S
     Ok(!RequestMark::read(store, message)?.entries.is_empty())
 }
 
-/// Returns the write that deletes a message's mark, or `None` if the message has no mark.
+/// Returns the write that deletes the record of the requests sent while processing `message`, or
+/// `None` if there is no such record.
 pub(crate) fn deletion_if_marked(
     store: &dyn Store,
     message: MessageId,
@@ -69,7 +73,7 @@ pub(crate) fn deletion_if_marked(
     Ok(is_marked(store, message)?.then(|| deletion(message)))
 }
 
-/// Returns the write that deletes a message's mark.
+/// Returns the write that deletes the record of the requests sent while processing `message`.
 #[cold]
 pub(crate) fn deletion(message: MessageId) -> StateWrite {
     StateWrite {

@@ -19,9 +19,9 @@ pub struct RoundTrips {
 #[derive(Debug, Default)]
 struct Waits {
     ended: Millis,
-    /// The time from which the handler's current wait counts as waiting for the host, measured with
-    /// `Clock::ran`. It is later than the start of the wait if the handler itself asked to wait.
-    /// `None` if the handler is not waiting.
+    /// When the host's response to the handler's pending operation is due, measured with
+    /// `Clock::ran`. Only time after this counts as waiting for the host, which excludes any wait
+    /// that the handler asked for. `None` if the handler is not waiting.
     due: Option<Millis>,
 }
 

@@ -157,13 +157,15 @@ impl WorkerSeat {
         Orders::clone(&self.session.orders.load())
     }
 
-    /// Returns whether the commands have changed since [`Self::orders`] was last called.
+    /// Returns whether the manager's instructions for the worker, such as which components to load,
+    /// have changed since [`Self::orders`] was last called.
     #[must_use]
     pub fn has_changed(&self) -> bool {
         self.session.has_unread_orders.load(Ordering::SeqCst)
     }
 
-    /// Waits until the commands have changed. Any number of callers may wait, and may cancel.
+    /// Waits until the manager's instructions for the worker change, such as which components to
+    /// load. This method is cancel safe, and may be called concurrently.
     pub async fn changed(&self) {
         let woken = self.session.new_orders.notified();
         if !self.has_changed() {

@@ -160,7 +160,8 @@ impl Task {
         }
     }
 
-    /// Records a state value that is an input of the running call.
+    /// Adds a key-value entry that the handler has read to the replay recording of the current
+    /// call.
     pub(super) fn record_state(&self, key: &str, value: Option<&Bytes>) {
         let call = Call::State {
             key: key.to_owned(),

@@ -56,7 +56,8 @@ struct Changes {
 #[derive(Default)]
 struct Open {
     changes: Changes,
-    /// The changes as of the current call's savepoint, and as of each nested transaction.
+    /// A snapshot of the uncommitted changes at the start of the current handler call, used to roll
+    /// the call back. `nested` holds such a snapshot for each nested transaction.
     call: Option<Changes>,
     nested: Vec<Changes>,
     is_aborted: bool,
@@ -231,7 +232,8 @@ impl SimulatedDatabase {
         edit(&mut self.server.lock().inbox)
     }
 
-    /// Sets the identity of the inbox table from `generation`, which is initially 0.
+    /// Simulates replacing the inbox table by changing the id that the table reports. The id is
+    /// derived from `generation`, which is initially 0.
     pub fn set_inbox_identity(&self, generation: u32) {
         self.server.lock().generation = generation;
     }

@@ -23,8 +23,8 @@ pub enum HostEvent {
         queue: QueueName,
         /// The process definition that the task runs.
         process: ProcessName,
-        /// The steps of the trigger process that were completed to start the task, each identified
-        /// by its step number.
+        /// The steps that the scheduler completed to start the task. Triggering is a fixed
+        /// procedure of numbered steps, and these are the step numbers.
         steps: Vec<u8>,
         time: Timestamp,
     },

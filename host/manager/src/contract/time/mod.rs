@@ -66,8 +66,8 @@ pub(crate) struct TimeNote {
     skew: Skew,
     uptime: Option<Uptime>,
     last_step: Option<ClockStep>,
-    /// The offsets between the wall clock and monotonic time that applied before the wall clock
-    /// jumped backward, largest first. An offset is dropped once the jump has been corrected.
+    /// The wall clock's offset from monotonic time before each backward jump, largest first. An
+    /// entry is removed once the clock has been set forward again to correct that jump.
     earlier_skews: Vec<Skew>,
 }
 

@@ -138,7 +138,7 @@ impl Secrets {
         found
     }
 
-    /// Masks a URL, however its parts are percent-encoded.
+    /// Masks the secrets in a URL, including secrets that are percent-encoded.
     pub(crate) fn mask_url(&self, url: &mut String) {
         self.mask_text(url);
         let parts = url.split_inclusive(SEPARATORS).map(|part| {

@@ -179,7 +179,8 @@ impl CallTrace {
         })
     }
 
-    /// Records a put whose properties were prepared by [`Self::mark`].
+    /// Adds a handler's put to the trace. `sending` is the value that [`Self::mark`] returned for
+    /// that put.
     pub(crate) fn sent(&mut self, sending: Option<Sending>, put: &Put, time: u64) {
         let Some(recorded) = &mut self.recorded else {
             return;

@@ -132,8 +132,8 @@ pub struct Fired {
     pub task: TaskId,
     /// The trigger type: `first`, `every` or `depth`.
     pub kind: &'static str,
-    /// The steps of the trigger process that were completed by the end of the task, each identified
-    /// by its step number.
+    /// The trigger steps that were completed by the end of the task. Triggering is a fixed
+    /// procedure of numbered steps, and these are the step numbers.
     pub steps: Vec<u8>,
     /// The reasons why the trigger could not start the task earlier. Each has a timestamp in
     /// microseconds since the Unix epoch.

@@ -209,7 +209,8 @@ impl<'a> BlockedGroups<'a> {
         Ok(())
     }
 
-    /// Returns the oldest dead letter that blocks the group at the sending end.
+    /// Returns the oldest message of `group` that became a dead letter on the sending side of a
+    /// channel and still blocks the group's later messages.
     pub(crate) fn outgoing_blocker(
         &mut self,
         group: Group<'_>,

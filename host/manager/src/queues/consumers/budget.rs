@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-/// The memory that all tokens may use together, in bytes.
+/// The memory budget for all clients' subscriptions and unacknowledged messages, in bytes.
 const TOTAL_BYTES: u64 = 256 << 20;
 
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub(super) struct Budget {
     accounts: Mutex<BTreeMap<String, Weak<Account>>>,
 }
 
-/// The memory that one token uses.
+/// Tracks the memory used by the subscriptions and unacknowledged messages of one access token.
 pub(super) struct Account {
     used: AtomicU64,
     used_by_all: Arc<AtomicU64>,
@@ -42,16 +42,19 @@ impl Budget {
 }
 
 impl Account {
-    /// Returns whether this token's consumers may use more memory. All tokens share one budget, and
-    /// a token may grow only while it uses less than the budget's free part. Some memory is
-    /// therefore always left for another token.
+    /// Returns whether this access token's consumers may use more memory.
+    ///
+    /// All tokens share one budget, and a token's usage must be below the amount that is still
+    /// free. For example, a single token can use half of the budget. This leaves memory for other
+    /// tokens.
     pub(super) fn has_room(&self) -> bool {
         let free = TOTAL_BYTES.saturating_sub(self.used_by_all.load(Ordering::Relaxed));
         self.used.load(Ordering::Relaxed) < free
     }
 
-    /// Returns how many more bytes the token may use for mailbox reserves. Reserves stop at half of
-    /// the token's share, so that its stalled clients leave memory for its other clients.
+    /// Returns how many more bytes this access token may use for its clients' overflow buffers.
+    /// These buffers stop growing at half of the token's memory quota, so that stalled clients
+    /// leave memory for the token's other clients.
     pub(super) fn spare_bytes(&self) -> u64 {
         let free = TOTAL_BYTES.saturating_sub(self.used_by_all.load(Ordering::Relaxed));
         let used = self.used.load(Ordering::Relaxed);

@@ -55,8 +55,9 @@ impl Subscribers {
         }
     }
 
-    /// Assigns ready messages to the consumers that have room. Returns whether it stopped early, in
-    /// which case it has woken the dispatcher.
+    /// Assigns ready messages to the consumers that can accept them. Returns true if it stopped
+    /// after [`MAX_TAKES`] batches, in which case it has woken the queue's background dispatcher to
+    /// continue.
     pub(crate) fn dispatch(self: &Arc<Self>, shared: &ManagerState) -> bool {
         if self.count() == 0 {
             return false;
@@ -99,7 +100,8 @@ impl Subscribers {
         true
     }
 
-    /// Returns how many messages to take, and sets aside the consumers that have no room.
+    /// Returns how many messages to fetch from the store for the active consumers. A consumer that
+    /// is next in turn but cannot accept a message is moved to the `blocked` list.
     fn wanted(&self, state: &mut State, now: Timestamp) -> usize {
         let ready = u64::try_from(self.queue.wakeups().ready()).unwrap_or(0);
         let limit = ready.min(if state.is_suspect_next { 2 } else { MAX_TAKE });

@@ -31,9 +31,11 @@ pub(crate) struct Held {
     pub(super) id: MessageId,
     pub(super) attempts: Attempts,
     pub(super) past: Option<Past>,
-    /// What the message's history needs in order to record the acknowledgement.
+    /// The message's history entry, kept so that the acknowledgement can be recorded without
+    /// reading the message again.
     pub(super) history: Entry,
-    /// The message without its body. It is kept only for a trace or a dead letter's history.
+    /// A copy of the message without its body. It is set only if needed to emit a trace span or to
+    /// record that the message became a dead letter.
     pub(super) summary: Option<Box<Message>>,
 }
 
@@ -53,7 +55,8 @@ impl Held {
         self.past.is_some_and(|past| past.losses > 0)
     }
 
-    /// Returns the subscription whose prefetch the message counts against.
+    /// Returns the consumer whose prefetch limit this message counts towards. Returns `None` for a
+    /// get or an auto-ack subscription.
     pub(super) fn creditor(&self) -> Option<&Consumer> {
         self.consumer.as_deref().filter(|it| !it.auto_ack)
     }

@@ -18,17 +18,23 @@ use super::held::{HELD_BYTES, Held};
 use super::subscribers::Consumer;
 use crate::contract::consumer::{Client, ConsumerEvent, ConsumerId, ConsumerState, Spawner};
 
-/// A mailbox accepts only perishable messages while it buffers this many bytes. If a client stops
-/// reading, this limits how much it can withhold from other consumers, apart from the messages that
-/// were already sent to it.
+/// The size of the buffer for messages that wait to be sent to one client, in bytes. It limits how
+/// much unsent data a stalled client can withhold from other consumers.
+///
+/// While the buffer is full, only messages that their queue might expire or drop are accepted (see
+/// [`RESERVE_BYTES`]).
 const BUFFER_BYTES: u64 = 256 << 10;
 
-/// The size of a mailbox's reserve, which takes perishable messages while the buffer is full. The
-/// two are counted separately, so that perishable messages do not starve the client's other queues.
+/// The size of a client's overflow buffer (the reserve), in bytes. While the main buffer is full,
+/// the reserve accepts messages that their queue might otherwise expire or drop.
+///
+/// The two buffers are counted separately, so that such messages do not starve the client's other
+/// queues.
 const RESERVE_BYTES: u64 = 32 << 20;
 
-/// The maximum number of messages in the reserve. Without it, thousands of small messages would
-/// escape their queue's limits while a client without a prefetch limit is not reading.
+/// The maximum number of messages in a client's overflow buffer. Buffered messages are exempt from
+/// their queue's limits. Without this maximum, a stalled client with no prefetch limit could buffer
+/// thousands of small messages.
 const RESERVE_MESSAGES: u64 = 256;
 
 /// The number of messages that a receiver may hold even if its token has used up its memory budget.
@@ -46,7 +52,7 @@ const ISOLATION: Millis = 1_000;
 /// The maximum number of times that [`ISOLATION`] doubles.
 const MAX_DOUBLINGS: u8 = 9;
 
-/// An entry of a mailbox.
+/// A message or event that is waiting to be sent to a client.
 #[allow(
     clippy::large_enum_variant,
     reason = "nearly every entry is a message, which a box would make slower"
@@ -56,7 +62,8 @@ pub(crate) enum Mail {
     Event(Box<ConsumerEvent>),
 }
 
-/// The limit that a message in a mailbox counts against.
+/// The buffer that holds a message until it is sent to the client: the main buffer, or the overflow
+/// buffer (`Reserve`).
 pub(crate) enum Space {
     Buffer,
     Reserve,
@@ -74,9 +81,11 @@ pub(crate) struct Mailbox {
 #[derive(Default)]
 struct State {
     mail: VecDeque<Mail>,
-    /// The size of the messages in `mail`, except those in the reserve.
+    /// The total size of the messages in `mail`, in bytes. It excludes the overflow messages that
+    /// `reserve` counts.
     buffered_bytes: u64,
-    /// The number and size of the messages in `mail` that are in the reserve.
+    /// The number and total size of the overflow messages in `mail`, which were accepted while the
+    /// main buffer was full.
     reserve: Length,
     /// The number of messages that are assigned, unacknowledged or being settled.
     held: u64,
@@ -84,28 +93,32 @@ struct State {
     shared_prefetch: u32,
     /// The number of messages that count against `shared_prefetch`.
     unacked: u32,
-    /// Whether one of the receiver's consumers was skipped because of a limit that all of them
-    /// share. If so, dispatch must run again on all of the receiver's queues when there is room.
+    /// Whether a consumer was skipped during dispatch because of a receiver-wide limit, such as the
+    /// shared prefetch limit. If so, all of the receiver's queues must be dispatched again once it
+    /// can accept more messages.
     was_passed_over: bool,
-    /// The number of held messages that were lost with an earlier connection.
+    /// The number of this client's messages that are suspected of crashing consumers. A message is
+    /// suspect if its previous consumer lost the connection while holding it.
     suspects: u32,
     isolated_until: Timestamp,
     /// The number of settlements (such as acknowledgements) in progress that must complete before
     /// the client's next get.
     settling: u32,
-    /// The number of settlements that are being retried after a temporary refusal.
+    /// The number of batches of acknowledgements or rejections whose commit is being retried after
+    /// a temporary error, such as a full store.
     stalled: u32,
     is_closed: bool,
     reader: Option<Waker>,
     settler: Option<Waker>,
 }
 
-/// The properties of the next messages that determine whether a consumer can accept them.
+/// Describes a queue's next messages, in order to check whether a consumer can accept them.
 #[derive(Clone, Copy)]
 pub(super) struct Offer {
     /// The expected size of each message, from [`size_of`].
     pub(super) size: u64,
-    /// The current time, if the message was lost with an earlier connection.
+    /// The current time if the message is suspected of crashing consumers, and `None` otherwise. A
+    /// message is suspect if its previous consumer lost the connection while holding it.
     pub(super) suspect_at: Option<Timestamp>,
     /// Whether a declared queue's length limit or a time to live applies to the messages.
     pub(super) is_perishable: bool,
@@ -126,7 +139,8 @@ impl State {
         room
     }
 
-    /// Returns how many messages of `size` bytes the reserve would take.
+    /// Returns how many more messages of `size` bytes fit into the client's overflow buffer, given
+    /// the memory left in `account`.
     fn reserve_room(&self, account: &Account, size: u64) -> u64 {
         let bytes = RESERVE_BYTES.saturating_sub(self.reserve.bytes);
         let messages = bytes.min(account.spare_bytes()).div_ceil(size);
@@ -330,12 +344,14 @@ impl Mailbox {
         self.state.lock().shared_prefetch = prefetch;
     }
 
-    /// Returns whether a consumer was passed over since the last call.
+    /// Returns whether dispatch has skipped a consumer because of a receiver-wide limit, such as
+    /// the shared prefetch limit, and clears that flag.
     pub(crate) fn take_passed_over(&self) -> bool {
         std::mem::take(&mut self.state.lock().was_passed_over)
     }
 
-    /// Resolves when no settlement that the client must wait for is in progress.
+    /// Resolves once all acknowledgements and rejections that must precede the client's next get
+    /// have completed.
     pub(crate) fn poll_settled(&self, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.state.lock();
         if state.settling == 0 {
@@ -346,9 +362,10 @@ impl Mailbox {
     }
 }
 
-/// Methods for settlements.
+/// Methods that are called while messages are being acknowledged, rejected or returned.
 impl Mailbox {
-    /// Stops counting messages against the limits of the whole receiver.
+    /// Stops counting `messages` towards the limits that all of this client's subscriptions share,
+    /// such as the shared prefetch limit.
     pub(super) fn restore_shared_credit<'a>(&self, messages: impl Iterator<Item = &'a Held>) {
         let mut state = self.state.lock();
         for held in messages {
@@ -357,13 +374,15 @@ impl Mailbox {
         }
     }
 
-    /// Stops charging for messages whose settlement has ended.
+    /// Releases the memory quota used by this many messages, once they have been removed or
+    /// returned to their queues.
     pub(super) fn forget(&self, messages: usize) {
         self.state.lock().held -= messages as u64;
         self.account.refund(messages as u64 * HELD_BYTES);
     }
 
-    /// Wakes the receiver if one of its consumers was passed over, because it may have room now.
+    /// Wakes the receiver if dispatch skipped one of its consumers because of a shared limit. Call
+    /// this after freeing capacity, because that consumer may now be able to accept messages.
     pub(super) fn wake_if_passed_over(&self) {
         let mut state = self.state.lock();
         let was_passed_over = state.was_passed_over;

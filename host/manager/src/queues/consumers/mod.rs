@@ -150,8 +150,8 @@ impl ConsumerTable {
         totals
     }
 
-    /// Records that a queue's messages up to `last` come from another manager, which may have
-    /// delivered them.
+    /// Marks a queue's messages up to sequence number `last` as possibly redelivered. They were
+    /// moved here from another queue manager, which may already have delivered them.
     pub(crate) fn note_moved_in(&self, queue: &Arc<QueueState>, last: Sequence) {
         if let Some(subscribers) = self.of(queue) {
             subscribers.state.lock().redeliveries.assume_delivered(last);
@@ -197,8 +197,8 @@ impl ManagerState {
         *self.consumers.owner.get_or_init(|| self.new_owner())
     }
 
-    /// Gives a queue's waiting consumers their messages now, instead of leaving that to the
-    /// dispatcher. The caller must hold no lock of the queue's consumers.
+    /// Dispatches a queue's ready messages to its consumers on the calling thread, without waiting
+    /// for the background dispatcher. The caller must not hold any lock on the queue's consumers.
     pub(crate) fn serve_consumers(&self, queue: &QueueName) {
         if let Some(subscribers) = self.consumers.get(queue) {
             subscribers.dispatch(self);

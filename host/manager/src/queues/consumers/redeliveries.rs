@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use oncue_core::message::Sequence;
 
-/// The maximum number of messages that are remembered individually for one queue.
+/// The maximum number of messages per queue whose earlier deliveries are tracked individually.
 const MAX_REMEMBERED: u64 = 200_000;
 
 /// How many entries the redelivery table may have in excess of twice the queue's depth. The table
@@ -15,12 +15,13 @@ const MAX_REMEMBERED: u64 = 200_000;
 /// goes to a handler.
 const SLACK: u64 = 1_024;
 
-/// What has happened to a message at earlier consumers.
+/// The history of a message's earlier deliveries to consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Past {
-    /// How often the message came back.
+    /// The number of times that the message returned to its queue unacknowledged.
     pub(super) returns: u32,
-    /// How often in a row the message was lost with a connection.
+    /// The number of consecutive deliveries in which the consumer lost its connection while holding
+    /// the message.
     pub(super) losses: u8,
 }
 

@@ -8,7 +8,7 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
-/// The number of returns of one message that raises the alarm.
+/// An alarm is raised once consumers have returned the same message to its queue this many times.
 const RETURNS: u32 = 25;
 
 /// How long the alarm stays raised after consumers last returned a message that has reached
@@ -34,8 +34,9 @@ impl RepeatedReturns {
         }
     }
 
-    /// Returns each queue with the description of its alarm. A queue whose alarm must be cleared is
-    /// returned once with `None`.
+    /// Returns the alarm text for each queue on which consumers keep returning a message. When a
+    /// queue's alarm times out, the queue is listed one last time with `None`, so that the caller
+    /// clears the alarm.
     pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
         let mut alarms = Vec::new();
         self.0.lock().retain(|queue, (id, returns, time)| {

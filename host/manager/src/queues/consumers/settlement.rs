@@ -46,15 +46,19 @@ const BUSY_PAUSE: Duration = Duration::from_millis(10);
 /// How long to wait before a retry when the store has no space, or a queue is switching managers.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
 
-/// The verdicts of one receiver, from their submission until they are committed.
+/// A batch of message outcomes from one client, such as acknowledgements and rejections, that is
+/// being committed to the store.
 pub(crate) struct Settlement {
     shared: Arc<ManagerState>,
     mailbox: Arc<Mailbox>,
-    /// The verdicts that are not yet in a unit of work.
+    /// The messages whose outcomes, such as acknowledgements, have not been added to a unit of work
+    /// yet.
     waiting: VecDeque<(Held, Verdict)>,
-    /// The verdicts of the current unit of work.
+    /// The messages in the unit of work that is being committed. Each has the client's outcome,
+    /// such as an acknowledgement, and the resulting store operation.
     submitted: Vec<(Held, Verdict, Disposition)>,
-    /// The room that the current unit's dead letters take up on queues with a length limit.
+    /// The space reserved on length-limited queues for the dead letters that the current unit of
+    /// work creates.
     reservations: Reservations,
     /// Whether the current unit of work puts dead letters.
     has_puts: bool,
@@ -63,15 +67,17 @@ pub(crate) struct Settlement {
     /// Whether the client is waiting for this settlement to complete. Only a waiting client can be
     /// notified that the settlement has stalled.
     is_awaited: bool,
-    /// Set if the client acknowledges or rejects a message that it no longer holds, because an
-    /// unfinished attempt to delete the queue took the message back. The value is that queue, which
-    /// still has the message.
+    /// The queue of a revoked delivery that the client has tried to acknowledge or reject. An
+    /// attempt to delete a queue revokes its deliveries. This is set only if the deletion did not
+    /// go ahead, so the message is still on the queue.
     evicted_from: Option<QueueName>,
     began: u64,
 }
 
 impl Settlement {
-    /// Applies the verdicts that need no write, and keeps the others.
+    /// Starts settling a batch of messages with the outcomes in `verdicts`. Outcomes that need no
+    /// write to the store take effect immediately. The others, such as acknowledgements, are kept
+    /// for a later commit.
     pub(crate) fn begin(
         shared: &Arc<ManagerState>,
         mailbox: &Arc<Mailbox>,
@@ -107,7 +113,9 @@ impl Settlement {
         settlement
     }
 
-    /// Processes the verdicts at the front that belong to one queue.
+    /// Removes the leading entries of `verdicts` that belong to the queue of `subscribers`. An
+    /// entry that needs a write to the store moves to `self.waiting`. Any other entry takes effect
+    /// immediately, and its message is added to `ended`.
     fn sort(
         &mut self,
         subscribers: &Arc<Subscribers>,
@@ -154,8 +162,8 @@ impl Settlement {
         subscribers.release(shared, released);
     }
 
-    /// Submits the remaining verdicts, and completes them in the background. If `is_awaited`, the
-    /// mailbox reports the settlement as in progress until then.
+    /// Commits the remaining message outcomes in the background. If `is_awaited` is true,
+    /// [`Mailbox::poll_settled`] stays pending until the commits have finished.
     pub(crate) fn submit(mut self, is_awaited: bool) {
         if self.waiting.is_empty() {
             return;
@@ -243,8 +251,9 @@ impl Settlement {
             || self.waiting.iter().any(|it| is_wanted(&it.0))
     }
 
-    /// Suspends deliveries from the queues of a refused settlement. While the store refuses all
-    /// writes, consumers would otherwise process the same messages in a tight loop.
+    /// Briefly suspends deliveries from the affected queues after a commit of acknowledgements or
+    /// other outcomes has failed. Otherwise, consumers would receive the same messages in a tight
+    /// loop for as long as the store refuses writes.
     fn back_off(&self) {
         let resumes_at = self.shared.now().after(BACKOFF);
         let submitted = self.submitted.iter().map(|it| &it.0);
@@ -258,8 +267,8 @@ impl Settlement {
         Ok(self.shared.store.commit(unit))
     }
 
-    /// Returns one unit of work with all remaining verdicts. The caller must commit it and then
-    /// call [`Self::complete`], also after an error.
+    /// Builds a single unit of work that settles all remaining messages atomically. The caller must
+    /// commit it and then call [`Self::complete`], even after an error.
     pub(crate) fn whole_unit(&mut self) -> Result<Unit, ApiError> {
         if let Some(queue) = &self.evicted_from {
             let text = format!(

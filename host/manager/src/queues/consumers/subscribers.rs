@@ -25,8 +25,8 @@ use crate::queues::{ManagerState, QueueState};
 /// The memory that is charged for a subscription, in bytes.
 const CONSUMER_BYTES: u64 = 2_048;
 
-/// The message size that is assumed before the first message is seen, in bytes. It is large, so
-/// that the first take is small.
+/// The message size that is assumed until the queue's first message has been read, in bytes. The
+/// estimate is high, so that the first batch read from the store has few messages.
 const FIRST_SIZE: u64 = 64 << 10;
 
 /// One subscription.
@@ -68,7 +68,8 @@ impl Consumer {
 pub(crate) struct Subscribers {
     pub(crate) queue: Arc<QueueState>,
     pub(super) is_paused: AtomicBool,
-    /// The number of consumers, readable without waiting for a distribution to end.
+    /// The number of consumers. It can be read without locking `state`, which stays locked while
+    /// messages are dispatched.
     count: AtomicU32,
     pub(super) state: Mutex<State>,
 }
@@ -84,7 +85,8 @@ pub(super) struct State {
     /// The body size of each message that is assigned or unacknowledged.
     held: QuickMap<Sequence, u64>,
     held_bytes: u64,
-    /// The number of evictions.
+    /// A counter that is incremented whenever the queue revokes all unacknowledged deliveries, for
+    /// example before it is deleted.
     epoch: u64,
     pub(super) redeliveries: Redeliveries,
     /// The size of the largest message in the last batch taken from the store. It is used to decide
@@ -93,14 +95,16 @@ pub(super) struct State {
     /// Whether the queue's next message is suspected of crashing consumers (see
     /// [`Held::is_suspect`]) and no consumer could accept it.
     pub(super) is_suspect_next: bool,
-    /// [`Offer::is_perishable`] for the last message that was offered to the consumers.
+    /// Whether the message last offered to the consumers is subject to a length limit or a time to
+    /// live. See [`Offer::is_perishable`].
     pub(super) is_perishable: bool,
-    /// The number of high-priority messages that a quorum queue has delivered since its oldest
-    /// messages last had a turn.
+    /// The number of high-priority messages that a quorum queue has delivered since it last
+    /// delivered in order of arrival. It is used to keep normal-priority messages from starving.
     pub(super) high_priority_run: u8,
     pub(super) has_dispatcher: bool,
-    /// The time before which nothing is assigned, because the store has refused a settlement or
-    /// the queue is about to be deleted.
+    /// The time until which deliveries to consumers are suspended. They are suspended if the store
+    /// fails to commit an outcome such as an acknowledgement, or if the queue is about to be
+    /// deleted.
     pub(super) resumes_at: Timestamp,
 }
 
@@ -159,7 +163,8 @@ impl State {
         is_current
     }
 
-    /// Frees the table of held messages after a burst.
+    /// Shrinks the map of unacknowledged messages if it is empty, to free the memory that a burst
+    /// of deliveries allocated.
     pub(super) fn trim(&mut self) {
         if self.held.is_empty() {
             self.held.shrink_to(256);

@@ -23,20 +23,23 @@ pub(crate) enum Verdict {
     Reject,
     /// The client returned the message, or closed without settling it.
     Return,
-    /// The client's connection was lost. `is_charged` is true if the loss counts as a failed
-    /// attempt for this message. That is the case if the client held exactly one message that was
-    /// also involved in an earlier connection loss, and this is that message.
+    /// The client's connection was lost while it held the message.
+    ///
+    /// A message is suspected of crashing clients if its previous delivery also ended this way. If
+    /// this was the client's only suspect message, `is_charged` is true and a failed attempt is
+    /// counted.
     Lost {
         is_charged: bool,
     },
-    /// The host is the cause, so nothing is counted against the message.
+    /// The host interrupted the delivery for its own reasons, so no failed attempt is counted.
     Interrupted,
     /// The client never received the message.
     Unsent,
 }
 
 impl Verdict {
-    /// Returns whether the store must record this verdict on a message.
+    /// Returns whether this outcome requires a write to the store, for example to remove the
+    /// message `held` or to count a failed attempt.
     pub(super) fn is_written(self, held: &Held) -> bool {
         match self {
             Self::Ack | Self::Reject => true,
@@ -46,7 +49,8 @@ impl Verdict {
         }
     }
 
-    /// Returns whether the message leaves its queue, so that no later message can overtake it.
+    /// Returns true for an acknowledgement or a rejection. The message then leaves its queue, so
+    /// later messages can be delivered without breaking the order.
     pub(super) fn is_final(self) -> bool {
         matches!(self, Self::Ack | Self::Reject)
     }
@@ -73,7 +77,8 @@ impl Held {
         declaration.is_some_and(|it| it.arguments.kind == QueueKind::Quorum)
     }
 
-    /// Returns whether the message is on the queue that it was put to, and so is no dead letter.
+    /// Returns whether the message is still on the queue that it was originally put to. This is
+    /// false once it has been moved to another queue as a dead letter.
     pub(super) fn is_on_origin(&self) -> bool {
         self.history.queue == *self.queue()
     }
@@ -97,7 +102,8 @@ impl Held {
     }
 }
 
-/// Returns how the store settles a message, and adds its dead letters to `unit`.
+/// Converts a client's outcome for a message to a store operation, such as removing or requeueing
+/// the message. Adds any copies for a dead-letter exchange to `unit`.
 pub(super) fn decide(
     shared: &ManagerState,
     held: &mut Held,

@@ -28,15 +28,18 @@ const SECRET_KEY: &str = "secret";
 const VERSION: u8 = 1;
 const SALT_BYTES: usize = 16;
 
-/// The content of an inbox row. Field names are stored, so a new field needs a default.
+/// The value of a row in the inbox table, which records that a message was processed and which
+/// messages its handler put. It is serialized with field names, so a new field needs a default for
+/// older rows to stay readable.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Effects {
-    /// The unique token of the task that committed the inbox row. The names of the task's intent
-    /// records contain the same token.
+    /// A unique id of the task that committed this row. The keys of the task's intent records
+    /// contain the same id.
     pub(crate) token: String,
-    /// The puts of one handler call, or of a trigger-style unit of work. If the call or unit took
-    /// several messages, the puts are stored in the inbox row of only one of them.
+    /// The messages that the handler put during one call, or during one unit of work if it gets its
+    /// own messages. If it consumed several input messages, only one of their rows holds these
+    /// puts.
     pub(crate) puts: Vec<StoredPut>,
 }
 
@@ -104,7 +107,8 @@ impl InboxSecret {
         Ok(known.insert(bytes).clone())
     }
 
-    /// Returns the write that stores the secret, unless the secret is known to be stored.
+    /// Returns the store write that saves the secret used to encrypt the inbox table's rows.
+    /// Returns `None` if the secret is known to be saved already.
     pub(crate) fn write(&self, shared: &ManagerState) -> Result<Option<StateWrite>, StoreError> {
         let bytes = self.bytes(shared)?;
         let write = || StateWrite {
@@ -141,7 +145,8 @@ impl Cipher {
         [&[VERSION][..], &salt[..], &content[..]].concat().into()
     }
 
-    /// Returns the content of the row `key`, or `None` if this store did not write it.
+    /// Decrypts and decodes the `value` of the row `key`. Returns `None` if that fails, which means
+    /// that this store did not write the value for that row.
     pub(crate) fn open(&self, key: &InboxKey, value: &[u8]) -> Option<Effects> {
         let rest = value.strip_prefix(&[VERSION])?;
         let (salt, sealed) = rest.split_at_checked(SALT_BYTES)?;

@@ -23,15 +23,17 @@ use parking_lot::Mutex;
 use crate::contract::database::InboxKey;
 use crate::queues::ManagerState;
 
-/// The key-value namespace of the records. No plugin can have this name.
+/// The key-value namespace that records which inbox table this store uses in each database. No
+/// plugin can have this name, so it cannot collide with a handler's state.
 const NAMESPACE: &str = "oncue/inbox";
 
 fn record_name(database: &DatabaseName, origin: u32) -> String {
     format!("table/{database}/{origin:08x}")
 }
 
-/// Records that a queue's messages from before a restore or repair cannot be handled safely. The
-/// database's inbox table may lack the rows that show which of them were already committed.
+/// The reason why a queue is on hold after a restore or repair of the store. The database's inbox
+/// table, which records processed messages, may lack rows for the queue's older messages. Handling
+/// them could therefore commit a transaction twice.
 #[derive(Clone)]
 pub(crate) struct Mismatch {
     pub(crate) database: DatabaseName,
@@ -41,8 +43,9 @@ pub(crate) struct Mismatch {
     pub(crate) why: String,
 }
 
-/// The cached id of this store, and the queues that are on hold because the database's inbox table
-/// may not match their restored messages.
+/// The state that keeps restored messages from being committed to a database twice. It caches this
+/// store's id, and lists the queues that are on hold because the inbox table may not show which
+/// messages were already processed.
 #[derive(Default)]
 pub(crate) struct InboxIdentities {
     origin: OnceLock<u32>,
@@ -56,7 +59,9 @@ pub(crate) fn own_origin(shared: &ManagerState) -> u32 {
     *origin.get_or_init(|| shared.store.next_id().origin)
 }
 
-/// Returns the write which records that this store uses `inbox`, unless that is already stored.
+/// Returns a store write that saves `inbox` as the id of the inbox table used in `database`.
+/// Returns `None` if that id is already saved. A restored store uses the id to detect that the
+/// table has been replaced.
 #[cold]
 pub(crate) fn record(
     shared: &ManagerState,
@@ -92,9 +97,11 @@ fn shortest_retention(shared: &ManagerState, database: &DatabaseName, current: M
     }
 }
 
-/// Returns the write that saves the shortest `inbox-retention` that a database has had so far. The
-/// write is needed only if a command raises the retention to `next` or deletes the database (`next`
-/// is `None`).
+/// Returns a store write that saves the shortest `inbox-retention` that a database has ever had. It
+/// must be remembered because raising the retention does not bring pruned rows back.
+///
+/// `next` is the new retention, or `None` if the database is being deleted. No write is returned if
+/// the retention is lowered or unchanged.
 pub(crate) fn record_retention(
     shared: &ManagerState,
     database: &DatabaseName,
@@ -111,12 +118,12 @@ pub(crate) fn record_retention(
     })
 }
 
-/// Checks whether messages from before a restore or repair can be handled without the risk of a
-/// second database commit. Returns `None` if they can. Otherwise returns the error text, and the
-/// scheduler puts their queue on hold.
+/// Returns an error message if handling one of the messages in `keys` could repeat a database
+/// transaction from before a restore or repair. The scheduler then puts the queue on hold. Returns
+/// `None` if the messages are safe to handle.
 ///
-/// `keys` identifies the messages and `inbox` the inbox table in use. `completed` lists the keys
-/// whose inbox rows are complete.
+/// `inbox` is the id of the inbox table in use. `completed` lists the keys that this table records
+/// as already processed.
 pub(crate) fn refusal(
     shared: &ManagerState,
     database: &DatabaseName,

@@ -18,10 +18,11 @@ use crate::contract::database::InboxKey;
 use crate::contract::error::ApiError;
 use crate::contract::task::TaskId;
 
-/// The key-value namespace in which intents are stored. No plugin can have this name.
+/// The key-value namespace for [`Intent`] records, which mark database transactions that may have
+/// committed. No plugin can have this name, so it cannot collide with a handler's state.
 pub const NAMESPACE: &str = "oncue/intents";
 
-/// The number of intents that recovery lists at a time.
+/// The number of [`Intent`] records that are read from the store at a time during startup recovery.
 const PAGE: usize = 1_000;
 
 /// A durable record that a task may commit a database transaction for a message. After a crash, it
@@ -31,8 +32,9 @@ const PAGE: usize = 1_000;
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Intent {
     pub(crate) database: DatabaseName,
-    /// The identity of the inbox table that the transaction used. Only a row missing from this
-    /// table shows that the transaction did not commit.
+    /// The id of the inbox table in which the transaction records the message as processed. A
+    /// missing row proves that the transaction did not commit, but only if the table still has this
+    /// id.
     pub(crate) inbox: String,
     pub(crate) key: InboxKey,
     pub(crate) task: TaskId,
@@ -43,7 +45,7 @@ pub(crate) struct Intent {
 }
 
 impl Intent {
-    /// Returns the write that stores the intent under the name `record`.
+    /// Returns a store write that saves this intent record as JSON under the key `record`.
     pub(crate) fn write(&self, record: String) -> StateWrite {
         let value = serde_json::to_vec(self).expect("an intent is plain data");
         StateWrite {
@@ -53,13 +55,13 @@ impl Intent {
     }
 }
 
-/// Returns the name under which a task stores its intent for a message. `token` is unique to the
-/// task, so that a task cannot delete the intent of a later task that takes the same message.
+/// Returns the store key of a task's [`Intent`] record for a message. `token` is unique to the
+/// task, so that one task cannot delete the record of a later task that handles the same message.
 pub(crate) fn record_name(token: &str, message: MessageId) -> String {
     format!("{token}/{message}")
 }
 
-/// Returns the write that deletes an intent.
+/// Returns a store write that deletes the [`Intent`] record with the key `record`.
 pub(crate) fn deletion(record: String) -> StateWrite {
     StateWrite {
         namespace: NAMESPACE.to_owned(),
@@ -73,18 +75,20 @@ pub(crate) fn deletion(record: String) -> StateWrite {
 #[derive(Debug)]
 pub struct Doubt {
     pub(crate) intent: Intent,
-    /// The names of the message's stored intents. There are several if a crash kept an earlier task
-    /// from deleting its own.
+    /// The store keys of the message's [`Intent`] records. There can be several, because a crash
+    /// can leave an earlier task's record behind.
     pub(crate) records: Vec<String>,
-    /// The owner that holds the message in the store. It is `None` if there is no message, because
-    /// the unit of work took none or a non-persistent message was lost.
+    /// The id under which the message is claimed in the store. It is `None` if there is no message
+    /// to claim: either the transaction consumed no message, or the message was non-persistent and
+    /// has been lost.
     pub(crate) holder: Option<OwnerId>,
     /// What to do with the message if its transaction did not commit. `None` releases it.
     pub(crate) if_absent: Option<Disposition>,
 }
 
-/// Reads all stored intents, and returns one [`Doubt`] for each message that they name. The
-/// messages themselves are not yet held in the store.
+/// Finds the messages whose database transactions have an unknown outcome, by reading all
+/// [`Intent`] records. Returns one [`Doubt`] per message, without claiming the messages in the
+/// store.
 pub(crate) fn read_all(store: &dyn Store) -> Result<BTreeMap<MessageId, Doubt>, ApiError> {
     let (mut doubts, mut after) = (BTreeMap::<MessageId, Doubt>::new(), None::<String>);
     loop {

@@ -15,7 +15,8 @@ use crate::contract::database::{Databases, PastCommit};
 use crate::queues::ManagerState;
 use crate::queues::event::Event;
 
-/// The key-value namespace of the records. No plugin can have this name.
+/// The key-value namespace that records each database's most recent commits. No plugin can have
+/// this name, so it cannot collide with a handler's state.
 const NAMESPACE: &str = "oncue/commits";
 
 /// The number of recent commits that the store remembers for each database. Remembering only the
@@ -27,7 +28,8 @@ fn record_name(database: &DatabaseName, slot: u64) -> String {
     format!("{database}/{slot}")
 }
 
-/// Returns the write which records that the transaction of `intent` has committed.
+/// Returns a store write that adds the transaction described by `intent` to its database's list of
+/// recent commits.
 pub(crate) fn record(intent: &Intent) -> StateWrite {
     let slot = intent.key.message.sequence.0 % SLOTS;
     StateWrite {

@@ -33,7 +33,8 @@ const MAX_IN_DOUBT: u64 = 1_000;
 /// count as failed attempts. The next such failure counts, because the handler may be causing them.
 pub const MAX_UNCOUNTED: u32 = 10;
 
-/// The maximum number of messages whose uncounted failures are remembered.
+/// The maximum number of messages for which transient database errors are tracked in order to
+/// enforce [`MAX_UNCOUNTED`].
 const MAX_REMEMBERED: usize = 10_000;
 
 /// The counters of one database since the host started.
@@ -90,8 +91,9 @@ impl SharedDatabases {
         self.counts(name).in_doubt >= MAX_IN_DOUBT
     }
 
-    /// Records a transient database failure for a message. Returns false if the message has had too
-    /// many, so that this one must count as a failed attempt.
+    /// Records a transient database error, such as a deadlock, for a message. Returns true if the
+    /// message may be retried without counting a failed attempt, or false if it has exceeded
+    /// [`MAX_UNCOUNTED`] such errors.
     pub(crate) fn excuse(&self, message: MessageId) -> bool {
         let mut uncounted = self.uncounted.lock();
         let failures = uncounted.remove(&message).unwrap_or(0) + 1;
@@ -107,8 +109,11 @@ impl SharedDatabases {
 }
 
 impl ManagerState {
-    /// Passes messages in doubt to the scheduler, which settles them from their inbox rows. The
-    /// caller must neither release the messages nor delete their intents afterwards.
+    /// Hands messages over to the scheduler when it is unknown whether their database transactions
+    /// committed. The scheduler finds out by reading the database's inbox table, and then settles
+    /// the messages.
+    ///
+    /// Afterwards, the caller must not release the messages or delete their intent records.
     pub(crate) fn hold_in_doubt(&self, doubts: Vec<Doubt>) {
         for doubt in &doubts {
             let name = &doubt.intent.database;

@@ -12,11 +12,14 @@ use oncue_store::StoreError;
 
 use crate::queues::ManagerState;
 
-/// The key-value namespace of the records. No plugin can have this name.
+/// The key-value namespace that records which of each queue's messages may have been dead-lettered
+/// with the reason `in-doubt`. No plugin can have this name, so it cannot collide with a handler's
+/// state.
 const NAMESPACE: &str = "oncue/unsettled";
 
-/// Returns the write which records that one of the queue's messages is becoming an `in-doubt` dead
-/// letter. It stores the next sequence number, which [`may_include`] compares with message ids.
+/// Returns the store write to commit when a message of `queue` is dead-lettered with the reason
+/// `in-doubt`. The write saves the store's next sequence number. [`may_include`] then treats all
+/// older messages of the queue as possibly affected.
 pub(crate) fn mark(shared: &ManagerState, queue: &QueueName) -> StateWrite {
     let end = shared.store.next_id().sequence;
     StateWrite {
@@ -26,8 +29,11 @@ pub(crate) fn mark(shared: &ManagerState, queue: &QueueName) -> StateWrite {
     }
 }
 
-/// Returns whether a message may once have been an `in-doubt` dead letter. That is assumed for
-/// every message that was put before the queue's most recent `in-doubt` dead letter was created.
+/// Returns whether a message may once have been dead-lettered because the outcome of its database
+/// transaction was unknown (`in-doubt`).
+///
+/// The check is conservative. It returns true for every message that was put before the queue's
+/// latest such incident.
 pub(crate) fn may_include(
     shared: &ManagerState,
     queue: &QueueName,

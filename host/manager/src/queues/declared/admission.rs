@@ -28,9 +28,9 @@ const DELIVERY_TTL: Millis = 250;
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
 
-/// The name of a header that marks a dead letter whose priority was set by a handler or an HTTP
-/// client. Such a priority already uses the store's range, so it must not be converted like an AMQP
-/// priority.
+/// The name of a header that marks a dead letter's priority as already in the store's range of 0 to
+/// 9. That is the case if a handler or an HTTP client set the priority. Unlike an AMQP priority, it
+/// must not be rescaled.
 pub(super) const PRIORITY_SCALE: &str = "oncue-priority-scale";
 
 /// Whether a queue takes its copy of a published message.
@@ -40,8 +40,8 @@ pub(crate) enum Admission {
     Accept,
     /// Leave the put out, because the queue is being deleted.
     Missing,
-    /// Skip the put, because this is a private queue and its token has reached the size limit for
-    /// all of its private queues together.
+    /// Skip the put, because the queue's access token has reached the combined size limit for its
+    /// exclusive, server-named queues.
     OverShare,
     /// Skip the put and notify the publisher, because the queue is at its length limit. The given
     /// dead letters must be committed instead of the put.
@@ -118,7 +118,8 @@ impl ManagerState {
         Admission::Accept
     }
 
-    /// Applies the queue's declaration to a put that names the queue itself.
+    /// Applies a client-declared queue's length limit, maximum priority and time to live to a
+    /// direct put, meaning one that did not go through an exchange.
     ///
     /// # Errors
     /// `unknown-queue` if the queue is being deleted, or `queue-full`.
@@ -152,9 +153,11 @@ impl ManagerState {
         Ok(())
     }
 
-    /// Applies the queue's declaration to a handler's put or to a message from a channel. `earlier`
-    /// has the other puts of its unit of work. No room is reserved, because a handler may keep its
-    /// unit open for a long time.
+    /// Applies a client-declared queue's rules, such as its length limit, to a put from a handler
+    /// or from another queue manager. `earlier` lists the preceding puts in the same unit of work.
+    ///
+    /// This reserves no space on the queue, because a handler may keep its unit of work open for a
+    /// long time.
     ///
     /// # Errors
     /// `queue-full`, or `too-large` if the message would not even fit into the empty queue.
@@ -325,7 +328,8 @@ pub(crate) fn show_own_expiry(header: &mut Header, is_queue_lifetime: impl FnOnc
     header.properties.retain(|(name, _)| name != OWN_EXPIRY);
 }
 
-/// Maps the AMQP `priority` of a publication onto the scale of a declared queue.
+/// Converts a message's AMQP `priority` to the store's range of 0 to 9, according to the queue's
+/// settings such as `x-max-priority`.
 pub(crate) fn stored_priority(queue: &Declaration, publication: &Publication, priority: u8) -> u8 {
     let is_scaled = queue.arguments.max_priority > Some(MAX_PRIORITY)
         && priority <= MAX_PRIORITY

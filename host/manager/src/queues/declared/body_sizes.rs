@@ -24,7 +24,8 @@ use crate::queues::QueueState;
 pub(crate) struct BodySizes {
     store: Arc<dyn Store>,
     limits: RwLock<BTreeMap<QueueName, Arc<Limit>>>,
-    /// Whether `limits` has entries, so that a host without such queues never locks it.
+    /// Whether `limits` is non-empty. Checking this flag first avoids taking the lock when no queue
+    /// needs body sizes.
     is_used: AtomicBool,
 }
 

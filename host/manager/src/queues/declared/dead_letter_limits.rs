@@ -28,12 +28,14 @@ pub(super) fn branches_of(header: &Header, reason: DeathReason) -> usize {
 }
 
 impl ManagerState {
-    /// Limits how much repeated dead-lettering can multiply a message. The branch count `before` is
-    /// multiplied by the number of `queues` that have their own dead-letter exchange, and the
-    /// result is recorded in `letter`.
+    /// Keeps a chain of dead-letter exchanges from multiplying a message without bound.
     ///
-    /// If the result exceeds the limit, removes those queues from `queues` and returns false. A
-    /// message's first split into several branches is always allowed.
+    /// `before` is the factor by which the message has been multiplied so far. The new factor is
+    /// `before` times the number of `queues` that have a dead-letter exchange of their own. It is
+    /// recorded in `letter`.
+    ///
+    /// If the new factor exceeds [`MAX_BRANCHES`], removes those queues from `queues` and returns
+    /// false instead. A message's first fan-out is always allowed.
     pub(super) fn limit_branches(
         &self,
         before: usize,
@@ -57,8 +59,9 @@ impl ManagerState {
         true
     }
 
-    /// Turns `put` into an `undeliverable` dead letter if its queue would refuse it from a
-    /// publisher. Returns whether it did.
+    /// Redirects `put` to the manager's dead-letter queue, with the reason `undeliverable`, if the
+    /// destination is full, has puts disabled or does not accept the message's size. Returns
+    /// whether the put was redirected.
     pub(super) fn divert_refused(
         &self,
         to: &Route,

@@ -31,8 +31,9 @@ const PUT_BY_QUEUE: &str = "queue/";
 /// under `reject-publish-dlx`. Each queue in the chain may multiply the work for a single publish.
 const MAX_HOPS: u8 = 3;
 
-/// The minimum size that is counted against the fan-out limit for each dead letter that a full
-/// queue forwards. With this minimum, the limit in bytes also bounds the number of dead letters.
+/// The minimum size that a dead letter from a full queue counts towards [`MAX_FAN_OUT_BYTES`].
+/// Rounding small messages up to this size makes the byte limit also bound the number of dead
+/// letters.
 const MIN_COPY_BYTES: u64 = MAX_FAN_OUT_BYTES / MAX_FAN_OUT as u64;
 
 type Source<'a> = (&'a QueueState, &'a DeclaredQueue);
@@ -45,8 +46,11 @@ fn is_death_header(name: &str) -> bool {
 }
 
 impl ManagerState {
-    /// Counts a message that leaves a declared queue unacknowledged, and adds its dead letters to
-    /// `unit`. The caller removes the message in the same unit, and holds no lock of any consumers.
+    /// Dead-letters a message that a client-declared queue discards, for example because it was
+    /// rejected or expired. Adds the resulting puts, if any, to `unit` and counts the discard.
+    ///
+    /// The caller must remove the message in the same unit of work, and must not hold any lock on
+    /// consumers.
     ///
     /// # Errors
     /// The body cannot be read, or `queue-moving` for a destination. Nothing is added then.
@@ -220,8 +224,10 @@ impl ManagerState {
         Some((header, queues))
     }
 
-    /// Returns the put of a dead letter to one queue, or what replaces it if that queue is full.
-    /// Adds the queue to `full` if it refuses the dead letter under `reject-publish`.
+    /// Returns the puts that deliver a dead letter to `queue`. This is normally a single put. If
+    /// `queue` is full, the message may be dropped or dead-lettered again to other queues.
+    ///
+    /// Adds `queue` to `full` if it refuses the message under its `reject-publish` overflow policy.
     fn copy_to(
         &self,
         queue: &QueueName,

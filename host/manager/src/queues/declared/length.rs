@@ -27,10 +27,12 @@ use crate::queues::{ManagerState, QueueState};
 /// messages.
 const DELIVERY_GRACE: Millis = 250;
 
-/// The maximum number of redriven messages that one queue remembers.
+/// The maximum number of redriven dead letters that are tracked per queue, in order to raise an
+/// alarm if the length limit drops one of them.
 const MAX_REDRIVEN: usize = 100_000;
 
-/// The maximum number of ready messages that are read to measure them. It bounds the cost of a put.
+/// The maximum number of ready messages that are read from the store to compute a queue's exact
+/// size. This bounds the cost of checking the length limit on a put.
 const MAX_MEASURED: usize = 256;
 
 /// The state of one queue's length limit.
@@ -60,20 +62,24 @@ struct Gauge {
     recovered: u64,
     /// The total size of all reservations so far. It wraps around.
     admitted: u64,
-    /// How often messages in flight were removed or returned. It wraps around.
+    /// A wrapping counter that is incremented whenever in-flight messages are removed or returned
+    /// to the queue. A change shows that an earlier count of unacknowledged messages is outdated.
     settled: u64,
-    /// The idempotency keys that have a reservation. No key has more than one.
+    /// The idempotency keys of the puts that currently have space reserved on the queue. Space is
+    /// reserved only once per key.
     keys: BTreeSet<String>,
     /// The number and size of the messages that were admitted, but whose publishers are still
     /// waiting for the result of the commit.
     reserved: Length,
-    /// The part of `reserved` that the store has already counted.
+    /// The part of `reserved` that the store already reports as being on the queue. It is
+    /// subtracted so that those messages are not counted twice.
     arrived: Length,
     /// Since when the queue has been beyond its limit.
     over_since: Option<Timestamp>,
 }
 
-/// What a queue's consumers hold, and how many more messages they would take.
+/// The number and size of a queue's unacknowledged messages, and how many more messages its
+/// consumers can accept.
 #[derive(Clone, Copy)]
 struct Demand {
     unacked: Length,
@@ -91,7 +97,8 @@ impl Gauge {
         unsigned(self.depth - self.ready).saturating_sub(unacked.messages)
     }
 
-    /// Returns an upper bound for the length of the ready messages.
+    /// Returns an upper bound for the number and total size of the messages that are ready for
+    /// delivery. `unacked` describes the messages that consumers hold.
     fn at_most(&self, unacked: Length) -> Length {
         let messages = unsigned(self.ready);
         let bytes = match messages {
@@ -101,7 +108,8 @@ impl Gauge {
         Length { messages, bytes }
     }
 
-    /// Returns a lower bound for the length of the ready messages.
+    /// Returns a lower bound for the number and total size of the messages that are ready for
+    /// delivery. `unacked` describes the messages that consumers hold.
     fn at_least(&self, unacked: Length) -> Length {
         let (mut ready, others) = (self.at_most(unacked), self.others(unacked));
         if others > 0 {
@@ -111,7 +119,9 @@ impl Gauge {
         ready
     }
 
-    /// Returns the part of the consumers' `credit` that still excuses an excess.
+    /// Returns by how many messages the queue may exceed its length limit. This is normally
+    /// `credit`, the number of messages that consumers can accept now. It is 0 once the queue has
+    /// been over its limit for [`DELIVERY_GRACE`].
     fn excuse(&mut self, arguments: &Arguments, ready: Length, credit: u64, now: Timestamp) -> u64 {
         if arguments.excess(ready, 0) == 0 {
             self.over_since = None;
@@ -121,8 +131,9 @@ impl Gauge {
         if is_in_time { credit } else { 0 }
     }
 
-    /// Returns whether a message of `size` bytes stays within the limit. `pending` is the length of
-    /// the caller's earlier messages that have no reservation.
+    /// Returns whether another message of `size` bytes fits within the queue's length limit.
+    /// `pending` counts the messages that the caller is already adding without having reserved
+    /// space. `credit` is the number of messages that consumers can accept now.
     fn fits(
         &mut self,
         arguments: &Arguments,
@@ -140,9 +151,9 @@ impl Gauge {
         fits_alone && arguments.excess(expected.with(size), credit) == 0
     }
 
-    /// Returns the total bytes of all reservations so far, excluding those whose messages are still
-    /// on their way to the store. The value wraps around, so only the difference between two
-    /// readings is meaningful.
+    /// Returns a running total of the bytes that were reserved for puts and are no longer waiting
+    /// to reach the store. The total wraps around, so only the difference between two readings is
+    /// meaningful.
     fn landed(&self) -> u64 {
         (self.admitted).wrapping_sub(self.reserved.bytes - self.arrived.bytes)
     }
@@ -168,7 +179,8 @@ impl Limit {
         })
     }
 
-    /// Records a change of the queue's counts. Returns whether messages may have to be dropped.
+    /// Applies `delta` to the tracked length of the queue. Returns true if the queue may now have
+    /// to drop messages to stay within its length limit.
     pub(super) fn changed(&self, arguments: &Arguments, delta: &Counts) -> bool {
         let (ready, depth) = (delta.counted(0), delta.depth());
         let mut gauge = self.gauge.lock();
@@ -214,23 +226,26 @@ impl Limit {
     }
 }
 
-/// The room that admitted messages take up on limited queues until their commit has completed.
-/// Drop it then, whether the commit succeeded or not.
+/// A guard that reserves space on length-limited queues for the messages of a pending commit. Drop
+/// it once the commit has succeeded or failed.
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
     places: Vec<(Arc<Limit>, u64, Option<String>)>,
-    /// The total size of the dead letters that full queues have created from the current message by
-    /// rejecting it. It is checked against the fan-out limit.
+    /// The total size of the dead letters created so far from the current message, in bytes. A full
+    /// queue creates them when it rejects the message and forwards it to its dead-letter exchange.
+    /// The total is checked against the fan-out limit.
     pub(super) passed_on: u64,
     /// The number of dead letters that the unit of work has for each queue.
     pub(super) letters: BTreeMap<QueueName, u64>,
-    /// A destination of the current message's dead letter that is moving to another manager. The
-    /// queue cannot accept the dead letter until the move has finished.
+    /// Set if the current message must be dead-lettered to a queue that is moving to another
+    /// manager. The value is that queue, which cannot accept the message until the move has
+    /// finished.
     pub(super) switching: Option<QueueName>,
-    /// The counts that wait for [`ManagerState::count_committed`].
+    /// The updates to counters and alarms that [`ManagerState::count_committed`] applies if the
+    /// commit succeeds.
     pub(super) tallies: Vec<Tally>,
-    /// Whether a queue at its `reject-publish` limit has refused a dead letter, or an at-least-once
-    /// dead letter has reached no queue.
+    /// Whether a dead letter failed to reach a destination. Either a full `reject-publish` queue
+    /// refused it, or it came from a queue with at-least-once dead-lettering and reached no queue.
     pub(crate) has_lost_copy: bool,
 }
 
@@ -273,8 +288,8 @@ impl ManagerState {
         }
     }
 
-    /// Reads a queue's unexpired ready messages and returns their length. Returns `None` if the
-    /// queue has too many of them, or if the read fails.
+    /// Reads a queue's unexpired ready messages from the store, and returns their number and total
+    /// size. Returns `None` if there are more than [`MAX_MEASURED`], or if the read fails.
     #[cold]
     fn measure(&self, queue: &QueueState, ready: Length) -> Option<Length> {
         if ready.messages > MAX_MEASURED as u64 {
@@ -388,8 +403,8 @@ impl ManagerState {
         }
     }
 
-    /// Returns an upper bound for the length of the ready messages of a `drop-head` queue, or
-    /// `None` for any other queue.
+    /// Returns an upper bound for the number and total size of a queue's ready messages. Returns
+    /// `None` unless the queue enforces a length limit by dropping messages (`drop-head`).
     pub(super) fn droppable(&self, queue: &QueueState) -> Option<Length> {
         let declared = queue.declared.as_ref()?;
         let (limit, arguments) = (declared.limit.as_ref()?, &declared.declaration.arguments);
@@ -406,10 +421,11 @@ impl ManagerState {
         Some(self.measure(queue, ready).unwrap_or(ready))
     }
 
-    /// Returns a lower bound for the length of a queue's ready messages.
+    /// Returns a lower bound for the number and total size of a queue's ready messages.
     ///
-    /// `settled` is the value that [`Gauge::settled`] had when the `unacked` messages were counted.
-    /// If it has changed since, `unacked` is outdated and is ignored.
+    /// `unacked` is an earlier count of the unacknowledged messages, and `settled` is the value of
+    /// [`Gauge::settled`] at that time. If that counter has changed since, `unacked` is outdated
+    /// and is ignored.
     fn certain_length(
         &self,
         queue: &QueueState,
@@ -451,8 +467,9 @@ impl ManagerState {
         }
     }
 
-    /// Claims the messages beyond the limit of a `drop-head` queue, and leaves them to the
-    /// scheduler to discard. Returns true if the queue is still too long and must be checked again.
+    /// Enforces a `drop-head` length limit, by claiming the excess messages at the front of the
+    /// queue for the scheduler to discard. Returns true if the queue is still too long and must be
+    /// checked again.
     pub(crate) fn drop_head(&self, queue: &Arc<QueueState>) -> bool {
         let Some(declared) = &queue.declared else {
             return false;

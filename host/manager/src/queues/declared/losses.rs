@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 pub(crate) use crate::contract::declared::Loss;
 
-/// How long the alarm stays raised after the last loss, in milliseconds.
+/// How long the `messages-dropped` alarm stays raised after a queue last dropped a message, in
+/// milliseconds.
 const ALARM_TIME: Millis = 3_600_000;
 
 /// The maximum number of queues that can have an alarm about dropped messages at the same time.
@@ -68,7 +69,8 @@ impl Loss {
     }
 }
 
-/// The number of each queue's losses, with the cause and the time of the last one.
+/// Tracks the queues that have recently dropped messages unexpectedly. Each entry holds the number
+/// of dropped messages, and the cause and time of the latest drop.
 #[derive(Debug, Default)]
 pub(crate) struct Losses(Mutex<BTreeMap<QueueName, (u64, Loss, Timestamp)>>);
 
@@ -93,13 +95,15 @@ impl Losses {
         self.0.lock().clone()
     }
 
-    /// Continues from the previous run's [`Self::snapshot`].
+    /// Restores the records of dropped messages from a [`Self::snapshot`] that was saved before the
+    /// restart.
     pub(crate) fn restore(&self, saved: BTreeMap<QueueName, (u64, Loss, Timestamp)>) {
         *self.0.lock() = saved;
     }
 
-    /// Returns each queue with the description of its alarm. A queue whose alarm must be cleared is
-    /// returned once with `None`.
+    /// Returns the alarm text for each queue that has recently dropped a message. When a queue's
+    /// alarm times out, the queue is listed one last time with `None`, so that the caller clears
+    /// the alarm.
     pub(crate) fn alarms(&self, now: Timestamp) -> Vec<(QueueName, Option<String>)> {
         let mut alarms = Vec::new();
         self.0.lock().retain(|queue, (count, loss, time)| {

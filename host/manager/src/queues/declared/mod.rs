@@ -85,12 +85,12 @@ pub(crate) struct DeclaredQueue {
     /// The reason why the queue is being deleted automatically. It is set only if the loss of the
     /// queue's remaining messages must be logged.
     pub(crate) deletion_cause: OnceLock<&'static str>,
-    /// If set, the only messages that the queue's deletion may discard, in ascending order. Any
-    /// other message becomes a dead letter.
+    /// If set, deleting the queue discards only these messages and dead-letters all others. The
+    /// list is in ascending order.
     ///
-    /// For a deletion with `if-empty`, these are the messages that consumers held when the queue
-    /// was found empty. The list is empty if a store repair may have left the queue with an
-    /// outdated declaration.
+    /// For an `if-empty` deletion, it lists the messages that were unacknowledged when the queue
+    /// was found empty. It is empty if a store repair may have brought back the settings of an
+    /// older queue with the same name.
     pub(crate) deletable: OnceLock<Vec<Sequence>>,
     /// Whether this declaration may belong to an earlier, deleted queue of the same name. A store
     /// repair can bring such a declaration back.
@@ -100,7 +100,8 @@ pub(crate) struct DeclaredQueue {
     /// Whether messages have been put with a time to live of at most [`SHORT_TTL`].
     has_short_ttl: AtomicBool,
     limit: Option<Arc<Limit>>,
-    /// The queue's part of its token's share, if the queue is private.
+    /// Counts the queue's size towards the quota of the access token that declared it. It is set
+    /// only for exclusive, server-named queues.
     pub(crate) account: Option<Account>,
     pub(crate) discards: Discards,
 }
@@ -197,9 +198,11 @@ impl QueueState {
         }
     }
 
-    /// Restarts the queue's `x-expires` timer if the queue has a process or its gets are disabled,
-    /// because such a queue must not expire as unused. Also call this before the attributes change,
-    /// so that clients then have the whole period to resume using the queue.
+    /// Restarts the `x-expires` timer, which deletes an unused queue, if the queue has a handler
+    /// process or its gets are disabled. Such a queue must not expire.
+    ///
+    /// Also call this before changing the queue's attributes, so that clients then have the full
+    /// period to resume using the queue.
     pub(crate) fn renew_if_kept(&self, now: Timestamp) {
         let attributes = self.attributes.load();
         if let Some(declared) = &self.declared
@@ -257,15 +260,19 @@ pub(crate) struct DeclaredQueues {
     backlog: Mutex<Backlog>,
     /// Whether `backlog` may have entries, so that the scheduler need not lock it in each turn.
     pub(crate) has_backlog: AtomicBool,
-    /// Whether non-persistent dead letters are written to disk as well. This is set while memory is
-    /// full. A dead letter is a copy of the original message, so without the disk there would never
-    /// be room to create it and remove the original.
+    /// Whether dead letters are written to disk even if the original message is non-persistent.
+    /// This is set while memory is full.
+    ///
+    /// Dead-lettering needs space for a copy before it can remove the original, so it could
+    /// otherwise never free any memory.
     pub(crate) spills: AtomicBool,
     /// Whether `x-expires` no longer applies, because a shutdown was requested.
     pub(crate) is_expiry_suspended: AtomicBool,
-    /// Whether any stored queue definition may belong to an earlier queue of the same name. This is
-    /// set if a store repair has left some queue without a definition, because the repair may then
-    /// also have lost a queue's deletion.
+    /// Whether a store repair may have left some queue with the definition of an older, deleted
+    /// queue of the same name.
+    ///
+    /// This is set if any queue has no definition after a repair. A repair that lost a definition
+    /// may also have lost the record of a deletion.
     pub(crate) may_be_outdated: AtomicBool,
     pub(crate) shares: Shares,
     pub(crate) losses: Losses,
@@ -289,7 +296,8 @@ impl DeclaredQueues {
         self.has_backlog.store(true, Ordering::SeqCst);
     }
 
-    /// Takes the first message of the backlog if `wanted` accepts it.
+    /// Removes and returns the next message that is waiting to be discarded, if `wanted` returns
+    /// true for it.
     pub(crate) fn next_discard(&self, wanted: impl FnOnce(&Discard) -> bool) -> Option<Discard> {
         let mut backlog = self.backlog.lock();
         let next = backlog.discards.pop_front_if(|it| wanted(it));
@@ -335,8 +343,9 @@ impl DeclaredQueues {
 }
 
 impl ManagerState {
-    /// Renews a queue's `x-expires` and applies its length limit. Call this before a client takes
-    /// or counts messages, and hold no lock of the queue's consumers.
+    /// Restarts a queue's `x-expires` idle timer, and drops any messages beyond its length limit.
+    /// Call this before a client gets or counts messages. The caller must not hold any lock on the
+    /// queue's consumers.
     #[inline]
     pub(crate) fn queue_used(&self, queue: &Arc<QueueState>) {
         if let Some(declared) = &queue.declared {
@@ -354,8 +363,8 @@ impl ManagerState {
         }
     }
 
-    /// Starts the time after which an unused queue expires, and deletes an auto-delete queue
-    /// unless a plugin takes it over.
+    /// Restarts a queue's `x-expires` idle timer after its last consumer has left. Also deletes an
+    /// auto-delete queue, unless a plugin handles its messages or the host is stopping.
     pub(crate) fn last_consumer_left(&self, queue: &Arc<QueueState>) {
         let Some(declared) = &queue.declared else {
             return;
@@ -389,9 +398,9 @@ impl ManagerState {
         self.begin_deletion(queue, None);
     }
 
-    /// Handles the expiry of a message on a declared queue, by adding the message to the backlog of
-    /// discards and returning `None`. In any other case, including the expiry of a dead letter,
-    /// returns `due` for the caller to handle.
+    /// If `due` reports an expired message on a client-declared queue, schedules the message to be
+    /// discarded and returns `None`. Returns any other event, including the expiry of a dead
+    /// letter, for the caller to handle.
     pub(crate) fn unless_declared_expiry(&self, owner: OwnerId, due: Due) -> Option<Due> {
         // A failed message that an operator's backout queue keeps is not for the client to delete.
         if due.what != DueWhat::Expiry || due.message.dead_letter.is_some() {
@@ -415,7 +424,9 @@ impl ManagerState {
         None
     }
 
-    /// Returns whether an expired message is dropped although a consumer had prefetch credit.
+    /// Returns whether an expired message must be reported as lost. This applies to a message that
+    /// was never delivered although a consumer was below its prefetch limit, and that no
+    /// dead-letter exchange will receive.
     fn is_lost_unsent(&self, queue: &QueueState, header: &Header) -> bool {
         let is_dropped = |it: &Declaration| it.arguments.dead_letter_exchange.is_none();
         let subscribers = self.consumers.get(&queue.name);

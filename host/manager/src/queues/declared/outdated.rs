@@ -16,9 +16,11 @@ use super::{DeclaredQueue, Reservations};
 use crate::queues::ManagerState;
 
 impl DeclaredQueue {
-    /// Marks the declaration as possibly outdated after a store repair. If the queue's length limit
-    /// drops messages, the limit is removed. A limit that rejects publishes stays in effect,
-    /// because the publisher is notified of a rejection.
+    /// Records that a store repair may have given this queue the settings of an older, deleted
+    /// queue of the same name.
+    ///
+    /// A length limit that drops messages is disabled, because it may be wrong. A limit that
+    /// rejects publishes stays in effect, because the publisher is notified of a rejection.
     pub(crate) fn mark_outdated(&mut self) {
         self.may_be_outdated = true;
         if !self.declaration.arguments.rejects_publishes() {
@@ -42,8 +44,9 @@ impl ManagerState {
         record
     }
 
-    /// Returns a put that saves a discarded message on the manager's dead-letter queue. It is used
-    /// if the queue's declaration may be outdated, so that the message is not lost.
+    /// Returns a put that saves a discarded message on the manager's dead-letter queue. This
+    /// prevents message loss after a store repair, which may have left `queue` with outdated
+    /// settings that wrongly discard messages.
     #[cold]
     pub(super) fn keep_discarded(
         &self,

@@ -37,7 +37,8 @@ impl RedriveRoom {
         fits
     }
 
-    /// Works like [`Self::admit`] for a message of `size` bytes that has no id yet.
+    /// Adds a redriven message of `size` bytes to the tracked length of `queue`, and returns
+    /// whether it fits. Unlike [`Self::admit`], this works for a message that has no id yet.
     pub(crate) fn reserve(&mut self, shared: &ManagerState, queue: &QueueState, size: u64) -> bool {
         let (Some(declared), Some(ready)) = (&queue.declared, shared.droppable(queue)) else {
             return true;
@@ -51,7 +52,8 @@ impl RedriveRoom {
     }
 }
 
-/// Arranges for an alarm if `drop-head` pushes a redriven message out of `queue`.
+/// Tracks a dead letter that is being moved back to `queue`, so that an alarm is raised if the
+/// queue's `drop-head` length limit drops it.
 fn watch_for_drop(queue: &QueueState, header: &Header) {
     // A dead-letter exchange keeps a message that is pushed out, or reports its loss.
     if let Some(declared) = &queue.declared
@@ -77,9 +79,11 @@ impl ManagerState {
         would_be_stranded(queue, message) && self.is_guarded_by_id(message)
     }
 
-    /// Returns whether a message must keep its id to be protected from a second database commit.
-    /// That is the case if the message is from before a restore, and some database's
-    /// `accept-restore` has not been set for that restore.
+    /// Returns whether giving the message a new id could make a database commit it twice, since
+    /// duplicates are detected by id.
+    ///
+    /// This applies to messages from before a restore, until an operator has confirmed that restore
+    /// by setting `accept-restore` on every database.
     fn is_guarded_by_id(&self, message: &Message) -> bool {
         self.unaccepted_database().is_some() && message.header.id.origin != own_origin(self)
     }
@@ -134,8 +138,9 @@ fn never_arrived(record: &DeadLetter) -> bool {
     record.task.is_none() && matches!(record.reason, Undeliverable | InDoubt)
 }
 
-/// Returns whether a dead letter that is merely moved to `queue` could stay there for ever, because
-/// neither the queue's time to live nor a handler would take it away.
+/// Returns whether a dead letter could stay on `queue` forever if it were moved there unchanged.
+/// This can happen on a retry queue that has no handler. Messages leave such a queue by expiring,
+/// but a move does not apply the queue's time to live.
 fn would_be_stranded(queue: &QueueState, message: &Message) -> bool {
     let Some(record) = message.dead_letter.as_deref() else {
         return false;

@@ -11,9 +11,11 @@ use crate::queues::ManagerState;
 use crate::queues::route::Route;
 
 impl ManagerState {
-    /// Turns `put` into an `in-doubt` dead letter if a database could commit its message twice, and
-    /// returns whether it did. The risk arises if `put` gives a new id to a message from before a
-    /// restore or repair. `original` is the message's old id.
+    /// Redirects `put` to the dead-letter queue, with the reason `in-doubt`, if delivering it could
+    /// repeat a database transaction. Returns whether the put was redirected.
+    ///
+    /// `put` copies the message `original` under a new id. If `original` predates a restore or
+    /// repair, it may already have been processed, and the new id would defeat duplicate detection.
     ///
     /// Every destination is assumed to lead to a database, because its handler may be deployed
     /// later.

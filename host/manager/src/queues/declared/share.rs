@@ -17,12 +17,14 @@ pub(super) const SHARE_BYTES: i64 = 64 << 20;
 /// The approximate size of a message without its body and properties, in bytes.
 const MESSAGE_BYTES: i64 = 256;
 
-/// The bytes in use by each token that has private queues.
+/// For each access token, the total size of the messages on its exclusive, server-named queues, in
+/// bytes.
 #[derive(Debug, Default)]
 pub(crate) struct Shares(Mutex<BTreeMap<String, Weak<AtomicI64>>>);
 
 impl Shares {
-    /// Returns the account of a new, empty private queue of `token`.
+    /// Creates the size tracker for a new exclusive, server-named queue. The queue's messages count
+    /// towards the quota of the access token `token`.
     pub(crate) fn open(&self, token: &str) -> Account {
         let mut tokens = self.0.lock();
         let used = tokens.get(token).and_then(Weak::upgrade);
@@ -40,10 +42,11 @@ impl Shares {
     }
 }
 
-/// One private queue's part of its token's share.
+/// Tracks the size of one exclusive, server-named queue. All such queues of an access token share
+/// one size quota.
 #[derive(Debug)]
 pub(crate) struct Account {
-    /// The total of all the token's accounts.
+    /// The total size of all exclusive, server-named queues of the same access token, in bytes.
     used: Arc<AtomicI64>,
     contents: Mutex<Contents>,
     has_warned: AtomicBool,
@@ -98,7 +101,8 @@ impl Drop for Account {
 }
 
 impl QueueState {
-    /// Returns whether this is a private queue whose token has used up its share.
+    /// Returns whether this is an exclusive, server-named queue whose access token has reached the
+    /// combined size limit for such queues.
     pub(crate) fn is_over_share(&self) -> bool {
         let account = self.declared.as_ref().and_then(|it| it.account.as_ref());
         account.is_some_and(Account::is_full)
@@ -106,8 +110,9 @@ impl QueueState {
 }
 
 impl ManagerState {
-    /// Logs the first copy that an exchange leaves out because the queue's token has used up its
-    /// share. Failing the publish instead would let one subscriber stop the exchange for all.
+    /// Warns, once per queue, that messages routed to `queue` are being dropped because its access
+    /// token has used up its size quota. Failing the publish instead would let one subscriber block
+    /// the exchange for all clients.
     #[cold]
     pub(super) fn warn_of_full_share(&self, queue: &QueueName) {
         let state = self.queue_state(queue);

@@ -14,8 +14,8 @@ use super::losses::Loss;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES, Routed, SubscriberCheck};
 use crate::queues::ManagerState;
 
-/// The fan-out limits are divided by this number to get the share that one subscriber's private
-/// queues may use.
+/// One subscriber's exclusive, server-named queues are entitled to `1 / FAN_OUT_PARTS` of the
+/// maximum number of copies of a published message.
 const FAN_OUT_PARTS: u64 = 4;
 
 /// The callback, supplied by the service, that checks whether a token is only a subscriber of an
@@ -30,12 +30,12 @@ impl fmt::Debug for SubscriberRights {
 }
 
 impl ManagerState {
-    /// Drops the copies of `messages` that are destined for `queue`, a declared queue that has used
-    /// up its share of the store. Returns whether any copy was dropped.
+    /// Removes `queue` from the destinations of `messages`, because this client-declared queue has
+    /// used up its storage quota. Records each removal in the message's `dropped` list, and returns
+    /// whether there was any.
     ///
-    /// A copy is dropped only if mere subscribers bound the queue to the message's exchange,
-    /// because a subscriber must not hold up publishers. Each dropped copy is recorded in its
-    /// message's `dropped` list.
+    /// This applies only if the queue was bound solely by clients that may neither publish to the
+    /// message's exchange nor define it. Such clients must not be able to block publishers.
     #[cold]
     pub(crate) fn drop_subscribed_copies<'a>(
         &self,
@@ -61,8 +61,9 @@ impl ManagerState {
         has_dropped
     }
 
-    /// Makes a message fit the fan-out limits by dropping the copies for private queues that exceed
-    /// their subscriber's share. Returns `false`, and drops nothing, if that is not enough.
+    /// Removes destinations from a message that would otherwise be copied to too many queues. Only
+    /// exclusive, server-named queues beyond each subscriber's quota are removed. Returns `false`,
+    /// and changes nothing, if the message would still exceed the fan-out limits.
     #[cold]
     pub(crate) fn drop_surplus_copies(&self, routed: &mut Routed) -> bool {
         let fitting = (MAX_FAN_OUT_BYTES / routed.publish.bytes().max(1)).min(MAX_FAN_OUT as u64);

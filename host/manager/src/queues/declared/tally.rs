@@ -15,7 +15,8 @@ use crate::queues::ManagerState;
 /// message. A single message can cause thousands of them.
 const MAX_TALLIES: usize = 4_096;
 
-/// A change to the counters or to the alarm `messages-dropped`.
+/// An update to the counters of discarded messages or to the `messages-dropped` alarm. It is
+/// deferred until its unit of work has been committed.
 #[derive(Debug)]
 pub(super) enum Tally {
     /// A message was discarded from a queue. It was dead-lettered if `is_routed` is true, and
@@ -25,14 +26,15 @@ pub(super) enum Tally {
         reason: DeathReason,
         is_routed: bool,
     },
-    /// A queue dropped a message although no client asked for that.
+    /// A queue dropped a message unexpectedly, which raises the `messages-dropped` alarm.
     Loss(QueueName, Loss),
     /// A dead letter went to the manager's dead-letter queue, because its destination refused it.
     Undeliverable,
 }
 
 impl Reservations {
-    /// Notes a message that leaves a queue.
+    /// Records that `queue` discards a message, to be counted once the commit succeeds. The message
+    /// counts as dead-lettered if `is_routed` is true, and as dropped otherwise.
     pub(super) fn note_discard(&mut self, queue: &QueueName, reason: DeathReason, is_routed: bool) {
         self.tallies.push(Tally::Discard {
             queue: queue.clone(),
@@ -41,13 +43,14 @@ impl Reservations {
         });
     }
 
-    /// Notes a copy that is left out because of one of the queue's limits.
+    /// Records that a limit kept `queue` from receiving its copy of a message. The drop is counted
+    /// and reported once the commit succeeds.
     pub(crate) fn note_dropped_copy(&mut self, queue: &QueueName, loss: Loss) {
         self.note_discard(queue, DeathReason::MaxLength, false);
         self.tallies.push(Tally::Loss(queue.clone(), loss));
     }
 
-    /// Returns whether any counts wait for the commit.
+    /// Returns whether any counter updates have been deferred until the commit succeeds.
     pub(crate) fn has_counts(&self) -> bool {
         !self.tallies.is_empty()
     }
@@ -64,14 +67,15 @@ impl Reservations {
         self.tallies.append(&mut other.tallies);
     }
 
-    /// Discards the counts that wait for the commit.
+    /// Discards the counter updates that were deferred until the commit, without applying them.
     pub(crate) fn forget_counts(&mut self) {
         self.tallies.clear();
     }
 }
 
 impl ManagerState {
-    /// Counts a copy that a handler's committed publish has left out.
+    /// Updates the counters and the alarm when `queue` did not receive its copy of a message that a
+    /// handler published. Call this after the publish has been committed.
     #[cold]
     pub(crate) fn count_dropped_copy(&self, queue: &QueueName, loss: Loss) {
         let mut reservations = Reservations::default();
@@ -79,7 +83,8 @@ impl ManagerState {
         self.count_committed(&mut reservations);
     }
 
-    /// Applies the deferred tallies of a unit of work that has been committed.
+    /// Applies the counter and alarm updates that were deferred in `reservations`. Call this after
+    /// their unit of work has been committed.
     #[inline]
     pub(crate) fn count_committed(&self, reservations: &mut Reservations) {
         while let Some(tally) = reservations.tallies.pop() {

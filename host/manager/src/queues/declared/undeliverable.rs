@@ -34,7 +34,9 @@ impl ManagerState {
         Some(self.keep_for(queue, (header, body), detail))
     }
 
-    /// Returns a put that keeps an at-least-once dead letter which the full `queue` has refused.
+    /// Returns a put that saves a dead letter on the manager's dead-letter queue, because its
+    /// destination `queue` is full. It is used for at-least-once dead-lettering, which must not
+    /// drop the message.
     #[cold]
     pub(super) fn keep_refused(&self, queue: &QueueName, letter: (&Header, &Bytes)) -> Put {
         let detail = format!(
@@ -44,8 +46,9 @@ impl ManagerState {
         self.keep_for(queue, letter, detail)
     }
 
-    /// Returns a put that keeps a message of an at-least-once `queue` whose dead-letter exchange
-    /// delivered it nowhere. A redrive returns the message to `queue`.
+    /// Returns a put that saves a message on the manager's dead-letter queue, because the
+    /// dead-letter exchange of `queue` delivered it to no queue. It is used for at-least-once
+    /// dead-lettering, which must not drop the message. A redrive returns the message to `queue`.
     #[cold]
     pub(super) fn keep_unrouted(
         &self,
@@ -77,7 +80,8 @@ impl ManagerState {
         kept
     }
 
-    /// Returns a put to the manager's dead-letter queue, from where a redrive leads to `queue`.
+    /// Returns a put that saves a message on the manager's dead-letter queue, with `detail` as its
+    /// error text. If an operator later redrives the message, it goes to `queue`.
     fn keep_for(
         &self,
         queue: &QueueName,

@@ -13,15 +13,17 @@ use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use parking_lot::Mutex;
 
-/// A repeatedly deferred message counts as overdue only after the time since its first deferral
-/// reaches this multiple of the delay that the handler now requests.
+/// A message that a handler keeps deferring is overdue only after it has waited this many times the
+/// currently requested delay. For example, with a delay of one minute, ten minutes must have passed
+/// since the first deferral.
 const DELAYS: u64 = 10;
 
 /// How long an overdue message must keep being deferred before the alarm is raised. This avoids an
 /// alarm for a handler that defers a message once for a long time and then a few times briefly.
 const GRACE: Millis = 30_000;
 
-/// How long the alarm stays raised after the latest deferral of an overdue message has ended.
+/// How long the alarm about a repeatedly deferred message stays raised after the message's latest
+/// delay has ended, in milliseconds.
 const ALARM_TIME: Millis = 300_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +37,8 @@ struct Overdue {
     lasted: Option<Millis>,
 }
 
-/// One overdue message for each queue that has any.
+/// Tracks messages that handlers have kept deferring for too long, in order to raise an alarm. At
+/// most one message is tracked per queue.
 #[derive(Debug, Default)]
 pub(crate) struct RepeatedDeferrals(Mutex<BTreeMap<QueueName, Overdue>>);
 

@@ -56,12 +56,12 @@ impl InboxUsers {
     }
 }
 
-/// Prepares a put that was recovered from an inbox row, so that the store will accept it. The put's
-/// id must still be unused.
+/// Prepares a put that was recovered from the handler's database, so that the store will accept it.
+/// The put's id must still be unused.
 ///
-/// The database has already committed, so the put must not be refused. It becomes a dead letter if
-/// its queue is gone or has puts disabled, or if its idempotency key was used for a different
-/// message.
+/// The database transaction that saved the put has already committed, so the put must not be
+/// refused. It becomes a dead letter if its queue is gone or has puts disabled, or if its
+/// idempotency key was used for a different message.
 pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreError> {
     let known = match &put.key {
         Some(key) => shared
@@ -85,9 +85,11 @@ pub(super) fn accepted(shared: &ManagerState, put: Put) -> Result<Put, StoreErro
     Ok(dead_letter(shared, put, reason, problem))
 }
 
-/// Prepares a recovered put like [`accepted`], for a put that another copy of the store may have
-/// made. An example is the store from which a restored backup was taken. Returns `None` if the
-/// put's queue already has the message.
+/// Prepares a put that was recovered from the handler's database, like [`accepted`], but allows for
+/// the put having been applied before.
+///
+/// For example, a store that was restored from a backup may recover a put that the original store
+/// has already delivered. Returns `None` if the destination queue already has the message.
 pub(super) fn reapplied(
     shared: &ManagerState,
     mut put: Put,

@@ -13,7 +13,9 @@ use super::committed_puts::InboxUsers;
 use crate::queues::databases::identity::own_origin;
 use crate::scheduler::catalog::Catalog;
 
-/// Decides which expired messages of one batch become `in-doubt` dead letters.
+/// Finds expired messages that a database may already have processed before the store was restored
+/// or repaired. Such messages become `in-doubt` dead letters instead of being deleted. One value is
+/// used per batch of messages.
 pub(crate) struct RestoredExpiry<'a> {
     catalog: &'a Catalog,
     has_databases: bool,
@@ -29,8 +31,11 @@ impl<'a> RestoredExpiry<'a> {
         }
     }
 
-    /// Returns the queue's process if the message is from before a restore or a repair, and that
-    /// process commits with a database or can put to one that does.
+    /// Returns the queue's process if a database may already have processed `message` without this
+    /// store knowing.
+    ///
+    /// That is possible if the message predates a restore or a repair. The process must also use
+    /// exactly-once transactions, or be able to pass messages to a process that does.
     pub(crate) fn handler(&self, queue: &QueueName, message: &Message) -> Option<&'a ProcessName> {
         let catalog = self.catalog;
         if !self.has_databases

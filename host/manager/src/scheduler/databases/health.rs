@@ -18,14 +18,16 @@ use crate::queues::ManagerState;
 use crate::queues::databases::intent::Doubt;
 use crate::scheduler::catalog::Catalog;
 
-/// The first and the longest pause between two attempts during an outage, in milliseconds.
+/// The initial and the maximum retry delay while a database is unavailable, in milliseconds.
 const PAUSES: (Millis, Millis) = (100, 2_000);
 
-/// The pause between two attempts to settle messages that are stuck, in milliseconds.
+/// The retry delay for messages whose transaction outcome could not be resolved although the
+/// database is reachable, in milliseconds.
 const STUCK_PAUSE: Millis = 1_000;
 
-/// The interval between two rounds of database maintenance, in milliseconds. Maintenance prunes the
-/// inbox table, and checks that the database has not lost any at-least-once commits.
+/// The interval between two rounds of database maintenance, in milliseconds. Maintenance deletes
+/// old rows from the inbox table. It also checks that the database has not lost transactions that
+/// were committed in at-least-once mode.
 const PRUNE_PERIOD: Millis = 60_000;
 
 /// The maximum number of messages that are looked up in the database at once.
@@ -34,7 +36,8 @@ const ROUND: usize = 256;
 /// How long a problem must last before it raises an alarm, in milliseconds.
 const ALARM_AFTER: Millis = 10_000;
 
-/// The cause that the alarm names while a lookup has neither succeeded nor failed.
+/// The alarm text for a database that has not yet answered a query about whether a transaction
+/// committed.
 const NO_ANSWER: &str = "the lookup in the inbox table has not finished; the database may be \
     unreachable, or waiting for a lock or a synchronous standby";
 
@@ -47,7 +50,8 @@ enum Finished {
 
 type Job = Pin<Box<dyn Future<Output = Finished> + Send>>;
 
-/// A condition that lasts until a later attempt succeeds.
+/// An ongoing database problem, with its start time and its description. It ends when a retry
+/// succeeds.
 struct Problem {
     since: Timestamp,
     why: String,
@@ -67,33 +71,38 @@ impl Problem {
 
 #[derive(Default)]
 pub(super) struct Health {
-    /// The messages in doubt whose inbox rows have not yet been looked up. No task starts until
-    /// they have been, so that a message that must be retried keeps its place in the queue.
+    /// The messages whose transaction outcome is unknown and still has to be looked up in the
+    /// database. No task that uses the database starts until then, so that a message that needs a
+    /// retry keeps its place in the queue.
     unasked: VecDeque<Doubt>,
-    /// The time since which the messages in `unasked` have waited for a response from the database.
-    /// It lets the alarm be raised on time, because a lookup can take much longer than that to
-    /// fail.
+    /// When the messages in `unasked` began waiting for the database to respond. The alarm is timed
+    /// from this moment, because a hanging query can take much longer to fail than the alarm should
+    /// wait.
     unanswered_since: Option<Timestamp>,
     /// The messages whose transaction outcome cannot be settled yet, for a reason other than a
     /// database outage.
     stuck: VecDeque<Doubt>,
-    /// The running job, and whether it has messages from `unasked`.
+    /// The background database operation in progress. The flag is true if it is looking up the
+    /// transaction outcomes of messages taken from `unasked`.
     job: Option<(Job, bool)>,
     /// The current outage, with the details that alarms show.
     outage: Option<Problem>,
-    /// The description of the last outage that any caller may see.
+    /// The error message of the last outage, without its details, so that it is safe to show to any
+    /// client.
     outage_summary: String,
     hindrance: Option<Problem>,
     /// Whether a task could not begin a transaction since the last check.
     pub(super) needs_check: bool,
-    /// Whether a check also requires the inbox table.
+    /// Whether the database's health check must also verify that the inbox table is usable.
     pub(super) needs_inbox: bool,
     pause: Millis,
     retry_at: Timestamp,
     stuck_retry_at: Timestamp,
-    /// When to prune the inbox, or `None` if no process has used the inbox since the host started.
+    /// When to delete old rows from the database's inbox table of processed messages, or `None` if
+    /// no process has used that table since the host started.
     prune_at: Option<Timestamp>,
-    /// When to recheck the at-least-once commits, or `None` if no recheck is scheduled.
+    /// When to check next whether the database has lost committed transactions in a failover, or
+    /// `None` if no check is scheduled. The check covers transactions in at-least-once mode.
     recheck_at: Option<Timestamp>,
 }
 
@@ -110,7 +119,8 @@ impl Health {
         self.prune_at.get_or_insert(now.after(PRUNE_PERIOD));
     }
 
-    /// Returns whether there is no job and no message in doubt.
+    /// Returns whether no background operation is running on the database, and no message is
+    /// waiting for its transaction outcome to be resolved.
     pub(super) fn is_idle(&self) -> bool {
         self.job.is_none() && self.unasked.is_empty() && self.stuck.is_empty()
     }
@@ -131,7 +141,8 @@ impl Health {
         })
     }
 
-    /// Returns the descriptions for the alarms about an outage and about messages in doubt.
+    /// Returns the texts of two alarms: one for a database outage, and one for messages whose
+    /// transaction outcome is still unknown. A text is `None` if its alarm should not be raised.
     pub(super) fn alarms(
         &self,
         shared: &ManagerState,
@@ -150,7 +161,8 @@ impl Health {
         (outage.map(str::to_owned), doubts)
     }
 
-    /// Returns when an attempt is due during an outage.
+    /// Returns when to try an unavailable database again. Returns `None` if there is no outage, or
+    /// if an attempt is in progress.
     pub(super) fn next_attempt(&self) -> Option<Timestamp> {
         (self.job.is_none() && self.outage.is_some()).then_some(self.retry_at)
     }
@@ -239,17 +251,19 @@ impl Health {
         Some((job, false))
     }
 
-    /// Starts or stops the periodic check that the database has not lost at-least-once commits in a
-    /// failover. A standby server that was promoted can show which commits it lost only until it
-    /// restarts, so the check cannot wait for the next message.
+    /// Starts or stops the periodic check for transactions that were committed in at-least-once
+    /// mode and then lost in a database failover.
+    ///
+    /// The check cannot wait for the next message, because a promoted standby keeps the evidence of
+    /// lost commits only until it restarts.
     pub(super) fn schedule_recheck(&mut self, is_needed: bool, now: Timestamp) {
         let at = self.recheck_at.unwrap_or(now.after(PRUNE_PERIOD));
         self.recheck_at = is_needed.then_some(at);
     }
 
-    /// Returns a job that checks the database for lost at-least-once commits, if that check is due.
-    /// The job opens a new connection, because an idle connection may still lead to the former
-    /// primary server.
+    /// Returns a job that checks whether a database failover has lost transactions committed in
+    /// at-least-once mode, or `None` if no check is due. The job opens a new connection, because an
+    /// idle connection may still lead to the former primary server.
     fn recheck(
         &mut self,
         shared: &ManagerState,

@@ -84,7 +84,8 @@ impl Database {
         }
     }
 
-    /// Schedules the first waiting queue, after dropping those that no longer wait.
+    /// Lets the first queue that is waiting for this database try to start a task. Queues that are
+    /// no longer blocked by a database are first removed from the waiting list.
     fn admit_next(&mut self, cx: &mut Context) {
         self.waiting.retain(|queue| {
             let reason = cx.catalog.queues.get(queue).and_then(|entry| entry.reason);
@@ -108,7 +109,8 @@ fn grants_of<'a>(catalog: &'a Catalog, entry: &QueueEntry) -> Option<&'a Grants>
     Some(&process.attributes.grants)
 }
 
-/// Checks that every database in a process's grants is defined and admits the process.
+/// Checks each database that a process's `grants` name. The database must be defined, and its
+/// `processes` attribute must list the process.
 #[cold]
 pub(super) fn check_grants(
     shared: &ManagerState,
@@ -317,7 +319,8 @@ impl DatabaseTable {
         }
     }
 
-    /// Adds a condition for each database of a queue's handler to the queue's explanation.
+    /// Adds one line to the `explain` command's output for each database that the queue's handler
+    /// may use. The line says whether a connection is available.
     pub(super) fn explain(
         &self,
         catalog: &Catalog,

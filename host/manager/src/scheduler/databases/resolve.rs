@@ -25,12 +25,14 @@ use crate::queues::databases::intent::{Doubt, Intent, NAMESPACE, deletion, recor
 use crate::queues::databases::{last_commits, unsettled};
 use crate::queues::{ManagerState, Settler};
 
-/// The result of one attempt to settle some messages.
+/// The result of one attempt to find out whether the database transactions for a batch of messages
+/// committed. It lists the messages that remain unresolved.
 #[derive(Default)]
 pub(super) struct Round {
-    /// The messages that the database has not been asked about.
+    /// The messages whose transaction outcome still has to be looked up in the database.
     pub(super) unasked: Vec<Doubt>,
-    /// The messages that stay in doubt although the database has answered, each with the reason.
+    /// The messages whose transaction outcome could not be resolved although the database
+    /// responded, each with the reason.
     pub(super) stuck: Vec<(Doubt, String)>,
     /// The reason why the database did not answer.
     pub(super) failure: Option<DatabaseError>,
@@ -42,7 +44,8 @@ enum Verdict {
     /// row.
     Committed(Effects, Box<Intent>),
     RolledBack,
-    /// The outcome can never be established. The text says why.
+    /// It is permanently impossible to tell whether the database transaction committed. The string
+    /// gives the reason.
     Unknowable(String),
 }
 
@@ -53,8 +56,8 @@ struct Settlement {
     message: Option<Message>,
     disposition: Option<Disposition>,
     is_recovered: bool,
-    /// A record of the database commit, if the inbox row proved that it happened. The commit may
-    /// have been made from another copy of the store, such as before a restore.
+    /// A record of the message's database transaction, if the inbox table proves that it committed.
+    /// The commit may have been made from another copy of the store, such as before a restore.
     commit: Option<Box<Intent>>,
 }
 
@@ -124,8 +127,11 @@ pub(super) async fn resolve(
     round
 }
 
-/// Interprets the value of a message's row in the inbox table with the identity `inbox`. An error
-/// says why the message must stay in doubt.
+/// Decides whether a message's database transaction committed, from the message's row in the inbox
+/// table.
+///
+/// `inbox` is the table's id, `value` is the row's content if there is any, and `kept_for` is the
+/// row's remaining lifetime. An error says why the outcome cannot be decided yet.
 fn judge(
     shared: &ManagerState,
     Doubt { intent, .. }: &Doubt,
@@ -236,7 +242,8 @@ fn settlement(
     })
 }
 
-/// Returns the disposition for a message whose outcome can never be established.
+/// Returns the action that moves a message to the dead-letter queue, because it is impossible to
+/// tell whether its database transaction committed. `why` gives the reason.
 fn give_up(
     shared: &ManagerState,
     Doubt { intent, .. }: &Doubt,
@@ -270,7 +277,9 @@ fn give_up(
     }
 }
 
-/// Releases or accounts for a message after its settlement is durable.
+/// Finishes resolving a message whose transaction outcome was unknown, once the result is durable.
+/// If the result gave the message an outcome, updates its history and the metrics. Otherwise
+/// returns the message to its queue.
 fn settled(shared: &ManagerState, doubt: &Doubt, settlement: &Settlement) {
     let (intent, key) = (&doubt.intent, &doubt.intent.key);
     if let Some(commit) = &settlement.commit {

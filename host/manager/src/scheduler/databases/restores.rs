@@ -145,9 +145,9 @@ fn oldest(catalog: &Catalog, queue: &QueueName) -> Result<Option<MessageId>, Sto
     Ok(oldest.first().map(|it| it.message.header.id))
 }
 
-/// Returns whether a queue must still wait because of `mismatch`, which says that the database's
-/// inbox table cannot be trusted to recognize its restored messages. The queue waits as long as it
-/// uses that database and has such messages.
+/// Returns whether `mismatch` still blocks a queue. A mismatch means that a database's inbox table
+/// of processed messages may not recognize messages from before a restore. The queue stays blocked
+/// while it uses that database and has such messages.
 fn is_held_by(catalog: &Catalog, queue: &QueueName, mismatch: &Mismatch) -> bool {
     let origin = identity::own_origin(&catalog.shared);
     let entry = catalog.queues.get(queue);
@@ -158,7 +158,9 @@ fn is_held_by(catalog: &Catalog, queue: &QueueName, mismatch: &Mismatch) -> bool
         }
 }
 
-/// Returns an alarm text for each queue that is held because its inbox table has changed.
+/// Returns an alarm text for each queue that is blocked because its database's inbox table of
+/// processed messages has changed. The table may no longer recognize the queue's restored messages
+/// as duplicates.
 pub(super) fn changed_inboxes(catalog: &Catalog) -> Vec<String> {
     let mut mismatches = identity::mismatches(&catalog.shared);
     mismatches.retain(|queue, mismatch| is_held_by(catalog, queue, mismatch));
@@ -175,7 +177,8 @@ pub(crate) enum Restored {
     #[default]
     Unknown,
     No,
-    /// Some messages did not have this origin, which is the store's own.
+    /// The store had messages from before a restore or a repair. The value is the store's current
+    /// id, which differs from the `origin` in the ids of those messages.
     Yes(u32),
 }
 

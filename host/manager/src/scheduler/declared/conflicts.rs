@@ -6,7 +6,8 @@ use oncue_core::names::QueueName;
 
 use crate::queues::ManagerState;
 
-/// Why a queue that a restart deletes can be neither defined nor taken over, and the fix.
+/// The error text for an operator or a plugin manifest that tries to define a queue which a client
+/// declared as non-durable or exclusive.
 const NON_DURABLE: &str = "a client declared the queue as non-durable or exclusive, so a restart \
     deletes it with its messages. To make it permanent, drain and delete the queue, define it \
     again, and have the client declare it as durable";

@@ -54,7 +54,8 @@ impl Manager {
         with_batch(Staged::nothing(), batch).finally(|_, _, _| Ok(()))
     }
 
-    /// Adds the creation of validated, durable queues to the write of a definition set.
+    /// Adds new queues from a definitions file to the pending write `staged`, as if an AMQP client
+    /// had declared them as durable. The queues must already be validated.
     pub(in crate::scheduler) fn with_declared(
         &mut self,
         staged: Staged<()>,
@@ -111,7 +112,8 @@ impl Manager {
         Ok(true)
     }
 
-    /// Creates the rows and the state of a validated queue.
+    /// Adds a validated, client-declared queue to `batch`, with its store rows and its in-memory
+    /// state. `owner` is the client's connection if the queue is exclusive.
     fn add_entry(
         &mut self,
         name: &QueueName,
@@ -163,7 +165,8 @@ impl Manager {
     }
 }
 
-/// Adds a batch's rows to a write, and installs its queues once the write is durable.
+/// Adds the creation of the queues in `batch` to the pending write `staged`. The queues become
+/// usable once the write is durable.
 fn with_batch(mut staged: Staged<()>, batch: Batch) -> Staged<()> {
     let (queues, answers) = (batch.queues, batch.answers);
     staged.unit.records.extend(batch.rows);

@@ -25,7 +25,7 @@ use crate::scheduler::context::Context;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::staged::{CommandQueue, Staged};
 
-/// The maximum number of messages that one commit removes.
+/// The maximum number of messages that one commit removes from a queue that is being deleted.
 const CLEAR_BATCH: usize = 500;
 
 /// The maximum number of queues that are being emptied at once, or deleted by one command.
@@ -44,7 +44,7 @@ enum Step {
     Clearing(Commit, HeldBy),
     /// The queue is empty, and waits for the command that deletes it.
     Emptied,
-    /// The command is being written.
+    /// The commit that deletes the emptied queue is in progress.
     Deleting,
 }
 
@@ -67,7 +67,8 @@ struct Deletion {
 #[derive(Default)]
 pub(crate) struct Deletions {
     by_queue: BTreeMap<QueueName, Deletion>,
-    /// Whether a command to delete the emptied queues is waiting.
+    /// Whether the scheduler's command queue already has a command to delete the queues that have
+    /// been emptied.
     is_commanded: bool,
 }
 
@@ -143,7 +144,9 @@ impl Deletion {
         }
     }
 
-    /// Reports a failure to the waiters, and returns the step that tries again.
+    /// Sends `error` to the clients that are waiting for the queue's deletion, and returns a step
+    /// that retries after a delay. If the only problem is that another message has arrived, retries
+    /// without reporting it.
     fn failed(&mut self, error: ApiError, now: Timestamp) -> Step {
         // A put that was already on its way has arrived, and is simply removed too.
         if error.code == Code::QueueNotEmpty {
@@ -180,7 +183,8 @@ impl Deletion {
         }
     }
 
-    /// Removes the next batch of messages, or finds the queue empty.
+    /// Advances the queue's deletion by removing its next batch of messages, and returns the next
+    /// step. Returns `Step::Emptied` once the queue has no messages and no running tasks.
     fn check(&mut self, cx: &Context, now: Timestamp) -> Step {
         let (shared, name) = (&cx.shared, self.queue.name.clone());
         shared.evict_for_deletion(&self.queue);
@@ -241,7 +245,9 @@ impl Deletion {
         }
     }
 
-    /// Returns the step that waits for messages which a task or another commit still holds.
+    /// Returns a step that retries the queue's deletion later, because a task or a pending commit
+    /// still holds some of its messages. Waiting clients get an error after `CLIENT_TIMEOUT`
+    /// without progress.
     fn wait(&mut self, now: Timestamp) -> Step {
         let stalled = now.since(self.progressed);
         if stalled >= CLIENT_TIMEOUT {

@@ -96,7 +96,8 @@ impl Discarding {
         });
     }
 
-    /// Submits one unit of work for the first messages of the backlog that have the same owner.
+    /// Submits one commit that removes the next batch of messages waiting to be discarded. All
+    /// messages in the batch must be claimed under the same owner id.
     fn submit(&mut self, shared: &ManagerState, now: Timestamp) {
         let Some(first) = shared.declared.next_discard(|_| true) else {
             return;

@@ -57,7 +57,8 @@ fn row_name(queue: &QueueName) -> String {
     format!("{ROW_PREFIX}{queue}")
 }
 
-/// Returns the change that deletes a queue's declaration, if it has one.
+/// Returns the store change that deletes the options with which a client declared the queue, or
+/// `None` if it is not a client-declared queue.
 pub(super) fn row_deletion(shared: &ManagerState, queue: &QueueName) -> Option<RecordChange> {
     let is_declared = shared.queue_state(queue)?.declared.is_some();
     is_declared.then(|| delete_row(RecordKind::Host, row_name(queue)))
@@ -106,7 +107,9 @@ pub(super) fn home_fault(
     )
 }
 
-/// Works like [`home_fault`] for a queue that need not exist yet.
+/// Returns a validation error if `definition` assigns a queue to another manager, but `declaration`
+/// has options that cannot be transferred there. Unlike [`home_fault`], this does not require the
+/// queue to exist.
 pub(super) fn home_fault_of(
     shared: &ManagerState,
     declaration: &Declaration,
@@ -118,7 +121,8 @@ pub(super) fn home_fault_of(
     Some(Fault::new("home", message))
 }
 
-/// Returns whether a queue is too short-lived for its creation and deletion to be announced.
+/// Returns whether a client declared the queue as non-durable, auto-delete or with `x-expires`.
+/// Such queues are short-lived, so no event is published when they are created or deleted.
 pub(super) fn is_temporary(queue: &QueueState) -> bool {
     queue.declaration().is_some_and(Declaration::is_temporary)
 }
@@ -131,9 +135,10 @@ pub(crate) struct DeclaredTable {
     is_used: bool,
     /// The stored declarations whose queues have not been recovered yet.
     recovered: BTreeMap<QueueName, DeclaredRow>,
-    /// The number of declared queues of each token.
+    /// The number of client-declared queues, by the name of the access token that created them.
     by_token: BTreeMap<String, usize>,
-    /// When each queue with `x-expires` is next checked, by queue and by time.
+    /// When to check whether each queue with `x-expires` has been unused for too long. `timers` has
+    /// the same entries, ordered by time.
     checks: BTreeMap<QueueName, Timestamp>,
     timers: BTreeSet<(Timestamp, QueueName)>,
     /// When the timers were last checked.
@@ -196,14 +201,16 @@ impl DeclaredTable {
         Some(declared)
     }
 
-    /// Returns the changes that delete the declarations whose queues were lost in a repair. A queue
-    /// that is later defined under the same name must not inherit one.
+    /// Returns the changes that delete stored client declarations whose queue no longer exists,
+    /// which can happen after a repair of the store. Otherwise a new queue with the same name would
+    /// inherit the old queue's options.
     pub(super) fn orphans(&mut self) -> impl Iterator<Item = RecordChange> + use<> {
         let queues = std::mem::take(&mut self.recovered).into_keys();
         queues.map(|queue| delete_row(RecordKind::Host, row_name(&queue)))
     }
 
-    /// Puts the declaration of a recovered queue into effect. Only durable queues outlive a run.
+    /// Reapplies the options of a client-declared queue after a restart. If the queue was declared
+    /// as non-durable, begins to delete it.
     pub(super) fn install_recovered(&mut self, shared: &ManagerState, queue: &Arc<QueueState>) {
         if let Some(declared) = &queue.declared {
             let declaration = &declared.declaration;
@@ -331,7 +338,8 @@ impl DeclaredTable {
         }
     }
 
-    /// Returns when the next turn is needed, if that is before the scheduler's usual time.
+    /// Returns when the scheduler must next wake up to maintain client-declared queues, or `None`
+    /// if no such work is scheduled.
     pub(super) fn next_turn(&self, now: Timestamp) -> Option<Timestamp> {
         let expiry = self.timers.first().map(|(time, _)| *time);
         let length = (!self.too_long.is_empty()).then(|| now.after(RECHECK));
@@ -397,7 +405,8 @@ impl Manager {
         }
     }
 
-    /// Does the work of declared queues that is due in this turn.
+    /// Performs the pending maintenance of client-declared queues: expires unused queues, enforces
+    /// length limits, and continues discarding messages and deleting queues.
     #[inline(never)]
     pub(super) fn advance_declared(&mut self, now: Timestamp) {
         let (table, cx) = (&mut self.declared, &self.cx);

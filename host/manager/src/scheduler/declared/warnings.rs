@@ -5,8 +5,9 @@ use oncue_core::declared::Declaration;
 use oncue_core::definition::{Origin, Patch, QUEUE_ATTRIBUTES};
 use oncue_core::queue_table::QueueEntry;
 
-/// Returns the warnings for a queue that a client declared. A queue that has only the attributes
-/// that its declaration implies gets none.
+/// Returns warnings about queue attributes that conflict with the options that a client declared
+/// the queue with. An example is a `max-depth` above the declared `x-max-length`. Attributes
+/// derived from the declaration itself cause no warning.
 pub(crate) fn declaration_warnings(entry: &QueueEntry, declaration: &Declaration) -> Vec<String> {
     let (queue, attributes, arguments) = (&entry.name, &entry.attributes, &declaration.arguments);
     let is_set = |name: &str| entry.definition.origin(name) != Origin::Default;

@@ -25,7 +25,7 @@ use crate::scheduler::views::origins;
 
 pub(crate) type PlannedDatabase = (DatabaseName, DatabaseDefinition);
 
-/// The maximum number of processes that a view names.
+/// The maximum number of processes that the API lists as users of one database.
 const MAX_NAMED: usize = 100;
 
 pub(crate) fn database_command(
@@ -191,7 +191,8 @@ pub(crate) fn recover_databases(cx: &mut Context, recovered: &Recovered) -> Resu
     Ok(())
 }
 
-/// Puts a durable definition into effect, or removes the database for `None`.
+/// Applies a database's definition in memory after it has been stored. Removes the database if
+/// `definition` is `None`.
 fn install(cx: &mut Context, name: &DatabaseName, definition: Option<DatabaseDefinition>) {
     let definitions = &cx.shared.database_definitions;
     let before = definitions.get(name);
@@ -215,7 +216,8 @@ fn install(cx: &mut Context, name: &DatabaseName, definition: Option<DatabaseDef
     cx.clear_holds_where(|process| may_release || users.contains(process));
 }
 
-/// Returns each process with a grant for the database, and whether it commits its messages there.
+/// Returns each process that has permission to use the database. The flag is true if the process
+/// uses it for exactly-once transactions (`grants.database`).
 fn users<'a>(
     catalog: &'a Catalog,
     name: &'a DatabaseName,

@@ -55,7 +55,8 @@ impl Manager {
         Ok(staged.finally(|_, result, _| result.map(|(view, _)| view)))
     }
 
-    /// Puts a durable process definition into effect, and schedules the queues bound to it.
+    /// Applies a process definition in memory after it has been stored, and makes the scheduler
+    /// reevaluate the queues that use the process.
     pub(super) fn install_process(&mut self, name: &ProcessName, definition: ProcessDefinition) {
         let attributes = definition.resolve();
         let processes = &mut self.cx.catalog.processes;

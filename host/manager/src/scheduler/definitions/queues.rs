@@ -105,7 +105,7 @@ impl Manager {
         self.commands.waiting.pop_front_if(|_| joins)
     }
 
-    /// Puts new, durable queues into effect.
+    /// Registers new queues with the scheduler after their definitions have been stored.
     pub(crate) fn install_new_queues(&mut self, made: Vec<NewQueue>, now: Timestamp) {
         for (entry, queue_state) in made {
             let schedule = entry.attributes.schedule.as_deref();
@@ -144,7 +144,8 @@ impl Manager {
         }))
     }
 
-    /// Puts a queue's changed, durable definition into effect, and schedules the queue.
+    /// Applies a queue's changed definition in memory after it has been stored, and makes the
+    /// scheduler reevaluate the queue's trigger.
     pub(super) fn install_queue(
         &mut self,
         name: &QueueName,
@@ -190,7 +191,8 @@ impl Manager {
         self.check_alarms(name, now);
     }
 
-    /// Notifies the features that track queues, after a queue was defined, altered or deleted.
+    /// Updates the scheduler's state for workers, external services, alarms and queue moves after a
+    /// queue was defined, altered or deleted.
     pub(crate) fn update_memberships(&mut self, queue: &QueueName, now: Timestamp) {
         self.machines.bindings_changed(&self.cx.catalog);
         self.targets.update_queue(&mut self.cx, queue, now);

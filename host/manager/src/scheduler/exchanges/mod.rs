@@ -17,7 +17,8 @@ use crate::contract::command::Command;
 /// The maximum number of commands that share one write.
 const MAX_COMBINED: usize = 1000;
 
-/// Runs a routing command. The routing commands that wait directly behind it share its write.
+/// Prepares the write for `first`, a command that changes an exchange or a binding. Further such
+/// commands at the front of `commands` are combined into the same write.
 pub(super) fn change_routing(
     cx: &Context,
     commands: &mut CommandQueue,
@@ -51,8 +52,11 @@ pub(super) fn with_unbound(cx: &Context, staged: Staged<()>, queues: &[QueueName
     with_plan(cx, staged, plan)
 }
 
-/// Adds a plan's rows to a write, and applies the plan once the write is durable. Plugins that
-/// wait for an exchange of the plan are bound to it in the same write.
+/// Adds the exchange and binding changes in `plan` to the pending write `staged`. They take effect
+/// once the write is durable.
+///
+/// If plugin manifests list bindings for an exchange that `plan` defines, the same write creates
+/// those bindings.
 pub(super) fn with_plan(cx: &Context, staged: Staged<()>, mut plan: Plan<'_>) -> Staged<()> {
     subscribe_waiting(cx, &mut plan, None);
     stage_edits(cx, staged, plan, None)

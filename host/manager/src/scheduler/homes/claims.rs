@@ -35,12 +35,13 @@ const PAGE: usize = 400;
 #[derive(Default)]
 pub(super) struct Claims {
     next: Option<Timestamp>,
-    /// Tracks whether a comparison with other managers is in progress. The comparison finds queues
-    /// whose `home` the managers disagree about. It owns this list of the queues claimed here, so
-    /// the weak reference expires when it ends.
+    /// The queues that this manager believes it stores, while a background task checks that the
+    /// other managers agree. That task owns the list, so the weak reference is alive only while a
+    /// check is in progress.
     asking: Weak<Vec<QueueName>>,
     disputed: BTreeMap<ManagerName, BTreeSet<QueueName>>,
-    /// The managers that have responded to a check since this host started.
+    /// The queue managers that have answered a query about who stores which queue, since this host
+    /// started.
     responded: BTreeSet<ManagerName>,
 }
 
@@ -65,7 +66,8 @@ impl Claims {
     }
 }
 
-/// Returns the requests that make up one comparison with another manager.
+/// Returns the requests that check whether another manager agrees about who stores which queue.
+/// `claims` lists the queues stored here, and `given` the queues that were moved to that manager.
 fn requests(shared: &ManagerState, claims: &[QueueName], given: &[QueueName]) -> Vec<HomeRequest> {
     let mut requests = Vec::new();
     for page in claims.chunks(PAGE) {

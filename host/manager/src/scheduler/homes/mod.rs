@@ -50,7 +50,8 @@ struct MoveRow {
     /// The pauses and limits that applied to the queue when it last began moving to another
     /// manager.
     safeguards: Safeguards,
-    /// Whether the queue is held after a restore; see [`restored`].
+    /// Whether the queue is suspended after a restore, until the other managers confirm that it has
+    /// not moved since the backup. See [`restored`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_unconfirmed: bool,
 }
@@ -60,12 +61,13 @@ struct MoveRow {
 #[derive(Default)]
 pub(crate) struct HomeTable {
     rows: BTreeMap<QueueName, MoveRow>,
-    /// A cutoff for each moving queue that waits for a channel to send earlier messages. The move
-    /// can continue once the relevant messages below this sequence number have been sent.
+    /// For each queue that is moving between managers, the sequence number up to which outgoing
+    /// messages must be flushed. The move waits until the channels have sent the messages below
+    /// this number that concern the queue.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
-    /// The time at which this run first found a restored queue with an unconfirmed home. Such a
-    /// queue starts no tasks, because it may have moved to another manager after the backup.
+    /// When this host process first found a queue that is suspended after a restore. Such a queue
+    /// starts no tasks until the other managers confirm that it has not moved since the backup.
     unconfirmed_since: Option<Timestamp>,
     /// Whether the write that stores this manager's name has been submitted.
     is_name_kept: bool,

@@ -34,7 +34,8 @@ const PAUSES: (Millis, Millis) = (5, 1_000);
 /// Puts are blocked during the switchover, so it is abandoned after this time.
 const SWITCH_PATIENCE: Millis = 5_000;
 
-/// Sends a request about queue homes to another manager and returns its response.
+/// Sends another queue manager a request that checks or changes which manager stores a queue, and
+/// returns the response.
 pub(crate) async fn call(
     shared: &ManagerState,
     to: &ManagerName,

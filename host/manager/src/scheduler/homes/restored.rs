@@ -55,7 +55,9 @@ impl Manager {
         })
     }
 
-    /// Puts the stored state of a queue's hold into effect.
+    /// Suspends a restored queue if `is_held` is true, and resumes it otherwise. Call this after
+    /// the change has been stored. A restored queue is suspended until the other managers confirm
+    /// that it is still stored here.
     pub(super) fn install_hold(&mut self, queue: &QueueName, is_held: bool, now: Timestamp) {
         let held = &self.shared.homes.unconfirmed;
         if is_held {
@@ -73,7 +75,8 @@ impl Manager {
 }
 
 impl HomeTable {
-    /// Raises an alarm for each queue that stays held because another manager does not respond.
+    /// Raises an alarm for each queue that is still suspended after a restore, because the other
+    /// managers have not all confirmed that it is stored here.
     pub(super) fn check_unconfirmed(&mut self, cx: &mut Context, now: Timestamp) {
         let queues = Vec::from_iter(cx.shared.homes.unconfirmed.read().iter().cloned());
         if queues.is_empty() {

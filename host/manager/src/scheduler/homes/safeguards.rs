@@ -203,8 +203,9 @@ fn is_declared(shared: &ManagerState, queue: &QueueName) -> bool {
     shared.look_up(queue, |it| it.declared.is_some()) == Some(true)
 }
 
-/// Returns whether a client's declaration on this manager would discard messages that the source of
-/// a move keeps.
+/// Returns whether moving `queue` to this manager could lose messages. A client may have declared
+/// the local queue with AMQP rules that discard messages which the sending manager would keep.
+/// `source` describes the sender's queue.
 pub(super) fn would_discard(
     shared: &ManagerState,
     queue: &QueueName,
@@ -228,8 +229,9 @@ fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<()
     Err(refused(queue, why))
 }
 
-/// Fails if the queue's handler may already have committed one of its messages to a database. A
-/// moved message gets a new id, which the inbox table would not recognize.
+/// Refuses to move a queue if the handler's database may already have processed one of its
+/// messages, for example before a restore. A moved message gets a new id, so the database could not
+/// detect it as a duplicate.
 fn check_no_restored_message(catalog: &Catalog, entry: &QueueEntry) -> Result<(), ApiError> {
     let process = entry.attributes.process.as_ref();
     let process = process.and_then(|name| catalog.processes.get(name));

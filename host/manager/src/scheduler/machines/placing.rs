@@ -52,7 +52,8 @@ pub(crate) struct Site<'a> {
 /// Starts a task on one machine.
 pub(crate) struct Starter<'a> {
     task_host: &'a dyn TaskHost,
-    /// The host's own sandbox, which knows the files of secrets.
+    /// The host's own sandbox, which is used to check whether two secret names refer to the same
+    /// file.
     local: &'a dyn TaskHost,
     worker: Option<(&'a Arc<WorkerSession>, &'a Terms)>,
 }

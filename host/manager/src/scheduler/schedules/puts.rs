@@ -27,7 +27,8 @@ const MAX_PUTS: usize = 100;
 /// The number of messages that a search for an unfinished run reads at a time.
 const SEARCH_PAGE: usize = 16;
 
-/// The maximum number of pages in that search, which runs on the scheduler's thread.
+/// The maximum number of pages of messages to read when searching a queue for an unfinished
+/// scheduled run. The search is limited because it blocks the scheduler's thread.
 const SEARCH_PAGES: usize = 16;
 
 /// The action to take after checking a schedule.

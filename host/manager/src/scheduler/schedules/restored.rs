@@ -20,10 +20,11 @@ use crate::scheduler::rows::{delete_row, row};
 /// store's origin (its id), which changes in a restore or a repair.
 const ROW_PREFIX: &str = "schedule-origin/";
 
-/// The schedules whose position comes from another store.
+/// The schedules whose time of last run dates from before a restore or a repair of the store. Later
+/// runs may have happened without this store knowing of them.
 #[derive(Debug, Default)]
 pub(super) struct RestoredSchedules {
-    /// The origin of this store.
+    /// The id of this store, which changes in a restore or a repair.
     origin: u32,
     queues: BTreeSet<QueueName>,
     /// The wall-clock time at which the schedules were loaded.
@@ -31,8 +32,8 @@ pub(super) struct RestoredSchedules {
 }
 
 impl RestoredSchedules {
-    /// Finds the schedules that date from before a restore or a repair, and that have neither run
-    /// nor been set since.
+    /// Finds the schedules whose stored state predates a restore or a repair of the store. A
+    /// schedule that has run or been redefined since then does not count.
     pub(super) fn recover(
         &mut self,
         recovered: &Recovered,
@@ -50,7 +51,8 @@ impl RestoredSchedules {
         self.queues = origins.into_keys().collect();
     }
 
-    /// Returns the row which records that a queue's schedule was set in this store.
+    /// Returns the row that saves this store's id with a queue's schedule. A restore or a repair
+    /// changes the store's id, so the row reveals whether the schedule predates one.
     pub(super) fn origin_row(&self, queue: &QueueName) -> RecordChange {
         let name = format!("{ROW_PREFIX}{queue}");
         row(RecordKind::Host, &name, &self.origin)
@@ -86,7 +88,8 @@ impl RestoredSchedules {
     }
 }
 
-/// Returns the change that deletes the origin of a queue's schedule.
+/// Returns the change that deletes the store id saved with a queue's schedule. That id shows
+/// whether the schedule predates a restore or a repair.
 pub(super) fn delete_origin_row(queue: &QueueName) -> RecordChange {
     delete_row(RecordKind::Host, format!("{ROW_PREFIX}{queue}"))
 }

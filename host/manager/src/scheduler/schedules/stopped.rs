@@ -17,7 +17,7 @@ use crate::scheduler::context::Context;
 /// The state of the alarm `schedule-stopped`.
 #[derive(Debug, Default)]
 pub(crate) struct StoppedSchedules {
-    /// The queues for which the alarm is raised. Some of them no longer exist.
+    /// The queues whose `schedule-stopped` alarm is raised, which may include deleted queues.
     raised: BTreeSet<QueueName>,
     /// The queues whose schedule a manifest sets, so that the periodic check need not read every
     /// queue of every manifest.
@@ -70,7 +70,8 @@ impl StoppedSchedules {
     }
 }
 
-/// Returns the alarm's description if a pause has delayed a run for longer than `alarm-oldest`.
+/// Returns the text of the `schedule-stopped` alarm if the queue or the host is paused, and a
+/// scheduled run is overdue by more than the queue's `alarm-oldest` duration.
 fn paused(
     catalog: &Catalog,
     queue: &QueueName,
@@ -94,7 +95,8 @@ fn paused(
     })
 }
 
-/// Returns the alarm's description if the queue was deleted although a manifest schedules it.
+/// Returns the text of the `schedule-stopped` alarm if a plugin's manifest sets a schedule for the
+/// queue, but the queue has been deleted.
 fn deleted(catalog: &Catalog, queue: &QueueName) -> Option<String> {
     if catalog.queues.get(queue).is_some() {
         return None;
@@ -105,8 +107,11 @@ fn deleted(catalog: &Catalog, queue: &QueueName) -> Option<String> {
     ))
 }
 
-/// Returns the alarm's description if runs have been skipped for longer than `alarm-oldest`, while
-/// the unfinished run waits for a depth trigger that needs more messages.
+/// Returns the text of the `schedule-stopped` alarm if `trigger-depth` has blocked a schedule for
+/// longer than `alarm-oldest`.
+///
+/// The previous run's message is not handled until the queue reaches `trigger-depth`. New runs are
+/// skipped until that message is handled, so the schedule alone never fills the queue.
 fn below_trigger_depth(
     catalog: &Catalog,
     queue: &QueueName,

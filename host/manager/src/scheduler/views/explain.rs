@@ -16,14 +16,14 @@ use crate::scheduler::unserved::{
     consumers_text, explain_declared, served_condition, unserved_text,
 };
 
-/// The cause of a queue's last failure, for use in an explanation. The fields are the offset in the
-/// explanation's text at which to insert the error message, the error message, and the failed
-/// task's outcome.
+/// A queue's last failure, as shown by the `explain` command: `(offset, error message, task
+/// outcome)`. The offset is the position in the output text at which the error message belongs.
 type LastCause = (usize, String, Outcome);
 
-/// The explanation for a queue that has an AMQP consumer. It omits the trigger rule's counts,
-/// because they would be misleading. The rule counts a subscription as a waiting get, and does not
-/// count its deliveries as leases.
+/// The text that the `explain` command shows for a queue with an AMQP consumer.
+///
+/// It omits the usual numbers of waiting gets and leased messages, because they would mislead. A
+/// subscription is counted as a waiting get, and its deliveries are not counted as leased.
 const SUBSCRIBED: &str = "an external consumer is subscribed to the queue";
 
 impl Manager {
@@ -84,8 +84,8 @@ impl Manager {
         Ok(view)
     }
 
-    /// Returns the text of the reason why a queue starts no task, taking into account facts that
-    /// the trigger rule does not have.
+    /// Describes why a queue starts no task. Adds context that `reason` lacks, such as whether AMQP
+    /// consumers are subscribed or why the store has stopped.
     pub(super) fn reason_text(&self, entry: &QueueEntry, reason: &HoldReason) -> String {
         match reason {
             HoldReason::TriggerTypeNone if entry.attributes.usage == Usage::Transmission => {
@@ -123,9 +123,11 @@ impl Manager {
         }
     }
 
-    /// Returns a phrase that says who holds the queue's in-flight messages, or `None` if AMQP
-    /// consumers hold none of them. The trigger rule cannot tell, because it has one count for the
-    /// messages held by tasks and by AMQP consumers.
+    /// Describes who holds the queue's in-flight messages, such as "held by tasks or AMQP
+    /// consumers". Returns `None` if AMQP consumers hold none.
+    ///
+    /// The trigger evaluation cannot supply this text, because it counts the messages of tasks and
+    /// of AMQP consumers together.
     fn amqp_holders(&self, entry: &QueueEntry) -> Option<&'static str> {
         let holders = match entry.gate.running() {
             0 => "awaiting acknowledgement by AMQP consumers",
@@ -167,7 +169,8 @@ impl Manager {
         Some(format!("; no handler can run for it: {why}"))
     }
 
-    /// Makes the values of conditions agree with [`Self::reason_text`].
+    /// Rewrites the individual conditions in the `explain` command's output, so that they use the
+    /// same wording as the summary from [`Self::reason_text`].
     fn reword_conditions(&self, entry: &QueueEntry, conditions: &mut [ConditionView]) {
         let unserved = self.cx.catalog.unserved(entry);
         if let Some(holders) = self.amqp_holders(entry)
@@ -308,8 +311,9 @@ fn source(entry: &QueueEntry, source: ConditionSource) -> String {
 
 /// Returns the code that tells clients why a queue starts no task.
 ///
-/// A restored queue whose home is not yet confirmed gets `home-disputed`. The metrics count that
-/// case as `home-elsewhere`, but that code would wrongly direct a client to another manager.
+/// After a restore, a queue waits until the other managers confirm that it has not moved. Clients
+/// see that case as `home-disputed`. The metrics count it as `home-elsewhere`, but that code would
+/// wrongly direct a client to another manager.
 pub(super) fn reason_code(reason: &HoldReason) -> &'static str {
     match reason {
         HoldReason::HomeUnconfirmed(_) => "home-disputed",

@@ -156,8 +156,10 @@ fn comes_after(filter: &QueueFilter, after: &QueuePlace, key: u64, name: &QueueN
     order.is_gt()
 }
 
-/// Returns the warnings about a queue definition that is valid but probably unintended. The
-/// warning that no handler can run (`unserved`) comes first, where redaction expects it.
+/// Returns the warnings about a queue definition that is valid but probably unintended.
+///
+/// `unserved` is the warning that no handler can run. It must come first, because the code that
+/// redacts API responses finds it by position.
 fn queue_warnings(catalog: &Catalog, entry: &QueueEntry, unserved: Option<String>) -> Vec<String> {
     let schedule = entry.attributes.schedule.as_deref();
     let cron = schedule.and_then(Schedule::warning);

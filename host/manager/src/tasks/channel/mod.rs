@@ -85,7 +85,8 @@ fn released_text_means_no_amqp(message: &str) -> bool {
     message.contains("missing field")
 }
 
-/// Explains the error with which a receiver without AMQP refuses a request that needs it.
+/// Converts a transport error to a `RequestError`. If the receiver `to` refused the request because
+/// its release lacks AMQP support, the message advises upgrading it.
 fn with_upgrade_hint(error: LinkError, to: &ManagerName) -> RequestError {
     match error {
         LinkError::Refused { code, message }

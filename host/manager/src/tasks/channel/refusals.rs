@@ -206,8 +206,9 @@ pub(super) fn carried_record(message: &Message) -> Option<Box<DeadLetter>> {
     message.dead_letter.clone().or_else(enclosed)
 }
 
-/// Copies the expired and resent flags from a message's earlier dead-letter record. Without them,
-/// the next redrive would deliver a message that has expired or was resent.
+/// Copies the `expired` and `resent` flags from a message's earlier dead-letter record to its new
+/// `record`. The flags keep a redrive from delivering an expired message, or one that an operator
+/// has already resent.
 fn with_marks_of(earlier: Option<&DeadLetter>, mut record: Box<DeadLetter>) -> Box<DeadLetter> {
     if let Some(earlier) = earlier {
         (record.expired, record.resent) = (earlier.expired, earlier.resent);

@@ -56,7 +56,8 @@ struct ChainState {
     prefetched: VecDeque<Message>,
     /// The error of the first commit in the chain that the store refused.
     refusal: Option<CommitError>,
-    /// The handled messages of the refused unit of work, if the store refused it as too large.
+    /// The messages that were handled successfully, but whose commit the store refused as too
+    /// large.
     oversized: Vec<(QueueName, MessageId)>,
 }
 
@@ -129,7 +130,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns the handled messages of the unit of work that was refused as too large.
+    /// Removes and returns the list of messages that were handled successfully, but whose commit
+    /// the store refused as too large.
     pub(super) fn take_oversized(&self) -> Vec<(QueueName, MessageId)> {
         std::mem::take(&mut self.state.lock().oversized)
     }
@@ -194,8 +196,9 @@ impl Pipeline {
         self.submit_now(task, namespace_guard, None, None);
     }
 
-    /// Submits the open unit of work like [`Self::submit`]. The same commit applies `deletions`,
-    /// which delete intents (the records that a database transaction may have committed).
+    /// Submits the open unit of work like [`Self::submit`], and applies `deletions` in the same
+    /// commit. These writes delete the write-ahead intent records of finished database
+    /// transactions.
     pub(super) async fn submit_deleting(&self, task: &Task, deletions: Vec<StateWrite>) {
         let namespace_guard = self.wait_for_namespace(task).await;
         self.submit_now(task, namespace_guard, Some(deletions), None);
@@ -545,7 +548,9 @@ impl Pipeline {
     }
 }
 
-/// Refuses a unit of work and the rest of its chain, as the store does if a queue is missing.
+/// Returns a failed commit for a unit of work that puts to the deleted queue `deleted`. The
+/// pipelined commits that depend on the unit fail too, as if the store itself had found the queue
+/// missing.
 #[cold]
 fn refuse(unit: &Unit, deleted: QueueName) -> Commit {
     if let Some(chain) = &unit.chain {

@@ -33,9 +33,11 @@ pub(crate) struct Polling {
 }
 
 impl Polling {
-    /// Runs the task's message loop `drain`. Whenever the loop blocks outside of
-    /// [`Self::stand_by`], the task is no longer expected to fetch new messages soon. The future is
-    /// passed pinned to avoid storing it twice.
+    /// Runs the task's message loop `drain`, and tracks whether the task is about to fetch
+    /// messages. If the loop blocks anywhere but in [`Self::stand_by`], the scheduler stops relying
+    /// on this task to pick up new messages.
+    ///
+    /// The future is passed pinned to avoid storing it twice.
     pub(crate) async fn run<T>(
         &self,
         task: &Task,
@@ -60,8 +62,9 @@ impl Polling {
         .await
     }
 
-    /// Awaits `wait`, which must be a yield or the arrival of a message. During such a wait, the
-    /// task is still expected to fetch new messages soon.
+    /// Awaits `wait` while the task still counts as about to fetch messages, so that new messages
+    /// need not start another task. `wait` must only yield the thread or wait for a message to
+    /// arrive.
     pub(crate) async fn stand_by<T>(&self, mut wait: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|context| {
             let polled = wait.as_mut().poll(context);
@@ -88,8 +91,10 @@ impl Polling {
         }
     }
 
-    /// Records a handler call's duration as the estimate for the next call. After a short call, a
-    /// task of trigger type `first` is expected to fetch new messages soon, so they need not start
+    /// Records a handler call's duration as the estimate for the next call.
+    ///
+    /// If the call took less time than starting a task, and the trigger type is `first`, this task
+    /// counts as about to fetch again. New messages can then wait for it instead of starting
     /// another task.
     pub(crate) fn call_took(&self, task: &Task, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -127,15 +132,17 @@ impl Polling {
         taken
     }
 
-    /// Checks the backlog as [`Self::take`] does, before the task handles its next prefetched
-    /// message. `taken` is the number of prefetched messages.
+    /// Wakes the scheduler if more messages are waiting than the running tasks can handle quickly,
+    /// as [`Self::take`] does. Call this before handling the next prefetched message. `taken` is
+    /// the number of prefetched messages.
     pub(crate) fn check_backlog(&self, task: &Task, taken: usize) {
         self.wake_for_backlog(task, self.claim_backlog(task), taken);
     }
 
-    /// Returns whether new messages arrived without waking the scheduler, and clears that flag.
-    /// Call this before fetching, so that later arrivals set the flag again. A task that is not
-    /// expected to fetch soon leaves the flag alone and gets `false`.
+    /// Returns and clears the queue's flag for messages that were left to running tasks instead of
+    /// waking the scheduler. Call this before fetching, so that later arrivals set the flag again.
+    ///
+    /// If this task does not count as about to fetch, returns false and leaves the flag unchanged.
     fn claim_backlog(&self, task: &Task) -> bool {
         self.is_polling.load(Ordering::Relaxed)
             && task.queue_state.wakeups().is_left()

@@ -55,9 +55,10 @@ pub(super) fn content_hash(request: &PutRequest) -> ShortHash {
 pub(super) struct Requester<'a> {
     pub(super) process: &'a str,
     pub(super) queue: &'a str,
-    /// The result of [`gets_hash`].
+    /// A hash of the ids of the messages that the handler call has taken with `get`, from
+    /// [`gets_hash`].
     pub(super) gets: ShortHash,
-    /// The result of [`content_hash`].
+    /// A hash of the parts of the request that can affect its reply, from [`content_hash`].
     pub(super) content: ShortHash,
 }
 
@@ -72,9 +73,11 @@ impl Requester<'_> {
         digest
     }
 
-    /// Returns the digest to store with a request's new idempotency key. It is
-    /// [`Self::handler_digest`], except that `gets` replaces the end of the first half and
-    /// `content` replaces the end of the second half.
+    /// Returns the digest to store with a request's new idempotency key. It identifies both the
+    /// handler and the request.
+    ///
+    /// The digest is [`Self::handler_digest`] with bytes `10..16` replaced by `self.gets`, and
+    /// bytes `26..32` by `self.content`.
     pub(super) fn digest(&self) -> [u8; 32] {
         let mut digest = self.handler_digest();
         digest[10..16].copy_from_slice(&self.gets);
@@ -92,14 +95,15 @@ impl Requester<'_> {
         known.body_digest.is_none_or(|stored| self.is_own(&stored))
     }
 
-    /// Returns whether a stored digest names this handler's process or its queue.
+    /// Returns whether the digest of an earlier request was made from this handler's process name
+    /// or queue name. One match is enough.
     pub(super) fn is_own(&self, stored: &[u8; 32]) -> bool {
         let own = self.digest();
         stored[..10] == own[..10] || stored[16..26] == own[16..26]
     }
 
-    /// Returns whether this handler's stored request is known to have other content than the new
-    /// request. Older releases did not record the content.
+    /// Returns whether the new request's content differs from that of the earlier request `known`.
+    /// Returns false if `known` comes from an older release, which did not record the content.
     pub(super) fn has_changed(&self, known: &KnownKey) -> bool {
         let older = self.handler_digest();
         known.body_digest.is_some_and(|stored| {

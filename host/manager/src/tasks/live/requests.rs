@@ -52,7 +52,8 @@ struct Awaited<'a> {
     target: &'a QueueName,
     /// The request's id. In a retry, it is the id of the first attempt's request.
     request: MessageId,
-    /// The request's value of [`reply::REQUEST`].
+    /// The unguessable value that ties a reply to this request. It is sent in the message property
+    /// [`reply::REQUEST`].
     tag: String,
     correlation: String,
 }
@@ -307,11 +308,12 @@ impl LiveSession {
         }
     }
 
-    /// Checks a request for which no idempotency key was found. Fails if the [`RequestMark`] of
-    /// `input` shows that the key of an earlier request may have expired, because this request
-    /// could then be a duplicate.
+    /// Checks that a request without a stored idempotency key is really new. An earlier attempt may
+    /// have sent it so long ago that the key has expired. Fails if the [`RequestMark`] of the
+    /// message `input` shows that this is possible.
     ///
-    /// Returns the write that records the mark if this is the handler's first request for `input`.
+    /// If this is the handler's first request for `input`, returns the write that records that
+    /// fact.
     fn check_mark(
         &self,
         input: MessageId,

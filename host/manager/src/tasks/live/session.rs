@@ -29,7 +29,8 @@ pub(crate) struct LiveSession {
     task: Task,
     pub(crate) pipeline: Pipeline,
     pub(crate) polling: Polling,
-    /// The task's transactions and intents, if it has a database grant.
+    /// The task's database transactions and their write-ahead intent records, or `None` if the
+    /// handler has no permission to use a database.
     pub(crate) sql: Option<Box<SqlWork>>,
     /// Whether the scheduler has been notified of the task's first get.
     first_get_reported: AtomicBool,
@@ -102,8 +103,8 @@ impl LiveSession {
             || (self.sql.as_ref()).is_some_and(|sql| sql.is_wanted.load(Ordering::Relaxed))
     }
 
-    /// Returns whether a worker is already handling prefetched messages. Ending would waste that
-    /// work.
+    /// Returns whether prefetched messages have already been sent to a remote worker. Ending the
+    /// task now would waste the worker's work on them.
     fn has_sent_ahead(&self) -> bool {
         self.promised_id.get().is_some() && self.pipeline.prefetched_count() > 0
     }

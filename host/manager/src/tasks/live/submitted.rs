@@ -38,8 +38,8 @@ pub(super) struct Submitted {
     pub(super) discards: Option<Box<Reservations>>,
     /// The trace of the whole unit of work. Only trigger-style handlers have such a trace.
     pub(super) trace: Option<Box<CallTrace>>,
-    /// The messages to pass to the scheduler as in doubt if the store does not commit the unit. The
-    /// field is set if a database has already committed the unit's transaction.
+    /// The entries that let the scheduler complete this unit of work later if the store fails to
+    /// commit it. Set only if the unit's database transaction has already committed.
     pub(super) doubts: Option<Box<[Doubt]>>,
     /// A shared lock on the handler's key-value state. It keeps other units of work from locking
     /// the state exclusively until this commit completes.
@@ -135,8 +135,8 @@ impl Submitted {
         }
     }
 
-    /// Marks each queue from which this unit of work handled a message as making progress. The
-    /// scheduler clears the marks periodically, so a busy task calls this only once per period.
+    /// Flags the queue of each successfully handled message as making progress. The scheduler
+    /// clears the flags periodically, so a busy task calls this only once per period.
     #[cold]
     fn note_successes(&self, task: &Task) {
         for taken in self.taken.iter().filter(|taken| taken.is_done) {
@@ -146,9 +146,11 @@ impl Submitted {
     }
 }
 
-/// Gives up a unit of work whose database transaction may have committed. The messages that the
-/// unit would remove go to the scheduler as `doubts`, to be settled from their inbox rows. The
-/// unit's other messages are released.
+/// Abandons a unit of work whose database transaction may have committed.
+///
+/// The messages that the unit would remove are passed to the scheduler as `doubts`. The scheduler
+/// then asks the database whether the transaction committed. The unit's other messages return to
+/// their queues.
 #[cold]
 pub(super) fn leave_in_doubt(
     task: &Task,

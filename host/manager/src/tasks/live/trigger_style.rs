@@ -28,7 +28,8 @@ impl LiveSession {
         result.map_err(|error| port_error(&error, &self.spec.attributes.grants))
     }
 
-    /// Marks the open unit of work as successful, so that it removes its undecided messages.
+    /// Marks the open unit of work as successful. Its commit then removes every message that has
+    /// not been given another outcome.
     #[inline]
     fn mark_succeeded(&self) {
         let mut unit = self.unit.lock();
@@ -43,8 +44,9 @@ impl LiveSession {
         }
     }
 
-    /// Commits the open unit's transactions and submits the unit. [`Self::commit_rest`] then finds
-    /// an empty unit, and only waits for the result.
+    /// Marks the open unit of work as successful, commits its database transactions, and submits it
+    /// to the store. A following call to [`Self::commit_rest`] only has to wait for the store's
+    /// result.
     async fn submit_rest_with_sql(&self, sql: &SqlWork) -> Result<(), PortError> {
         self.mark_succeeded();
         let submitted = self.submit_with_sql(sql).await;

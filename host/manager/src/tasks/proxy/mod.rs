@@ -65,9 +65,8 @@ struct Running {
     window: Window,
     speculation: Speculation,
     max_output: Option<u64>,
-    /// The length of the handler's latest wait for the host, in milliseconds, counting only the
-    /// time since the host was last heard from. It shows whether a silent link caused a missed
-    /// deadline.
+    /// How long the host had been silent during the handler's latest wait for it, in milliseconds.
+    /// This shows whether an unresponsive connection made the handler miss its deadline.
     unanswered: Millis,
 }
 

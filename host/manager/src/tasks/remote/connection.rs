@@ -366,7 +366,7 @@ impl Connection {
 pub(crate) struct RemoteHost {
     pub(crate) entrance: Option<Arc<dyn Entrance>>,
     pub(crate) connection: Arc<Connection>,
-    /// Runs the host's side of the worker's tasks.
+    /// The set of futures that run on the host for this worker's tasks.
     pub(crate) futures: Weak<FutureSet>,
 }
 

@@ -27,7 +27,8 @@ impl Transactions {
         }
     }
 
-    /// Applies the result that the handler receives for an action.
+    /// Updates the simulated transaction on `database` after a replayed SQL operation. A failed
+    /// statement can abort the transaction, and a successful rollback makes it usable again.
     pub(super) fn ran(
         &mut self,
         task: &Task,
@@ -54,10 +55,12 @@ impl Transactions {
         }
     }
 
-    /// Ends the transactions of a unit of work that has put `output_bytes`.
+    /// Simulates the commit of a replayed unit of work's database transactions. `output_bytes` is
+    /// the total size of the unit's output.
     ///
     /// # Errors
-    /// Returns the error with which a host would refuse to commit the unit.
+    /// Returns the error that a real commit would return, if a transaction is aborted or the output
+    /// is too large.
     pub(super) fn commit(&mut self, task: &Task, output_bytes: u64) -> Result<(), PortError> {
         let open = std::mem::take(&mut self.open);
         if let Some((database, _)) = open.iter().find(|(_, is_aborted)| *is_aborted) {

@@ -17,9 +17,11 @@ use crate::contract::task::Delivered;
 use crate::queues::databases::identity;
 use crate::tasks::live::session::LiveSession;
 
-/// The number of messages that a task with a database prefetches. Each message needs a durable
-/// intent record before its transaction commits, and prefetching lets those records sync while
-/// earlier transactions commit. A commit to a busy store takes up to two syncs.
+/// The number of messages that a task prefetches if its handler uses a database.
+///
+/// Each message needs a write-ahead intent record on disk before its transaction commits, which
+/// takes up to two disk syncs on a busy store. Prefetching lets those syncs overlap with earlier
+/// transactions.
 const PREFETCH: usize = 3;
 
 /// Returns the key of a message's inbox row.
@@ -33,9 +35,12 @@ pub(super) fn inbox_key(delivered: &Delivered) -> InboxKey {
 }
 
 impl LiveSession {
-    /// Begins the transaction for the messages of a message-style unit of work. Returns the number
-    /// of messages that the handler must be called for. `share` is the number of messages that the
-    /// task may hold without starving the queue's other tasks.
+    /// Begins the exactly-once database transaction, if the handler has one, for the messages in
+    /// the open unit of work. Returns how many messages remain to be handled, after leaving out
+    /// those that the database has already processed.
+    ///
+    /// `share` limits prefetching. It is the number of messages that the task may hold without
+    /// starving the queue's other tasks.
     pub(in crate::tasks::live) async fn begin_sql_unit(
         &self,
         sql: &SqlWork,
@@ -81,7 +86,8 @@ impl LiveSession {
         Ok(())
     }
 
-    /// Gets a message for the handler and claims its inbox row.
+    /// Gets a message for the handler, and locks the message's row in the database's inbox table of
+    /// processed messages. Skips messages that the table shows as already processed.
     pub(in crate::tasks::live) async fn get_claimed(
         &self,
         sql: &SqlWork,
@@ -106,9 +112,11 @@ impl LiveSession {
         }
     }
 
-    /// Locks the inbox rows of `keys`, beginning the transaction if necessary, and submits their
-    /// intent records to the store. Returns the keys of the messages that an earlier transaction
-    /// has already processed.
+    /// Locks the rows for the messages in `keys` in the database's inbox table of processed
+    /// messages, beginning the transaction if necessary. Also submits the messages' write-ahead
+    /// intent records to the store.
+    ///
+    /// Returns the keys of the messages that an earlier transaction has already processed.
     pub(super) async fn claim(
         &self,
         sql: &SqlWork,

@@ -28,8 +28,10 @@ use crate::tasks::open_unit::OpenUnit;
 use crate::tasks::progress::bare_report;
 use crate::tasks::task::Task;
 
-/// Holds a unit of work while its database commits. Unless the outcome becomes known, dropping the
-/// guard leaves the messages in doubt. That includes the cancellation of the task.
+/// A guard that holds a unit of work while its database transaction commits.
+///
+/// If the guard is dropped before the outcome is known, for example because the task is cancelled,
+/// the scheduler takes over the messages and looks up the outcome.
 struct Committing<'a> {
     task: &'a Task,
     held: Option<(OpenUnit, Vec<Doubt>)>,
@@ -43,7 +45,8 @@ impl<'a> Committing<'a> {
         Self { task, held }
     }
 
-    /// Returns the unit of work to the task, because the outcome of the database commit is known.
+    /// Disarms the guard once the outcome of the database commit is known. Gives the unit of work
+    /// back to the task, and returns the recovery entries that the guard held.
     fn decided(mut self) -> Vec<Doubt> {
         let Some((unit, doubts)) = self.held.take() else {
             return Vec::new();
@@ -64,12 +67,12 @@ impl Drop for Committing<'_> {
     }
 }
 
-/// Distributes a unit of work's puts over its inbox rows. Returns one list of puts for each of
-/// `keys`, which must not be empty.
+/// Decides in which row of the database's inbox table of processed messages each put is saved.
+/// `keys` names one row per input message, and must not be empty. Returns one list of puts per key.
 ///
-/// Each handler call's puts are stored in the first row that belongs to one of that call's
-/// messages, because a backup or a redrive may bring back only part of a batch. All puts of a
-/// trigger-style handler are stored in the first row.
+/// A handler call's puts are saved with the first of that call's own input messages, because a
+/// restore or a redrive may bring back only part of a batch. If the handler gets its own messages
+/// (trigger style), all puts are saved in the first row.
 fn puts_by_row(puts: &[Put], calls: &[SuccessfulCall], keys: &[InboxKey]) -> Vec<Vec<StoredPut>> {
     let mut rows: Vec<Vec<StoredPut>> = keys.iter().map(|_| Vec::new()).collect();
     let mut rest = puts.iter().cloned().map(StoredPut::from);
@@ -130,9 +133,10 @@ impl LiveSession {
         Ok(is_certain)
     }
 
-    /// Commits all database transactions, the exactly-once transaction last. Returns the messages
-    /// that will be in doubt if the store does not commit the unit. The list is empty if the
-    /// exactly-once transaction had nothing to commit.
+    /// Commits all database transactions of the unit of work, the exactly-once transaction last.
+    ///
+    /// Returns the entries that the scheduler needs to complete the unit if the store's commit then
+    /// fails. The list is empty if the exactly-once transaction had nothing to commit.
     async fn commit_databases(
         &self,
         sql: &SqlWork,
@@ -174,9 +178,12 @@ impl LiveSession {
         }
     }
 
-    /// Ensures that every message that the unit removes has a locked inbox row and a durable intent
-    /// record. Returns the rows' keys, and whether they belong to real messages. If the unit
-    /// removes no message, a placeholder key provides a row for its puts.
+    /// Prepares an exactly-once commit. For each message that the unit of work removes, locks its
+    /// row in the database's inbox table of processed messages, and ensures that its write-ahead
+    /// intent record is durable.
+    ///
+    /// Returns the rows' keys, and whether the unit removes any message. If it removes none, the
+    /// only key is a placeholder, because the unit's puts still need a row to be saved in.
     ///
     /// The keys are sorted so that the message most likely to be in a backup comes first.
     /// Persistent messages are preferred, then those without an expiry, then older ones.
@@ -240,8 +247,12 @@ impl LiveSession {
         Ok((keys, has_messages))
     }
 
-    /// Commits the exactly-once transaction, storing the unit's puts in the inbox rows. This commit
-    /// decides whether the unit of work takes effect.
+    /// Commits the exactly-once database transaction, which decides whether the unit of work takes
+    /// effect. The transaction saves the unit's puts in the inbox rows named by `keys`, so that
+    /// they can be recovered.
+    ///
+    /// `has_messages` is false if `keys` holds only a placeholder. Returns the entries that the
+    /// scheduler needs to complete the unit if the store's commit then fails.
     async fn decide(
         &self,
         sql: &SqlWork,

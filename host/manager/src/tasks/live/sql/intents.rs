@@ -17,15 +17,17 @@ use crate::queues::databases::intent::{Doubt, Intent, deletion, record_name};
 use crate::tasks::task::Task;
 
 pub(super) struct Intents {
-    /// A random name for the task, which is unique even among copies of a store.
+    /// A random id for the task, which is used to name its write-ahead intent records. It stays
+    /// unique even if the store is copied or restored from a backup.
     pub(super) token: String,
-    /// The task's intents by message id, each with the number of the task's store commit that
-    /// writes it.
+    /// The write-ahead intent record of each message for which the task may commit a database
+    /// transaction. The number identifies the store commit that writes the record.
     written: BTreeMap<MessageId, (Intent, u64)>,
     /// The commits whose results have not been read, oldest first.
     pending: VecDeque<(u64, Commit)>,
     commits: u64,
-    /// The identity of the inbox table that this task last recorded in the store.
+    /// The id of the database's inbox table of processed messages, as this task last saved it in
+    /// the store.
     recorded_inbox: String,
 }
 
@@ -40,8 +42,9 @@ impl Intents {
         }
     }
 
-    /// Submits an intent to the store for each of `keys`, without waiting for the commit. Keys that
-    /// already have an up-to-date intent for this transaction's inbox table are skipped.
+    /// Submits a write-ahead intent record to the store for each message in `keys`, without waiting
+    /// for the commit. After a crash, the record tells the host to check whether `transaction`
+    /// committed. Messages that already have an up-to-date record are skipped.
     pub(super) fn write(
         &mut self,
         task: &Task,
@@ -88,7 +91,8 @@ impl Intents {
         Ok(())
     }
 
-    /// Waits until the written intents for `keys` are durable.
+    /// Waits until the write-ahead intent records that were submitted for the messages in `keys`
+    /// are durable.
     pub(super) async fn wait(&mut self, task: &Task, keys: &[InboxKey]) -> Result<(), CommitError> {
         let numbers = keys.iter().filter_map(|key| self.written.get(&key.message));
         let needed = numbers.map(|(_, number)| *number).max().unwrap_or(0);
@@ -106,8 +110,10 @@ impl Intents {
         Ok(())
     }
 
-    /// Removes the intents for `keys` from this task and returns them as [`Doubt`]s. The task no
-    /// longer deletes these intents, unless they are returned with [`Self::give_back`].
+    /// Hands the write-ahead intent records of the messages in `keys` to the caller, as [`Doubt`]s.
+    /// The task no longer deletes these records, unless they are returned with [`Self::give_back`].
+    ///
+    /// `holder` is the id under which the messages are claimed in the store.
     pub(super) fn lend(&mut self, keys: &[InboxKey], holder: Option<OwnerId>) -> Vec<Doubt> {
         let lend = |key: &InboxKey| {
             Some(Doubt {
@@ -120,16 +126,16 @@ impl Intents {
         keys.iter().filter_map(lend).collect()
     }
 
-    /// Takes back the intents that [`Self::lend`] removed, because their transaction certainly did
-    /// not commit.
+    /// Makes the task responsible again for the write-ahead intent records that [`Self::lend`]
+    /// handed out. Call this when their database transaction is known not to have committed.
     pub(super) fn give_back(&mut self, doubts: Vec<Doubt>) {
         for Doubt { intent, .. } in doubts {
             self.written.insert(intent.key.message, (intent, 0));
         }
     }
 
-    /// Forgets all intents except those for `keep`, and returns the writes that delete the
-    /// forgotten intents from the store.
+    /// Drops the task's write-ahead intent records, except those of the messages in `keep`. Returns
+    /// the writes that delete the dropped records from the store.
     pub(super) fn retire(&mut self, keep: &[InboxKey]) -> Vec<StateWrite> {
         let mut deletions = Vec::new();
         self.written.retain(|message, _| {

@@ -33,9 +33,11 @@ use crate::tasks::handler::Handler;
 use crate::tasks::progress::bare_report;
 use crate::tasks::task::Task;
 
-/// The longest handler call after which a task still prefetches messages, in milliseconds. A slower
-/// call needs no prefetch, because the message's intent record is synced to disk while the call
-/// runs.
+/// The maximum duration of a handler call for the task to keep prefetching messages, in
+/// milliseconds.
+///
+/// Prefetching hides the time that it takes to sync each message's write-ahead intent record to
+/// disk. With a slower handler, that sync finishes during the call anyway.
 const QUICK_CALL: Millis = 20;
 
 /// The database state of a task that has a database grant.
@@ -76,7 +78,8 @@ impl SqlWork {
         self.state.lock().await.transactions.roll_back(task);
     }
 
-    /// Rolls back the open transactions and deletes the remaining intents, when the task ends.
+    /// Rolls back an ending task's open database transactions, and deletes its remaining
+    /// write-ahead intent records.
     #[cold]
     pub(super) fn finish(&self, task: &Task) {
         // If a call is still suspended, dropping the session rolls back and the intents stay.
@@ -178,7 +181,8 @@ impl LiveSession {
     }
 }
 
-/// A message-style handler whose SQL is kept only if its call succeeds.
+/// Wraps a handler that is called once per message, and rolls back the SQL changes of each call
+/// that fails.
 pub(super) struct SqlHandler<'a, H> {
     pub(super) session: &'a LiveSession,
     pub(super) sql: &'a SqlWork,

@@ -17,7 +17,8 @@ use crate::queues::event::Event;
 use crate::tasks::commit_errors;
 use crate::tasks::task::Task;
 
-/// How much longer than the handler's deadline a transaction may be idle, in milliseconds.
+/// The margin that is added to the handler's time limit to get a database transaction's idle
+/// timeout, in milliseconds.
 const IDLE_MARGIN: Millis = 10_000;
 
 /// An open transaction.
@@ -26,12 +27,14 @@ pub(super) struct Open {
     pub(super) transaction: Box<dyn Transaction>,
 }
 
-/// The transaction that commits exactly once, together with the unit of work.
+/// A database transaction that takes effect exactly once per message. Along with the handler's SQL,
+/// it records the unit of work's messages in an inbox table.
 pub(super) struct InboxTransaction {
     pub(super) open: Open,
-    /// The identity of the inbox table.
+    /// The random id that the database's inbox table got when it was created.
     pub(super) inbox: String,
-    /// The retention of inbox rows, in milliseconds.
+    /// How long the rows of the database's inbox table of processed messages are kept, in
+    /// milliseconds.
     pub(super) keep_for: Millis,
     /// The inbox rows that were locked before any savepoint was set, so that no rollback to a
     /// savepoint can have unlocked them.
@@ -126,9 +129,9 @@ impl Transactions {
     /// Returns the database of the exactly-once transaction, or `None` if that transaction has
     /// nothing to commit.
     ///
-    /// A unit of work with puts must commit even if it ran no SQL, so that its puts are saved in
-    /// inbox rows. Otherwise the handler would run again after a restore, and its puts would get
-    /// new ids.
+    /// If the handler has put messages (`has_puts`), the transaction must commit even without any
+    /// SQL, because it saves those messages in the inbox table. Otherwise the handler would run
+    /// again after a restore, and put them again under new ids.
     pub(super) fn database_to_commit(&self, has_puts: bool) -> Option<DatabaseName> {
         let inbox = self.exactly_once.as_ref()?;
         (inbox.is_used || has_puts).then(|| inbox.open.database.clone())
@@ -142,7 +145,8 @@ impl Transactions {
         keys.iter().filter(|key| !is_firm(key)).cloned().collect()
     }
 
-    /// Prepares for a message-style handler call.
+    /// Requests a savepoint before the handler is called for a message, so that a failed call's SQL
+    /// can be rolled back separately.
     pub(super) fn call_begins(&mut self) {
         self.savepoint(CallSavepoint::Set);
     }
@@ -177,7 +181,8 @@ impl Transactions {
     }
 }
 
-/// Begins a transaction, and also returns the retention of the database's inbox rows.
+/// Begins a database transaction. For an exactly-once transaction, `claims` lists the rows to lock
+/// in the inbox table. Also returns how long that table keeps its rows.
 async fn begin(
     task: &Task,
     database: &DatabaseName,
