@@ -16,6 +16,7 @@ pub fn read_manifest(bytes: &[u8]) -> Result<PluginDefinitions, String> {
             process,
             queues,
             routing,
+            ..
         }) => Ok(PluginDefinitions {
             process,
             queues,

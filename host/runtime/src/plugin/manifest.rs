@@ -34,6 +34,8 @@ pub(crate) struct Definitions {
     pub(crate) queues: Vec<(QueueName, QueuePatch)>,
     /// The exchanges that the plugin defines, and the bindings to its queues.
     pub(crate) routing: PluginRouting,
+    /// Warnings about table headers that may be queue names with an unquoted dot.
+    pub(crate) header_warnings: Vec<String>,
 }
 
 impl Definitions {
@@ -47,6 +49,7 @@ impl Definitions {
                 keeps_bindings: true,
                 ..PluginRouting::default()
             },
+            header_warnings: Vec::new(),
         }
     }
 }
@@ -176,10 +179,31 @@ pub(crate) fn warnings(plugin: &PluginName, definitions: &Definitions) -> Vec<St
         .warnings()
         .into_iter()
         .map(|fault| fault.under(&[PROCESS]).to_string())
+        .chain(definitions.header_warnings.iter().cloned())
         .chain(steps)
         .chain(consumed.into_values())
         .chain(untriggered)
         .collect()
+}
+
+/// Returns a warning for each empty table under a queue, such as `[queue.orders.retry]`.
+fn header_warnings(queues: &[(String, Raw)]) -> Vec<String> {
+    let mut found = Vec::new();
+    for (queue, attributes) in queues {
+        let Raw::Table(entries) = attributes else {
+            continue;
+        };
+        for (name, value) in entries {
+            let is_empty = matches!(value, Raw::Table(inner) if inner.is_empty());
+            if is_empty && found.len() < limits::MAX_FAULTS {
+                found.push(format!(
+                    "the empty table \"{name}\" belongs to queue \"{queue}\", so the plugin serves \
+                     that queue; if you meant a name with a dot, write [queue.\"{queue}.{name}\"]"
+                ));
+            }
+        }
+    }
+    found
 }
 
 fn component_of(raw: &Raw) -> Option<String> {
@@ -204,6 +228,7 @@ fn read(raw: &Raw, plugin: &PluginName) -> (Definitions, Vec<Fault>) {
             },
             (QUEUE, Raw::Table(queues)) => {
                 definitions.queues = read_queues(queues, plugin, &mut faults);
+                definitions.header_warnings = header_warnings(queues);
             }
             (QUEUE, _) => {
                 let message = "is not a table; write [queue.NAME] for each queue".to_owned();
@@ -431,6 +456,15 @@ mod tests {
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with("no queue triggers the plugin"));
         assert!(warnings_of("").is_empty());
+    }
+
+    #[test]
+    fn an_empty_table_under_a_queue_gets_a_warning() {
+        let found = warnings_of("[queue.inv.retry]\n");
+        assert_eq!(found.len(), 1);
+        assert!(found[0].ends_with("[queue.\"inv.retry\"]"));
+        assert!(warnings_of("[queue.\"inv.retry\"]\n").is_empty());
+        assert!(warnings_of("[queue.inv.retry]\ninitial = \"1s\"\n").is_empty());
     }
 
     #[test]
