@@ -335,7 +335,7 @@ fn a_failure_that_may_be_luck_is_not_cured_without_the_failed_version() {
     recording["outcome"] = json!("past-deadline");
     desk.write("late.json", recording.to_string());
     let fix = ["late.json", "--plugin", sample("echo").component];
-    says(&desk.replay(&fix, "inconclusive")["notes"], "PLUGIN.wasm");
+    says(&desk.replay(&fix, "inconclusive")["notes"], "failed.wasm");
 }
 
 #[test]
@@ -364,7 +364,7 @@ fn no_fix_is_reported_unless_the_failure_is_reproduced() {
         let fix = ["failure.json", "--plugin", sample("echo").component];
         desk.replay(&fix, verdict)["notes"].to_string()
     };
-    assert!(!notes(&recording, "cured").contains("PLUGIN.wasm"));
+    assert!(!notes(&recording, "cured").contains("failed.wasm"));
     for (field, value) in [("detail", "another cause"), ("outcome", "out-of-fuel")] {
         let mut other = recording.clone();
         other[field] = json!(value);
@@ -373,7 +373,7 @@ fn no_fix_is_reported_unless_the_failure_is_reproduced() {
 
     let mut elsewhere = recording.clone();
     elsewhere["component"]["digest"] = json!("0".repeat(64));
-    says(&notes(&elsewhere, "cured"), "PLUGIN.wasm");
+    says(&notes(&elsewhere, "cured"), "failed.wasm");
     elsewhere["failed-on"] = json!([]);
     elsewhere["calls"] = json!([{"call": "commit", "answer": {"refused": {"other": "23505"}}}]);
     says(&notes(&elsewhere, "inconclusive"), "a commit was refused");

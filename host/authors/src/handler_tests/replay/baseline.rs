@@ -11,7 +11,7 @@ use oncue_terminal::render::text::detail_text;
 /// The note for a fix that was not compared with the version that failed.
 pub(super) const NOT_COMPARED: &str = "the plugin version that failed is not available, so the \
     replay did not check that it fails here too; to compare the two versions, copy it into this \
-    folder as PLUGIN.wasm";
+    folder as failed.wasm";
 
 /// Checks that the recorded call did not fail because of a refused commit. Another version can
 /// avoid the recorded refusal just by leaving the commit to the host.

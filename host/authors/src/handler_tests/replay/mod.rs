@@ -190,7 +190,7 @@ fn confirm_fix(
         return Err(
             "the original failure was a timeout, and even the plugin version that failed may \
              finish in time on this machine; to compare the two versions, copy the plugin version \
-             that failed into this folder as PLUGIN.wasm"
+             that failed into this folder as failed.wasm"
                 .to_owned(),
         );
     }
@@ -257,7 +257,9 @@ fn load_failed_version(
     on_host: &[PathBuf],
 ) -> Option<Bench> {
     let here = PathBuf::from(format!("{}.wasm", recorded.component.plugin));
-    let mut files = on_host.iter().chain([&here]);
+    // In a project's folder, the file named after the plugin is usually the fixed build.
+    let copy = PathBuf::from("failed.wasm");
+    let mut files = on_host.iter().chain([&here, &copy]);
     let file = files.find(|file| has_digest(file, &recorded.component.digest))?;
     load_component(screen, recorded, file, None).ok()
 }

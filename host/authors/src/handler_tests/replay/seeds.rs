@@ -68,7 +68,7 @@ impl fmt::Display for Doubt {
                 formatter,
                 "this version succeeds with {seeds} other random seeds, but a rare failure could \
                  still be missed; to compare the two versions, copy the plugin version that failed \
-                 into this folder as PLUGIN.wasm"
+                 into this folder as failed.wasm"
             ),
         }
     }
