@@ -26,7 +26,8 @@ impl Task {
         };
         PortError::NotGranted(format!(
             "process \"{process}\" has no grant to {action} queue \"{queue}\"; add it to \
-             grants.{verb} [not-granted]",
+             grants.{verb} (a value set by oncue process alter overrides the manifest) \
+             [not-granted]",
             process = self.spec.process
         ))
     }

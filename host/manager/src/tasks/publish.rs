@@ -31,7 +31,10 @@ impl Task {
                 "handlers cannot use the default exchange, so name an exchange or put directly \
                 to the queue"
             }
-            false => "add it to grants.publish",
+            false => {
+                "add it to grants.publish (a value set by oncue process alter overrides the \
+                 manifest)"
+            }
         };
         Err(PortError::NotGranted(format!(
             "process \"{process}\" has no grant to publish to exchange \"{exchange}\"; {fix} \
