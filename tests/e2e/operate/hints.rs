@@ -10,11 +10,20 @@ fn another_brokers_attribute_name_is_translated() {
         ("max-retries=3", "\"backout-threshold\""),
         ("retry.max-attempts=3", "\"backout-threshold\""),
         ("dead-letter-queue=r", "\"backout-queue\""),
+        ("ttl=5m", "\"default-expiry\""),
+        ("concurrency=4", "\"max-tasks\""),
         ("timeout=1s", "\"deadline\" on the process"),
     ] {
         let (code, _, talk) = oncue(&host, &["queue", "alter", "q", given]);
         assert!(code != 0 && talk.contains(meant), "{given}: {talk}");
     }
+}
+
+#[test]
+fn a_plugins_file_name_is_translated() {
+    let (_home, host) = with_queues();
+    let (code, _, talk) = oncue(&host, &["plugin", "wait", "js.wasm"]);
+    assert!(code != 0 && talk.contains("as in \"js\""), "{talk}");
 }
 
 #[test]

@@ -39,6 +39,8 @@ fn synonym(name: &str) -> Option<&'static str> {
     match name.strip_prefix("retry.").unwrap_or(&name) {
         "max-retries" | "max-attempts" | "retries" | "attempts" => Some("backout-threshold"),
         "dead-letter-queue" | "dlq" => Some("backout-queue"),
+        "ttl" | "message-ttl" => Some("default-expiry"),
+        "concurrency" => Some("max-tasks"),
         "timeout" => Some("deadline"),
         _ => None,
     }

@@ -13,7 +13,7 @@ const MARKER: &str = "<!-- Generated below this line: ONCUE_BLESS=1 cargo test -
 
 fn row(name: &str, default: &str, texts: &[&str]) -> String {
     let default = match default {
-        "" => "none".to_owned(),
+        "" => "(not set)".to_owned(),
         value => format!("`{value}`"),
     };
     let escape = |text: &&str| text.replace('|', "\\|").replace('*', "\\*");

@@ -43,7 +43,7 @@ pub(super) fn suggest_from(context: &Context, holder: &HolderArgs, filter: &Filt
         context.screen.say(&format!(
             "hint: only dead letters stored on queue \"{queue}\" were searched; for messages that \
              failed there and were moved to a backout or dead-letter queue, use --from {queue} \
-             without the queue argument or --all"
+             and omit both the queue argument and --all"
         ));
     }
 }

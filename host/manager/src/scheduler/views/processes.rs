@@ -69,6 +69,11 @@ pub(super) fn plugin_view(catalog: &Catalog, name: &PluginName) -> Result<Plugin
         true => "is not known yet: the plugins directory is still being read",
         false => "is not in the plugins directory",
     };
-    let text = format!("plugin \"{name}\" {fact}");
+    let text = match name.as_str().rsplit_once('.') {
+        Some((stem, "wasm" | "toml")) => {
+            format!("plugin \"{name}\" {fact}; omit the file extension, as in \"{stem}\"")
+        }
+        _ => format!("plugin \"{name}\" {fact}"),
+    };
     Err(ApiError::new(Code::UnknownPlugin, text))
 }
