@@ -166,10 +166,14 @@ pub fn parse_millis(text: &str) -> Result<u64, QuantityError> {
     loop {
         let (number, tail) = match split(rest, TIME_CURE) {
             Ok(parts) => parts,
-            Err(refused) => (
-                decimal_seconds(rest).ok_or_else(|| error(refused.reason))?,
-                "ms",
-            ),
+            Err(refused) => {
+                let millis = decimal_seconds(rest).ok_or_else(|| error(refused.reason))?;
+                // Decimal seconds may only follow a unit that is larger than a second.
+                if previous <= 1_000 {
+                    return Err(error(Reason::UnitOrder));
+                }
+                (millis, "ms")
+            }
         };
         let end = tail.find(|c: char| c.is_ascii_digit());
         let (unit, next) = tail.split_at(end.unwrap_or(tail.len()));
@@ -250,6 +254,23 @@ pub fn format_millis(millis: u64) -> String {
         Some((number, unit)) => format!("{number}{unit}"),
         None => "0s".to_owned(),
     }
+}
+
+/// Formats a duration exactly, in mixed units and without spaces, such as `1d1m30s`.
+#[must_use]
+pub fn format_millis_mixed(millis: u64) -> String {
+    if millis == 0 {
+        return format_millis(0);
+    }
+    let mut rest = millis;
+    let mut parts = Vec::new();
+    for (unit, worth) in TIME {
+        if rest >= worth {
+            parts.push(format!("{}{unit}", rest / worth));
+            rest %= worth;
+        }
+    }
+    parts.concat()
 }
 
 /// Formats a measured duration for reading, in its two largest units: `250ms`, `3s`, `15m 29s`.
@@ -342,6 +363,8 @@ mod tests {
         time("0.5ms", Err("has a fraction"));
         time("1.0001s", Err("has a fraction"));
         time("1h 30", Err("has no unit"));
+        time("1m 4.2s", Ok(64_200));
+        time("1s 4.2s", Err("largest first"));
         time("1m 1m", Err("largest first"));
         time("1s 18446744073709551615ms", Err("is larger than"));
         time("5", Err("has no unit"));
@@ -366,6 +389,7 @@ mod tests {
         assert_eq!(format_millis(250), "250ms");
         assert_eq!(format_millis(90_000), "90s");
         assert_eq!(format_millis(86_400_000), "1d");
+        assert_eq!(format_millis_mixed(86_490_000), "1d1m30s");
         assert_eq!(format_millis(0), "0s");
         assert_eq!(format_millis_or_never(None), "never");
     }
@@ -397,6 +421,7 @@ mod tests {
             prop_assert_eq!(parse_size(&format_bytes(value)), Ok(value));
             prop_assert_eq!(parse_size(&format_count(value)), Ok(value));
             prop_assert_eq!(parse_millis(&format_millis(value)), Ok(value));
+            prop_assert_eq!(parse_millis(&format_millis_mixed(value)), Ok(value));
             let maybe = format_millis_or_never(Some(value));
             prop_assert_eq!(parse_millis_or_never(&maybe), Ok(Some(value)));
         }

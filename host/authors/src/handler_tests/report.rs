@@ -2,7 +2,7 @@
 
 use oncue_core::cause::words_first;
 use oncue_core::outcome::Outcome;
-use oncue_core::quantity::format_millis;
+use oncue_core::quantity::{format_millis, format_millis_mixed};
 use oncue_core::unit_of_work::Put;
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_runtime::plugin::SinglePlugin;
@@ -136,8 +136,8 @@ fn fields_text(put: &Put) -> String {
         (header.priority > 0).then(|| header.priority.to_string()),
     );
     add("content-type", header.content_type.clone());
-    add("delay", delay(put));
-    add("expiry", expiry(put));
+    add("delay", delay(put).map(format_millis_mixed));
+    add("expiry", expiry(put).map(format_millis_mixed));
     for (name, value) in header.text_properties().iter() {
         add(name, Some(value.clone()));
     }
@@ -146,14 +146,12 @@ fn fields_text(put: &Put) -> String {
     fields.join(" ")
 }
 
-fn delay(put: &Put) -> Option<String> {
-    Some(format_millis(put.due?.since(put.header.put_time)))
+fn delay(put: &Put) -> Option<u64> {
+    Some(put.due?.since(put.header.put_time))
 }
 
-fn expiry(put: &Put) -> Option<String> {
-    Some(format_millis(
-        put.header.expires?.since(put.header.put_time),
-    ))
+fn expiry(put: &Put) -> Option<u64> {
+    Some(put.header.expires?.since(put.header.put_time))
 }
 
 /// Formats the start of a body as text, or as hexadecimal if it is not UTF-8.
@@ -307,8 +305,8 @@ fn put_json(put: &Put) -> Value {
         "group": header.group,
         "priority": header.priority,
         "content-type": header.content_type,
-        "delay": delay(put),
-        "expiry": expiry(put),
+        "delay": delay(put).map(format_millis),
+        "expiry": expiry(put).map(format_millis),
         "properties": header.text_properties(),
         "hop-count": header.hop_count,
         "dead-letter": put.dead_letter,
