@@ -77,6 +77,10 @@ impl Catalog {
                 .entry(plugin.clone())
                 .or_insert_with(|| PluginEntry::new(plugin, records.remove(plugin)));
             if entry.wanted.as_ref() != Some(candidate) {
+                if let Ok(definitions) = &candidate.definitions {
+                    let warn = |text| Action::Warn(format!("plugin \"{plugin}\": {text}"));
+                    actions.extend(definitions.header_warnings.iter().map(warn));
+                }
                 entry.wanted = Some(candidate.clone());
             }
         }
