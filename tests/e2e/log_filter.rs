@@ -69,6 +69,19 @@ fn a_hang_up_has_the_log_filtered_as_the_file_says_now() {
 }
 
 #[test]
+fn a_hang_up_names_the_settings_that_need_a_restart() {
+    let home = Dirs::new();
+    settings(&home, "expired-dead-letters = \"delete\"\n");
+    let host = home.start();
+    settings(&home, "expired-dead-letters = \"keep\"\n");
+    host.signal("HUP");
+    until("the warning, which has the name but no value", || {
+        host.log()
+            .contains("until a restart settings=\"expired-dead-letters\"\n")
+    });
+}
+
+#[test]
 fn a_flag_stays_above_the_file() {
     let home = Dirs::new();
     settings(&home, "log = \"info\"\nlog-format = \"json\"\n");

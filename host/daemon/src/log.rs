@@ -30,6 +30,8 @@ pub struct Log {
     replace: Replace,
     /// The active filter, as written in the `log` setting.
     written: Mutex<String>,
+    /// The settings at startup. All except `log` stay in effect until a restart.
+    at_startup: Config,
 }
 
 /// A log writer that escapes control characters before writing to stderr. Each call to `write`
@@ -83,6 +85,7 @@ pub fn start(config: &Config) -> Result<Log, Failure> {
     Ok(Log {
         replace,
         written: Mutex::new(written.to_owned()),
+        at_startup: config.clone(),
     })
 }
 
@@ -167,11 +170,12 @@ impl Log {
     /// the current filter if the settings are invalid.
     pub(super) fn follow(&self, settings: Result<Config, Failure>, audit: Option<&Audit>) {
         let change = settings.and_then(|config| {
+            self.warn_of_unapplied(&config);
             self.refilter(config.text("log"))
                 .inspect(|_| warn_of_hidden_errors(&config))
         });
         match change {
-            Ok(None) => tracing::info!("settings reloaded; the log filter is unchanged"),
+            Ok(None) => tracing::info!("the log filter is unchanged"),
             Ok(Some(change)) => {
                 tracing::warn!(change, "log filter changed");
                 if let Some(audit) = audit {
@@ -183,9 +187,20 @@ impl Log {
                 let why = if faults.is_empty() { message } else { faults };
                 tracing::error!(
                     why,
-                    "cannot reload the settings; keeping the current log filter"
+                    "cannot use the settings; keeping the current log filter"
                 );
             }
+        }
+    }
+
+    /// Warns about changed settings that need a restart. Values are omitted, because they may
+    /// contain credentials.
+    fn warn_of_unapplied(&self, config: &Config) {
+        let changed = config.changed_since(&self.at_startup);
+        let names = Vec::from_iter(changed.into_iter().filter(|name| *name != "log"));
+        if !names.is_empty() {
+            let settings = names.join(", ");
+            tracing::warn!(settings, "changed settings are not applied until a restart");
         }
     }
 

@@ -314,7 +314,7 @@ pub(crate) enum Command {
     Verify(verify::VerifyArgs),
     /// Recover the readable data from a damaged store
     Repair(verify::RepairArgs),
-    /// Show the effective settings and where each value comes from
+    /// Show the settings that a host started here would use
     #[command(subcommand)]
     Config(serve::ConfigCommand),
     /// Write out the WIT packages that handlers are built against

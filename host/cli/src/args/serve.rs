@@ -236,6 +236,6 @@ impl ServeArgs {
 /// The subcommands of `config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Print each setting's effective value and where the value comes from
+    /// Print each local setting and its source; a running host may have other values
     Show(ServeArgs),
 }

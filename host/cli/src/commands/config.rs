@@ -10,7 +10,7 @@ use super::Context;
 use crate::args::Cli;
 use crate::args::serve::ConfigCommand;
 
-/// Prints the effective settings and the origin of each value.
+/// Prints the local settings and the origin of each value.
 pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Result<(), Failure> {
     let ConfigCommand::Show(args) = command;
     let mut flags = cli.globals.flags();
@@ -34,7 +34,10 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Resu
             Cell::new(resolved.setting.meaning),
         ]);
     }
-    context.screen.table(&table, "")
+    context.screen.table(&table, "")?;
+    let note = "note: a host started now would use these values; a running host may have others";
+    context.screen.say(note);
+    Ok(())
 }
 
 /// Returns a setting's value with any credentials masked.

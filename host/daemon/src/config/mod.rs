@@ -221,6 +221,13 @@ impl Config {
         &self.values
     }
 
+    /// Returns the names of the settings whose values differ from those in `earlier`.
+    pub(crate) fn changed_since(&self, earlier: &Self) -> Vec<&'static str> {
+        let pairs = self.values.iter().zip(&earlier.values);
+        let changed = pairs.filter(|(now, before)| now.text != before.text);
+        changed.map(|(now, _)| now.setting.name).collect()
+    }
+
     /// Returns whether the setting was given explicitly, even if its value equals the default.
     pub fn is_set(&self, name: &str) -> bool {
         self.resolved(name).origin != Origin::Default
