@@ -58,8 +58,9 @@ expiry or delay. The queue's default-expiry applies unless you pass --expiry. Th
 is printed. The original is kept unless --remove is given. A dead letter that is kept is marked \
 as resent, so that a redrive skips it. Marking it requires the \"operate\" right.";
 
-const RELEASE_NOTE: &str =
-    "A message is parked if it failed and no backout or dead-letter queue could take it.";
+const RELEASE_NOTE: &str = "\
+A message is parked if it failed and no backout or dead-letter queue could take it.
+A released message still waits for the earlier messages of its group.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:

@@ -135,8 +135,27 @@ fn remove(context: &Context, args: &RemoveMessageArgs) -> Result<(), Failure> {
 fn release(context: &Context, args: &MessageArgs) -> Result<(), Failure> {
     let (queue, id) = path(args);
     let request = Request::post(&["queues", &queue, "messages", &id, "release"]);
-    let sentence = format!("message {id} is released on queue \"{queue}\"");
-    context.perform(request, &sentence)
+    let answer = context.client.ask(request)?;
+    // The message may be gone already, or the caller may not be allowed to read it.
+    let request = Request::get(&["queues", &queue, "messages", &id]);
+    let message = context
+        .client
+        .ask(request.header("accept", "application/json"));
+    let outcome = describe_release(&message.unwrap_or_default());
+    super::done(
+        context,
+        &answer,
+        &format!("message {id} {outcome} on queue \"{queue}\""),
+    )
+}
+
+/// Describes the result of a release, given the message as it is afterwards.
+fn describe_release(message: &Value) -> &'static str {
+    if message["state"] == "group-held" {
+        "is still held until the earlier messages of its group are handled or removed"
+    } else {
+        "is released"
+    }
 }
 
 #[cfg(test)]
@@ -148,6 +167,13 @@ mod tests {
     use super::*;
     use oncue_terminal::render::Format;
     use oncue_terminal::render::captured::Captured;
+
+    #[test]
+    fn a_group_held_message_is_not_reported_as_released() {
+        let held = describe_release(&json!({ "state": "group-held" }));
+        assert!(held.starts_with("is still held"), "{held}");
+        assert_eq!(describe_release(&Value::Null), "is released");
+    }
 
     #[test]
     fn bodies_come_as_text_or_base64() {
