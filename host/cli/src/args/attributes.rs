@@ -26,6 +26,9 @@ pub(crate) trait AttributeOwner {
     /// The attributes that this kind of object supports.
     const TABLE: &'static [AttributeInfo];
 
+    /// Example attributes for the help text.
+    const EXAMPLE: &'static str;
+
     /// Builds a JSON patch that sets the attributes in `pairs` and resets those named in `resets`.
     /// Returns all validation errors if any attribute is invalid.
     fn patch(pairs: &[(String, String)], resets: &[String]) -> Result<Value, Vec<Fault>>;
@@ -87,9 +90,10 @@ impl<O: AttributeOwner> Attributes<O> {
 }
 
 macro_rules! owner {
-    ($owner:ident, $patch:ident, $table:ident) => {
+    ($owner:ident, $patch:ident, $table:ident, $example:literal) => {
         impl AttributeOwner for $owner {
             const TABLE: &'static [AttributeInfo] = $table;
+            const EXAMPLE: &'static str = $example;
 
             fn patch(pairs: &[(String, String)], resets: &[String]) -> Result<Value, Vec<Fault>> {
                 let (mut patch, mut faults) = match $patch::parse_flags(pairs) {
@@ -116,10 +120,25 @@ macro_rules! owner {
     };
 }
 
-owner!(OfQueue, QueuePatch, QUEUE_ATTRIBUTES);
-owner!(OfChannel, ChannelPatch, CHANNEL_ATTRIBUTES);
-owner!(OfDatabase, DatabasePatch, DATABASE_ATTRIBUTES);
-owner!(OfProcess, ProcessPatch, PROCESS_ATTRIBUTES);
+owner!(
+    OfQueue,
+    QueuePatch,
+    QUEUE_ATTRIBUTES,
+    "trigger=depth trigger-depth=100"
+);
+owner!(OfChannel, ChannelPatch, CHANNEL_ATTRIBUTES, "timeout=1m");
+owner!(
+    OfDatabase,
+    DatabasePatch,
+    DATABASE_ATTRIBUTES,
+    "pool-size=16"
+);
+owner!(
+    OfProcess,
+    ProcessPatch,
+    PROCESS_ATTRIBUTES,
+    "memory='128 MiB'"
+);
 
 impl<O: AttributeOwner> clap::Args for Attributes<O> {
     fn augment_args(command: clap::Command) -> clap::Command {
@@ -128,7 +147,7 @@ impl<O: AttributeOwner> clap::Args for Attributes<O> {
             .action(ArgAction::Append)
             .num_args(0..)
             .value_parser(pair)
-            .help("Attributes as NAME=VALUE, such as trigger=depth trigger-depth=100");
+            .help(format!("Attributes as NAME=VALUE, such as {}", O::EXAMPLE));
         let mut command = command.arg(pairs);
         for info in O::TABLE {
             if PAIRS_ONLY.contains(&info.name) {

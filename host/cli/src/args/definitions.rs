@@ -223,7 +223,7 @@ pub(crate) enum ProcessCommand {
     /// Change the attributes of an existing process
     #[command(after_long_help = ALTER_PROCESS)]
     Alter(AlterProcessArgs),
-    /// Delete a process definition that no queue uses
+    /// Delete a process definition and stop its tasks, even if queues use it
     Delete(ProcessArg),
 }
 

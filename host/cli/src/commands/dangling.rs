@@ -87,7 +87,9 @@ pub(super) fn warn_of_backouts(context: &Context, queue: &str) {
 /// Warns if queues still name `process` as their process.
 pub(super) fn warn_of_triggers(context: &Context, process: &str) {
     let problem = format!("these queues still name the process \"{process}\"");
-    let fix = "no task starts for these queues until the process is defined again";
+    let fix = "no task starts for these queues until the process is defined again. Any pause \
+        of the process and its altered attributes, including restricted grants, were deleted with \
+        it; give those attributes again when you define it";
     warn(
         context,
         queues_with(context, "process", process),
