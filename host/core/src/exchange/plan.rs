@@ -36,7 +36,8 @@ pub enum RoutingError {
     Reserved(ExchangeName),
     #[error(
         "inequivalent arg '{attribute}' for exchange \"{name}\": received {wanted} but current \
-         is {current}; declare it with its current settings, or delete it first"
+         is {current}; use the current settings, or stop its publishers, delete and redeclare \
+         it, and restore its bindings"
     )]
     Mismatch {
         name: ExchangeName,

@@ -152,8 +152,9 @@ pub(super) fn warn_of_defined_queues(context: &Context, topology: &Topology) {
             context.screen.warn_incomplete(&format!(
                 "queue \"{name}\" was defined by an operator or a manifest, so the file's \
                  declaration is not in effect. The queue keeps its attributes, and does not behave \
-                 like a RabbitMQ queue. To use the file's declaration, drain and delete the queue, \
-                 and apply the file again"
+                 like a RabbitMQ queue. To use the file's declaration, stop the queue's \
+                 publishers, drain and delete the queue, apply the file again, and restore any \
+                 bindings that the file does not list"
             ));
         }
     }

@@ -9,8 +9,8 @@ use crate::queues::ManagerState;
 /// The error text for an operator or a plugin manifest that tries to define a queue which a client
 /// declared as non-durable or exclusive.
 const NON_DURABLE: &str = "a client declared the queue as non-durable or exclusive, so a restart \
-    deletes it with its messages. To make it permanent, drain and delete the queue, define it \
-    again, and have the client declare it as durable";
+    deletes it with its messages. To make it permanent, stop its publishers, drain and delete the \
+    queue, define it again, restore its bindings, and have the client declare it as durable";
 
 /// Returns a validation error if the host is going to delete the queue, because a client declared
 /// it as non-durable or its deletion has begun. An operator must not define such a queue, because a

@@ -15,8 +15,8 @@ pub(crate) fn declaration_warnings(entry: &QueueEntry, declaration: &Declaration
     let mut warnings = Vec::new();
     let mut warn = |problem: String, fix: &str| {
         warnings.push(format!(
-            "a client declared queue \"{queue}\" {problem}; to change that, drain and delete the \
-             queue, and declare it {fix}"
+            "a client declared queue \"{queue}\" {problem}; to change that, stop its publishers, \
+             drain and delete the queue, declare it {fix}, and restore its bindings"
         ));
     };
     if let Some(ttl) = arguments.message_ttl
