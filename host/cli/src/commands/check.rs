@@ -278,10 +278,16 @@ fn outage_state(reason: &str) -> CheckState {
     }
 }
 
+/// Returns whether a queue's hold reason matters. A stopped store affects even an empty queue,
+/// because puts fail.
+fn is_affected(view: &QueueView) -> bool {
+    view.depth > 0 || view.reason.as_deref() == Some("store-stopped")
+}
+
 /// Adds a queue's outage, dead letters and alarms to its Nagios check result, and raises the
 /// severity to match.
 fn add_troubles(verdict: &mut Verdict, view: &QueueView) {
-    if let Some(reason) = view.reason.as_deref().filter(|_| view.depth > 0) {
+    if let Some(reason) = view.reason.as_deref().filter(|_| is_affected(view)) {
         verdict.state = verdict.state.max(outage_state(reason));
     }
     if let Some(count @ 1..) = view.failures.as_ref().map(|it| it.dead_letters) {
@@ -354,7 +360,7 @@ fn judge(view: &QueueView, args: &CheckQueueArgs) -> Verdict {
         text.push_str(", paused");
     }
     let is_disputed = view.reason.as_deref() == Some("home-disputed");
-    if let Some(reason) = reason.filter(|_| depth > 0 || is_disputed) {
+    if let Some(reason) = reason.filter(|_| is_affected(view) || is_disputed) {
         text.push_str(&format!(", {}: {reason}", super::queue::hold_word(view)));
     }
     let mut verdict = Verdict {
@@ -482,6 +488,7 @@ mod tests {
             assert_eq!(state(reason, 0), CheckState::Ok, "{reason}");
         }
         assert_eq!(state("store-stopped", 5), CheckState::Critical);
+        assert_eq!(state("store-stopped", 0), CheckState::Critical);
         assert_eq!(state("rate-limited", 5), CheckState::Ok);
     }
 
