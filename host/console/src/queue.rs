@@ -177,6 +177,10 @@ fn sentence_of(explained: &Explanation, view: &QueueView) -> String {
             "Queue \"{queue}\" has no trigger. Get is disabled, so applications cannot get its \
              messages."
         ),
+        Some(NO_TRIGGER) if !is_paused && queue.is_dead_letter() => format!(
+            "Queue \"{queue}\" keeps messages that failed. Fix the cause, then redrive them, or \
+             discard them."
+        ),
         Some(NO_TRIGGER) if !is_paused => {
             format!("Queue \"{queue}\" has no trigger. Applications get its messages directly.")
         }

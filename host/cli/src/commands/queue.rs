@@ -296,7 +296,8 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
         // The host's message cannot name the flag, because it also goes to HTTP clients.
         let message = format!(
             "queue \"{name}\" is not empty; clear it first, or add --force to delete it with its \
-             messages"
+             messages. Neither removes a message that is leased or otherwise in flight: wait until \
+             it is settled or its lease expires (see \"oncue explain {name}\")"
         );
         Failure::coded(Code::QueueNotEmpty, message)
     })?;
