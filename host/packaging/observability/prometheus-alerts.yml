@@ -58,7 +58,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} messages on {{ $labels.instance }} are parked"
-          description: "Neither their backout queue nor the dead-letter queue can accept them. Make room on one of those queues; the host retries automatically."
+          description: "Neither their backout queue nor the dead-letter queue can accept them. Give their queue a backout queue that has room; the host retries automatically."
       - alert: OncueDeadLetters
         expr: sum by (instance, reason) (increase(oncue_messages_dead_lettered_total[15m])) > 0
         labels: { severity: warning }

@@ -42,7 +42,7 @@ Examples:
 
 Run this command against any host of the shared store. The current owner gives its tasks until \
 its --shutdown-deadline to finish and then becomes a follower. Requests wait during the handover. \
-The command returns when the new owner is serving.";
+The command returns when the new owner is serving. Non-persistent messages are lost.";
 
 /// Arguments of `handover`.
 #[derive(Args, Clone, Debug)]

@@ -56,8 +56,8 @@ alarms! {
     /// Failed messages are parked (held on their queue without being delivered), because no backout
     /// or dead-letter queue could accept them.
     ParkedMessage = "parked-message",
-        "make room in the dead-letter queue, or name a backout queue in the queue's backout-queue \
-         attribute";
+        "name a backout queue that has room in the queue's backout-queue attribute, or retry the \
+         message with oncue message release";
     /// The dead-letter queue is not empty.
     DeadLetter = "dead-letter",
         "inspect the dead letters (oncue dlq list, oncue dlq show), then redrive or discard them";

@@ -145,7 +145,7 @@ impl Declared<'_> {
             }
             Some(current) => (
                 current.check_equivalent(declaration),
-                "use the existing arguments, or delete the queue",
+                "use the existing arguments; deleting the queue loses its messages and bindings",
             ),
             None => (
                 declaration.check_provided_by(&queue.attributes.load()),

@@ -361,7 +361,7 @@ impl ManagerState {
         tracing::error!(
             %queue, message_id = %message,
             "message parked: it stays on its queue undelivered, because neither its backout \
-             queue nor the dead-letter queue can accept it; make room in one of those queues"
+             queue nor the dead-letter queue can accept it; set a backout queue that has room"
         );
         self.emit(|| HostEvent::Parked {
             queue: queue.clone(),

@@ -82,7 +82,7 @@ async fn dead_letters(handle: &Handle) -> Result<Option<String>> {
     if parked > 0 {
         return Ok(Some(format!(
             "{} parked (set aside after failing), because no backout or dead-letter queue could \
-             accept them; make room in the messages' backout queue or in the dead-letter queue",
+             accept them; give their queue a backout queue that has room",
             if parked == 1 {
                 "1 message is".to_owned()
             } else {

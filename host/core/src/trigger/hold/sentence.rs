@@ -131,8 +131,8 @@ impl HoldReason {
             Self::ParkedMessage(count) => write!(
                 f,
                 "{} parked (set aside on this queue) after failing, because no backout or \
-                 dead-letter queue had room. Make room in the backout queue or the dead-letter \
-                 queue, or run \"oncue message release\" to retry a parked message",
+                 dead-letter queue was available. Give this queue a backout queue that has room, \
+                 or run \"oncue message release\" to retry a parked message",
                 messages(*count)
             ),
             _ => f.write_str("no message is on the queue"),

@@ -26,8 +26,8 @@ impl ManagerState {
         let detail = format!(
             "message {original} was put before a restore or a repair. A dead-letter exchange may \
              already have republished the message under another id, so a database could commit the \
-             message twice. If the message was already handled, discard it; otherwise redrive it \
-             by its id"
+             message twice. If its results are already in the database, discard it; otherwise \
+             redrive it by its id"
         );
         let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
         let reason = DeadLetterReason::InDoubt;

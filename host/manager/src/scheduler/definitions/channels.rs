@@ -100,9 +100,9 @@ impl Manager {
             Some(entry) if entry.counts.depth() > 0 => {
                 let text = format!(
                     "channel \"{name}\" has messages on queue \"{queue}\", so the channel cannot \
-                     be deleted; wait until the messages are sent. To delete the channel sooner, \
-                     stop the channel, clear the queue, and reset the channel. The reset turns \
-                     messages whose arrival is unconfirmed into dead letters"
+                     be deleted; wait until the messages are sent. To discard them instead, stop \
+                     the channel, clear the queue, and reset the channel with --set-aside, which \
+                     turns messages whose arrival is unconfirmed into dead letters"
                 );
                 return Err(ApiError::new(Code::QueueNotEmpty, text));
             }

@@ -74,8 +74,8 @@ impl RestoredSchedules {
             return put;
         }
         let detail = "this scheduled run may already have been handled before a restore or a \
-            repair, so a database could commit it twice. If the run was already handled, discard \
-            this message; otherwise redrive it by its id";
+            repair, so a database could commit it twice. If the run's results are already in the \
+            database, discard this message; otherwise redrive it by its id";
         let queue = std::mem::replace(&mut put.queue, QueueName::dead_letter());
         tracing::warn!(%queue, message_id = %put.header.id, "{detail}");
         let (reason, now) = (DeadLetterReason::InDoubt, catalog.shared.now());
