@@ -114,5 +114,9 @@ api_types! {
         pub repeated: u64,
         /// The number of dead letters skipped because they have expired.
         pub expired: u64,
+        /// The number of imported dead letters that may be duplicates, because the caller may not
+        /// browse a queue that could hold the original. Absent if zero.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub unchecked: Option<u64>,
     }
 }

@@ -50,7 +50,16 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         present,
         repeated,
         expired,
+        unchecked,
     } = importer.totals;
+    if let Some(unchecked) = unchecked {
+        context.screen.warn_incomplete(&format!(
+            "the duplicate check was incomplete for {letters}, because this token may not browse \
+             every queue that could hold the originals; check the source, backout and dead-letter \
+             queues for duplicates before you redrive",
+            letters = number_of(unchecked, "imported dead letter")
+        ));
+    }
     let said = format!("{} imported", number_of(imported, "dead letter"));
     if let Err(mut failure) = ended {
         if imported > 0 {
@@ -60,9 +69,12 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         }
         return Err(failure);
     }
-    let json = json!({
+    let mut json = json!({
         "imported": imported, "present": present, "repeated": repeated, "expired": expired,
     });
+    if let Some(unchecked) = unchecked {
+        json["unchecked"] = json!(unchecked);
+    }
     let queue = &args.holder.queue;
     done(context, &json, &format!("queue \"{queue}\": {said}"))?;
     for (skipped, why) in [
@@ -190,6 +202,9 @@ impl Importer<'_> {
         totals.present = totals.present.saturating_add(part.present);
         totals.repeated = totals.repeated.saturating_add(part.repeated);
         totals.expired = totals.expired.saturating_add(part.expired);
+        if let Some(count) = part.unchecked {
+            totals.unchecked = Some(totals.unchecked.unwrap_or(0).saturating_add(count));
+        }
         self.context
             .screen
             .progress(|| format!("imported {} ...", self.totals.imported));

@@ -4,6 +4,8 @@
 //! derived from the old id and the body, prevents a repeated import from duplicating a message,
 //! even after it was redriven and handled.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
@@ -48,6 +50,8 @@ pub struct Imported {
     /// The number skipped because an earlier import already added them.
     pub repeated: u64,
     pub expired: u64,
+    /// The number imported although a queue that may hold the original was not browsable.
+    pub unchecked: u64,
 }
 
 impl ExportedLetter {
@@ -83,17 +87,19 @@ impl DeadLetters<'_> {
             _ => label,
         };
         let mut counts = Imported::default();
-        let (mut puts, mut new) = (Vec::new(), Vec::new());
+        let (mut puts, mut new, mut unchecked) = (Vec::new(), Vec::new(), Vec::new());
+        let backout_queues = self.backout_queues();
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
             check_retention(&state, &letter)?;
             check_expiry_mark(queue, &letter)?;
             check_resent_mark(queue, &letter)?;
+            let places = self.possible_holders(&letter.record.queue, &backout_queues);
             if letter.expires.is_some_and(|end| end <= self.shared.wall()) {
                 counts.expired += 1;
-            } else if self.has_original(queue, &letter, browsable)? {
+            } else if self.has_original(queue, &places, &letter, browsable)? {
                 counts.present += 1;
-            } else if self.was_imported_elsewhere(queue, &letter, label, browsable)? {
+            } else if self.was_imported_elsewhere(queue, &places, &letter, label, browsable)? {
                 counts.repeated += 1;
             } else {
                 let mut options = std::mem::take(&mut letter.options);
@@ -104,6 +110,7 @@ impl DeadLetters<'_> {
                     options,
                 });
                 new.push(letter);
+                unchecked.push(places.iter().any(|it| it != queue && !browsable.has(it)));
             }
             self.handle.give_way().await?;
         }
@@ -118,7 +125,23 @@ impl DeadLetters<'_> {
         let repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
         counts.repeated += repeated;
         counts.imported = answers.len() as u64 - repeated;
+        for (answer, is_unchecked) in answers.iter().zip(unchecked) {
+            counts.unchecked += u64::from(is_unchecked && !answer.repeated);
+        }
         Ok(counts)
+    }
+
+    /// Returns the queues that may hold a message that failed on `origin`. They include all
+    /// `backout_queues`, because any of them may be a former backout queue of `origin`.
+    fn possible_holders(
+        self,
+        origin: &QueueName,
+        backout_queues: &BTreeSet<QueueName>,
+    ) -> Vec<QueueName> {
+        // Backout queues come first, in case the message is redriven during the search.
+        let mut places = Vec::from_iter(backout_queues.iter().cloned());
+        places.extend(self.handle.messages().places_after(origin));
+        places
     }
 
     /// Checks that `letters` fit within the queue's declared length limit. A `drop-head` queue
@@ -176,6 +199,7 @@ impl DeadLetters<'_> {
     fn has_original(
         self,
         queue: &QueueName,
+        places: &[QueueName],
         letter: &ExportedLetter,
         browsable: &VisibleQueues,
     ) -> Result<bool, ApiError> {
@@ -185,8 +209,7 @@ impl DeadLetters<'_> {
         {
             return Ok(*resend_target(queue, &found.message) == letter.record.queue);
         }
-        let mut places = vec![queue.clone()];
-        places.extend(self.handle.messages().places_after(&letter.record.queue));
+        let places = Vec::from_iter(std::iter::once(queue).chain(places).cloned());
         let Some((_, found)) = self
             .handle
             .messages()
@@ -199,21 +222,21 @@ impl DeadLetters<'_> {
             && self.handle.messages().body(body)? == letter.body)
     }
 
-    /// Returns whether `letter` was already imported to a queue other than `queue`. It checks the
-    /// letter's source queue, that queue's backout queues and the dead-letter queue. The store
-    /// cannot detect such a duplicate itself, because idempotency keys are scoped to one queue.
+    /// Returns whether `letter` was already imported to one of `places` other than `queue`. The
+    /// store cannot detect such a duplicate, because idempotency keys are scoped to one queue.
     fn was_imported_elsewhere(
         self,
         queue: &QueueName,
+        places: &[QueueName],
         letter: &ExportedLetter,
         label: &str,
         browsable: &VisibleQueues,
     ) -> Result<bool, ApiError> {
         let (key, now) = (letter.key(label), self.shared.now());
-        for place in self.handle.messages().places_after(&letter.record.queue) {
-            if place != *queue
-                && browsable.has(&place)
-                && self.shared.store.key(&place, &key, now)?.is_some()
+        for place in places {
+            if place != queue
+                && browsable.has(place)
+                && self.shared.store.key(place, &key, now)?.is_some()
             {
                 return Ok(true);
             }

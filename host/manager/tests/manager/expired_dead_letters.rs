@@ -197,6 +197,43 @@ fn dead_letters_on_a_former_backout_queue_stay_listed_and_keep_their_alarm() {
 }
 
 #[test]
+fn an_import_searches_a_former_backout_queue_or_reports_that_it_could_not() {
+    let mut rig = Rig::new();
+    rig.define("failed", &[("trigger", "none")]);
+    rig.plugin("q", &[], &[("q", &[("backout-queue", "failed")])]);
+    reject(&mut rig);
+    let kept = rig.browse("failed").remove(0).message;
+    let original = ExportedLetter {
+        id: kept.header.id,
+        body: "parcel".into(),
+        options: PutOptions::default(),
+        put_time: None,
+        expires: None,
+        hop_count: 0,
+        record: *kept.dead_letter.unwrap(),
+    };
+    let other = ExportedLetter {
+        body: "other".into(),
+        ..original.clone()
+    };
+    let import = |rig: &mut Rig, queue: &str, letter: &ExportedLetter, seen: &VisibleQueues| {
+        let (handle, queue, letters) = (rig.handle.clone(), name(queue), vec![letter.clone()]);
+        let dead_letters = handle.dead_letters();
+        let done = rig.ask(dead_letters.import(&queue, letters, "", None, seen));
+        let done = done.unwrap();
+        [done.imported, done.present, done.repeated, done.unchecked]
+    };
+    let all = VisibleQueues::default();
+    assert_eq!(import(&mut rig, "failed", &other, &all), [1, 0, 0, 0]);
+    rig.define("q", &[("backout-queue", DEAD)]);
+    assert_eq!(import(&mut rig, DEAD, &original, &all), [0, 1, 0, 0]);
+    assert_eq!(import(&mut rig, DEAD, &other, &all), [0, 0, 1, 0]);
+    let narrow = VisibleQueues::by(|queue| queue.as_str() != "failed");
+    assert_eq!(import(&mut rig, DEAD, &original, &narrow), [1, 0, 0, 1]);
+    assert_eq!(import(&mut rig, DEAD, &original, &narrow), [0, 0, 1, 0]);
+}
+
+#[test]
 fn a_setting_deletes_expired_dead_letters() {
     let mut rig = Rig::with(ManagerConfig {
         keeps_expired_dead_letters: false,

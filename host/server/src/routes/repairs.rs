@@ -137,6 +137,7 @@ async fn import_messages(
         present: done.present,
         repeated: done.repeated,
         expired: done.expired,
+        unchecked: (done.unchecked > 0).then_some(done.unchecked),
     };
     Ok(Json(answer))
 }

@@ -418,7 +418,10 @@ async fn the_counts_of_an_import_confirm_no_guess_at_a_body_that_may_not_be_read
             let counts = host
                 .json(token, "POST", path, letter(id, origin, guess))
                 .await;
-            assert_eq!(counts.is(200).json()[counted], 1, "{path}: {guess}");
+            let counts = counts.is(200).json();
+            assert_eq!(counts[counted], 1, "{path}: {guess}");
+            let unchecked = (counted == "imported").then_some(1);
+            assert_eq!(counts["unchecked"].as_u64(), unchecked, "{path}: {guess}");
         }
     }
     let again = host
