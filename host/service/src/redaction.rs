@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use oncue_access::identity::{Identity, Right};
 use oncue_api_types::{BuildView, HomeView};
-use oncue_core::definition::{ChannelAttributes, Grants};
+use oncue_core::definition::{ChannelAttributes, ProcessAttributes};
 use oncue_core::exchange::ExchangeName;
 use oncue_core::message::{DeadLetter, Message};
 use oncue_core::names::QueueName;
@@ -119,14 +119,26 @@ pub(crate) fn status(identity: &Identity, view: StatusView) -> StatusView {
 /// the right `observe`.
 pub(crate) fn process(identity: &Identity, mut view: ProcessView) -> ProcessView {
     view.queues.retain(|queue| identity.sees(queue));
-    if !identity.may(Right::Observe) && !identity.may(Right::Bind) {
-        view.attributes.grants = Grants::default();
-        view.attributes.config.clear();
-        view.attributes.environment_data.clear();
-        view.attributes.user_data.clear();
-        view.component_reason = None;
+    if identity.may(Right::Observe) || identity.may(Right::Bind) {
+        return view;
     }
-    view
+    let attributes = ProcessAttributes {
+        component: view.name.to_string(),
+        ..ProcessAttributes::default()
+    };
+    // Every field is named, so that a field added later is not revealed by accident.
+    ProcessView {
+        name: view.name,
+        component: view.component,
+        paused: view.paused,
+        running: view.running,
+        queues: view.queues,
+        component_reason: None,
+        digest: None,
+        attributes,
+        origins: BTreeMap::new(),
+        warnings: Vec::new(),
+    }
 }
 
 /// Redacts a channel in the response to a request such as start or stop, whose caller may lack the

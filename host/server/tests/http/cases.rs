@@ -172,10 +172,19 @@ async fn pausing_a_process_does_not_reveal_its_configuration() {
         ..Grants::default()
     };
     let (guarded, admin, clerk, _) = after_payday(clerk).await;
+    let patch = json!({"path": "/hook?key=7", "description": "payroll", "max-puts": 7});
+    let altered = guarded.json(&admin, "PATCH", "/v1/processes/p", patch.clone());
+    altered.await.is(200);
     for (token, sees) in [(&admin, true), (&clerk, false)] {
         for path in ["/v1/processes/p/pause", "/v1/processes/p/resume"] {
             let answer = guarded.call(token, "POST", path).await.is(200).json();
             assert_eq!(answer.to_string().contains("house bank"), sees, "{path}");
+            for key in ["path", "description", "max-puts"] {
+                let value = answer["attributes"].get(key).expect("the field is present");
+                assert_eq!(*value == patch[key], sees, "{path}: {key}");
+            }
+            let digest = answer.get("digest").expect("the field is present");
+            assert!(sees || digest.is_null(), "{path}");
         }
     }
 }
