@@ -157,9 +157,10 @@ alarms! {
     /// the queue, or each says that the other has it.
     HomeDisputed = "home-disputed",
         "choose the queue manager that should store the queue. If the queue's previous home was \
-         restored from a backup after the move, remove its copies of the moved messages, or they \
-         are delivered twice. Then run oncue queue move {name} --force with --to set to the chosen \
-         queue manager, first there and then on every other queue manager";
+         restored from a backup after the move, moved messages can be delivered twice. Remove only \
+         those that you know the new home received, because the others may exist nowhere else. \
+         Then run oncue queue move {name} --force with --to set to the chosen queue manager, first \
+         there and then on every other queue manager";
     /// The host that currently owns a shared store cannot reach the store's database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; the hosts resume automatically when the database \

@@ -70,8 +70,8 @@ impl HoldReason {
                 "queue \"{queue}\" delivers no messages, because this store was restored and the \
                  queue may have moved since the backup. Wait until the other queue managers \
                  confirm its home (the queue manager that stores the queue). If the home cannot \
-                 be confirmed, first remove any copies of moved messages, and then run \"oncue \
-                 queue move {queue} --to HOME --force\""
+                 be confirmed, first remove only the messages that you know another home \
+                 received, and then run \"oncue queue move {queue} --to HOME --force\""
             ),
             Self::Moving => f.write_str("the queue is being moved to another queue manager"),
             _ => f.write_str(
