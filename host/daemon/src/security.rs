@@ -18,6 +18,9 @@ use crate::config::Config;
 /// tokens.
 const NO_TOKENS: &str = "no tokens";
 
+/// Replaces [`NO_TOKENS`] while the tokens file is lost, so that the next start reports it too.
+const LOST_TOKENS: &str = "tokens file missing";
+
 /// Loads the access tokens and the TLS certificate.
 ///
 /// # Errors
@@ -71,16 +74,14 @@ pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failu
     let names = if security.access.is_enforced() {
         security.access.names().join(", ")
     } else {
-        let file = Tokens::path(data);
-        if !file.exists() && required_tokens(&audit) {
-            tracing::warn!(
-                "this host required tokens when it last ran, but \"{file}\" no longer exists, so \
-                 anyone who can reach the host has full access; put the file back, or create a \
-                 token with \"oncue token create\"",
-                file = file.display()
-            );
+        if !Tokens::path(data).exists() && required_tokens(&audit) {
+            security.access.note_lost_tokens();
         }
-        NO_TOKENS.to_owned()
+        let fault = security.access.fault();
+        if let Some(fault) = &fault {
+            tracing::warn!("{fault}");
+        }
+        fault.map_or(NO_TOKENS, |_| LOST_TOKENS).to_owned()
     };
     audit.note_host("host-started", &names);
     Ok(Security {
@@ -89,7 +90,8 @@ pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failu
     })
 }
 
-/// Returns whether the audit log shows that the host required tokens when it last ran.
+/// Returns whether the audit log shows that the host required tokens when it last ran, or had
+/// already lost them.
 fn required_tokens(log: &Audit) -> bool {
     let mut query = AuditQuery {
         max: audit::MAX_ENTRIES,
@@ -149,6 +151,26 @@ fn warn_of_copies(files: [&str; 2]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lost_tokens_are_reported_at_every_start_until_auth_is_turned_off() {
+        let data = tempfile::tempdir().expect("a directory");
+        Audit::open(data.path())
+            .expect("an audit log")
+            .note_host("host-started", "admin");
+        let reported = [Mode::Auto, Mode::Auto, Mode::Off, Mode::Auto].map(|mode| {
+            let access = Access::load(data.path(), mode, None).expect("no tokens file");
+            let security = Security {
+                access: access.clone(),
+                ..Security::default()
+            };
+            assert!(audited(security, data.path()).is_ok());
+            access.reload(true);
+            assert_eq!(access.why_closed(), None);
+            access.fault().is_some()
+        });
+        assert_eq!(reported, [true, true, false, false]);
+    }
 
     #[test]
     fn the_audit_log_shows_whether_the_last_run_required_tokens() {

@@ -1,6 +1,7 @@
 //! Reloads the tokens file while the host runs, and decides what applies when the file is unusable.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::{Access, Mode};
 use crate::audit::Audit;
@@ -111,8 +112,22 @@ impl Access {
         self.0.held.load().tokens.all().is_empty()
     }
 
-    /// Returns the error from the last attempt to load the tokens file, for operators.
+    /// Records that the tokens file of an earlier run is missing. Unless authentication is turned
+    /// off, [`Self::fault`] reports the loss until tokens are required again.
+    pub fn note_lost_tokens(&self) {
+        self.0
+            .has_lost_tokens
+            .store(self.0.mode != Mode::Off, Ordering::Relaxed);
+    }
+
+    /// Returns why the tokens file is unusable, for operators.
     pub fn fault(&self) -> Option<String> {
+        if self.0.has_lost_tokens.load(Ordering::Relaxed) && !self.is_enforced() {
+            let text = "this host used to require tokens, but tokens.toml no longer exists, so \
+                anyone who can reach the host has full access; put the file back, create a token \
+                with \"oncue token create\", or set auth to off";
+            return Some(text.to_owned());
+        }
         self.0.fault.load().as_deref().cloned()
     }
 

@@ -18,7 +18,7 @@ Examples:
 
 Tokens are stored as hashes in tokens.toml in the data directory. Within a second after the first \
 token is created, a running host requires a token for every request. To stop requiring tokens, \
-remove tokens.toml and restart the host. Creating or revoking further tokens takes effect \
+set auth to off and restart the host. Creating or revoking further tokens takes effect \
 immediately.
 
 A new token is printed only once, by itself on stdout. Pass it to other commands in the \

@@ -232,7 +232,7 @@ fn revoke(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     let then = if left == 0 {
         format!(
             "; no tokens remain, so the host rejects all requests until you create a token. To run \
-             without authentication instead, remove {file} and restart the host",
+             without authentication instead, remove {file} and restart the host with --auth off",
             file = path.display()
         )
     } else {

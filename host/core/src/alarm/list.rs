@@ -105,9 +105,10 @@ alarms! {
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; then restore a backup, or keep the readable data by \
          running oncue repair --accept-loss --data-dir DIR";
-    /// The tokens file exists but cannot be read or parsed.
+    /// The tokens file cannot be read or parsed, or its loss has turned authentication off.
     TokensUnusable = "tokens-unusable",
-        "fix the owner, permissions or content of tokens.toml; the host rereads it automatically";
+        "fix the owner, permissions or content of tokens.toml, or put the file back if it is \
+         missing; the host rereads it automatically";
     /// The audit log cannot be written, rotated or synced.
     AuditFailing = "audit-failing",
         "free disk space, or fix the owner, permissions or attributes of the files in the audit \
