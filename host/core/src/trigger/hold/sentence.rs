@@ -288,7 +288,8 @@ impl fmt::Display for HoldReason {
             // The rule does not know the cause; `oncue status` reports it.
             Self::StoreStopped => f.write_str(
                 "the store has stopped writing. Run \"oncue status\" to see the cause. If the disk \
-                 is full, free some space. If a sync failed, restart the host",
+                 is full, free some space. If the store is missing, try \"oncue backup\" before \
+                 you stop the host. If a sync failed, restart the host",
             ),
             Self::Draining => f.write_str("the host is stopping and starts no new tasks"),
         }
