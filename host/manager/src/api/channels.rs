@@ -134,7 +134,7 @@ impl Channels<'_> {
             TransferAnswer::Stands(theirs) => theirs,
             refusal => return Err(failed(sender.describe(&refusal))),
         };
-        let mismatch = match before.judge(channel.origin(), &theirs) {
+        let mut mismatch = match before.judge(channel.origin(), &theirs) {
             // If a batch was sent in the meantime, the response cannot be compared.
             Finding::Mismatch(cause) if before == channel.progress() => Some(format!(
                 "it cannot send {}",
@@ -142,11 +142,19 @@ impl Channels<'_> {
             )),
             _ => None,
         };
-        if mismatch.is_some() {
+        if let Some(text) = &mut mismatch {
             // Make the channel detect the mismatch and stop, because only a stopped channel can be
             // reset.
             let mut status = channel.status.lock();
             (status.is_in_step, status.wants_check) = (false, true);
+            if !status.may_send && status.progress.stop.is_none() {
+                let hint = format!(
+                    ". If sending is paused, resume it first (see \"oncue explain {queue}\"); the \
+                     channel then stops without sending anything, and can be reset",
+                    queue = channel.queue
+                );
+                text.push_str(&hint);
+            }
             drop(status);
             if let Some(queue) = self.shared.queue_state(&channel.queue) {
                 self.shared.mark(&queue);

@@ -304,6 +304,28 @@ fn a_redriven_message_is_not_confirmed_by_the_batch_that_a_reset_emptied() {
 }
 
 #[test]
+fn a_ping_of_a_paused_channel_advises_resuming_it_before_the_reset() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    let (mut berlin, handle) = (restored(&berlin), paris.rig.handle.clone());
+    let queue = || crate::values::name("to.berlin");
+    paris.rig.ask(handle.queues().pause(queue(), true)).unwrap();
+    paris.order("two", &mut berlin);
+    let mut ping = Box::pin(handle.channels().ping(super::berlin()));
+    assert!(paris.rig.poll(&mut ping).is_none());
+    paris.send_to(&mut berlin);
+    let advice = paris.rig.drive(ping).unwrap().mismatch.unwrap();
+    assert!(advice.contains("resume it first"), "{advice}");
+    paris
+        .rig
+        .ask(handle.queues().pause(queue(), false))
+        .unwrap();
+    paris.send_to(&mut berlin);
+    assert_stopped(&mut paris, "receiver-restored", "store was restored");
+    assert_eq!(berlin.rig.bodies("orders"), ["one"]);
+}
+
+#[test]
 fn one_identity_cannot_use_up_the_names_of_senders() {
     let (mut paris, mut berlin) = pair();
     berlin.rights.identity = Some("greedy".to_owned());
