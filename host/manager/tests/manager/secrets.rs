@@ -125,3 +125,31 @@ fn a_compressed_response_is_masked_or_omitted() {
         );
     }
 }
+
+#[test]
+fn a_token_ends_at_its_delimiter_or_at_the_length_limit() {
+    let recording = recorded(&["a"], |task| {
+        for body in [
+            r#""id_token":"open\q\"sesame","a":1"#.to_owned(),
+            r"id_token=first-sesame\u0026id_token=second-sesame".to_owned(),
+            format!(r#""id_token":"y{}tail"#, "x".repeat((16 << 10) - 1)),
+            "access_token=".repeat(200) + "sesame",
+        ] {
+            respond(task, "identity", body.as_bytes());
+        }
+        trapped()
+    });
+    let masked = [
+        r#""id_token":"*1","a":1"#,
+        r"id_token=*2\u0026id_token=*3",
+        r#""id_token":"*4tail"#,
+        "access_token=*5",
+    ];
+    for (index, expected) in masked.into_iter().enumerate() {
+        let Answer::Response(response) = &recording.calls[index].answer else {
+            panic!("{recording:?}")
+        };
+        let expected = expected.replace('*', "oncue-secret-received-");
+        assert_eq!(response.body[0].1.0, expected);
+    }
+}

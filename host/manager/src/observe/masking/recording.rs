@@ -28,8 +28,9 @@ const TOKEN_FIELDS: [&str; 3] = ["access_token", "refresh_token", "id_token"];
 /// The maximum number of credentials from HTTP responses that are masked in one recording.
 const MAX_CREDENTIALS: usize = 64;
 
-/// The maximum number of bytes that are scanned for the end of a token in a form.
-const MAX_FORM_TOKEN: usize = 16 << 10;
+/// The maximum number of bytes that are scanned for the end of a token. Only this prefix of a
+/// longer token is masked.
+const MAX_TOKEN: usize = 16 << 10;
 
 /// The prefix of the names given to credentials from HTTP responses.
 const RECEIVED: &str = "received-";
@@ -312,11 +313,8 @@ fn header_credentials(name: &str, value: &[u8]) -> Vec<String> {
 /// because it may be incomplete.
 fn tokens(bytes: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
-    let fields = TOKEN_FIELDS
-        .iter()
-        .flat_map(|name| text.match_indices(name));
     let mut found: Vec<String> = Vec::new();
-    for value in fields.filter_map(|(at, name)| field_value(&text[at + name.len()..])) {
+    for value in TOKEN_FIELDS.iter().flat_map(|name| values_of(&text, name)) {
         if value.len() >= MIN_HIDDEN && !found.contains(&value) {
             found.push(value);
         }
@@ -328,26 +326,48 @@ fn tokens(bytes: &[u8]) -> Vec<String> {
     found
 }
 
-/// Returns a field's value, given the text after the field's name.
-fn field_value(text: &str) -> Option<String> {
-    if let Some(form) = text.strip_prefix('=') {
-        let is_end = |it: char| it.is_whitespace() || "&#;,\"'<>".contains(it);
-        // The form may be the query of a URL in JSON.
-        let value = form[..form.floor_char_boundary(MAX_FORM_TOKEN)]
-            .split(is_end)
-            .next()?;
-        let value = value.replace("\\/", "/");
-        let value = value.split('\\').next()?;
-        return Some(decode(value.as_bytes()).unwrap_or_else(|_| value.to_owned()));
-    }
-    let json = text
-        .strip_prefix('"')?
-        .trim_start()
-        .strip_prefix(':')?
-        .trim_start();
-    let unterminated = json.strip_prefix('"')?;
-    let parsed = serde_json::Deserializer::from_str(json)
-        .into_iter()
-        .next()?;
-    Some(parsed.unwrap_or_else(|_| unterminated.to_owned()))
+/// Returns the values of the fields called `name`. Matches inside a value are skipped, which keeps
+/// the scan linear.
+fn values_of(mut text: &str, name: &str) -> impl Iterator<Item = String> {
+    std::iter::from_fn(move || {
+        loop {
+            text = text.split_once(name)?.1;
+            if let Some((value, rest)) = form_value(text).or_else(|| json_value(text)) {
+                text = rest;
+                return Some(value);
+            }
+        }
+    })
+}
+
+/// Returns a form field's value and the remaining text, given the text after the field's name.
+fn form_value(text: &str) -> Option<(String, &str)> {
+    let form = text.strip_prefix('=')?;
+    // The form may be the query of a URL in JSON, where a slash can be escaped.
+    let (value, rest) = split_token(form, |at, it| {
+        it.is_whitespace() || ("&#;,\"'<>\\".contains(it) && !form[at..].starts_with("\\/"))
+    });
+    let value = value.replace("\\/", "/");
+    Some((decode(value.as_bytes()).unwrap_or(value), rest))
+}
+
+/// Returns a JSON field's string and the remaining text, given the text after the field's name. An
+/// invalid string is returned without unescaping.
+fn json_value(text: &str) -> Option<(String, &str)> {
+    let json = text.strip_prefix('"')?.trim_start().strip_prefix(':')?;
+    let mut is_escaped = false;
+    let (value, rest) = split_token(json.trim_start().strip_prefix('"')?, |_, it| {
+        let is_end = it == '"' && !is_escaped;
+        is_escaped = it == '\\' && !is_escaped;
+        is_end
+    });
+    let parsed = serde_json::from_str::<String>(&format!("\"{value}\""));
+    Some((parsed.unwrap_or_else(|_| value.to_owned()), rest))
+}
+
+/// Splits `text` at the first offset and character that `is_end` accepts, or at [`MAX_TOKEN`].
+fn split_token(text: &str, mut is_end: impl FnMut(usize, char) -> bool) -> (&str, &str) {
+    let mut characters = text.char_indices();
+    let end = characters.find(|&(at, it)| at >= MAX_TOKEN || is_end(at, it));
+    text.split_at(end.map_or(text.len(), |(at, _)| at))
 }
