@@ -72,7 +72,9 @@ fn source_at_risk<'a>(
         sources.extend(queues.filter(|it| grants.may_get(it) || grants.may_browse(it)));
     }
     for queue in sources {
-        if oldest(catalog, queue)?.is_some_and(|id| id.origin != origin) {
+        if catalog.shared.depth(queue) > 0
+            && oldest(catalog, queue)?.is_some_and(|id| id.origin != origin)
+        {
             return Ok(Some(queue));
         }
     }
@@ -112,8 +114,11 @@ fn with_other_queues(
             || entry.name.is_dead_letter()
             || catalog.processes.iter().any(|(_, it)| {
                 let grants = &it.attributes.grants;
-                (grants.database.as_ref() == Some(database) || is_relay(&it.attributes))
-                    && grants.may_get(&entry.name)
+                if is_relay(&it.attributes) {
+                    grants.may_get(&entry.name) || grants.may_browse(&entry.name)
+                } else {
+                    grants.database.as_ref() == Some(database) && grants.may_get(&entry.name)
+                }
             })
     };
     let mut others = Vec::new();

@@ -268,6 +268,21 @@ fn a_hold_names_the_other_queues_that_accepting_the_restore_affects() {
     }
 }
 
+#[test]
+fn a_hold_names_a_queue_that_another_relay_may_browse() {
+    let mut bank = restored(None);
+    bank.rig.define("browsed", &[]);
+    let mut header = bank.rig.browse("in")[0].message.header.clone();
+    move_first(&bank, "browsed");
+    header.id.sequence = bank.store.next_id().sequence;
+    bank.put_back(header);
+    let grants = [("grants.browse", "browsed"), ("grants.put", "out")];
+    bank.rig.process("reader", &grants);
+    assert_eq!(start_relay(&mut bank), 0);
+    let hint = bank.rig.explain("in").sentence;
+    assert!(hint.contains("\"browsed\""), "{hint}");
+}
+
 /// Replaces the inbox table, and asserts that the payment waits until the restore is accepted.
 fn assert_held_without_its_inbox(bank: Bank) {
     bank.database.set_inbox_identity(1);
