@@ -14,6 +14,8 @@ OPERATOR = re.compile(r"\s*[-<=>@&|#?!]+\s*")
 # The text before and after a parameter that gets its type from another operand or from a cast.
 TYPED_BEFORE = re.compile(r"(?i)(?:[-<=>@&|#?]|\b(?:all|and|any|between|cast|from|in|some))$")
 TYPED_AFTER = re.compile(r"(?i)\s*(?:[<=>@&|!:]|(?:between|in|is|not)\b)")
+# The number of characters on each side of a list parameter that are searched for such text.
+WINDOW = 1024
 
 
 def _type_of(value: object) -> str | None:
@@ -51,7 +53,8 @@ def _list_type(value: object, found: re.Match[str]) -> str | None:
     column stays untyped, because operators like @> need the column's exact type on both sides."""
     if not isinstance(value, (list, tuple)):
         return None
-    before, after = found.string[: found.start()], found.string[found.end() :]
+    start, end = found.span()
+    before, after = found.string[max(start - WINDOW, 0) : start], found.string[end : end + WINDOW]
     # Another parameter is not an operand that supplies a type, unless it has a cast.
     previous = PLACEHOLDER.match(before, before.rfind("%"))
     if previous and OPERATOR.fullmatch(before, previous.end()):
