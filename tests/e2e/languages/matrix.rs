@@ -209,6 +209,7 @@ impl Matrix {
             ("defers soon", "defer must be"),
             ("byte 321", "a byte of content must be"),
             (r#"options {"priority":265}"#, "priority must be"),
+            (r#"options {"priority":10}"#, "from 0 to 9, not 10"),
             (r#"options {"groupSequence":-1}"#, "groupSequence must be"),
             (r#"options {"idempotencyKey":1}"#, "idempotencyKey must be"),
             (r#"options {"properties":{}}"#, "properties must be"),

@@ -15,7 +15,7 @@ const PUT_OPTIONS = {
   replyTo: string,
   group: string,
   groupSequence: u32,
-  priority: check.u8,
+  priority: check.priority,
   persistent: check.boolean,
   contentType: string,
   properties: check.pairs(string),

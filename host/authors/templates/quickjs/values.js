@@ -20,7 +20,8 @@ const integer = (least, most) => (value, name) =>
     ? Number(value)
     : refuse(value, name, `a whole number from ${least} to ${most}`);
 
-export const u8 = integer(0, 255);
+export const priority = integer(0, 9);
+const u8 = integer(0, 255);
 const wide = (least) => (value, name) =>
   toBinding(integer(least, Number.MAX_SAFE_INTEGER)(value, name));
 export const u64 = wide(0);
