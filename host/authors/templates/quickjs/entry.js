@@ -4,7 +4,7 @@
 import "./globals.js";
 import { fromBinding } from "./integers.js";
 import { guardResources, hostInterface } from "./interfaces.js";
-import { runToEnd, unfinished } from "./loop.js";
+import { runToEnd, unfinished, unit } from "./loop.js";
 import { Promise } from "./promise.js";
 import { show } from "./show.js";
 import { snapshot } from "./snapshot.js";
@@ -28,7 +28,7 @@ const isFailure = (value) => ["retry", "reject", "defer"].includes(value?.tag);
  */
 export function start(evaluate, interfaces, origins) {
   guardResources(interfaces);
-  const provided = { ...interfaces, "oncue:kit/loop": { unfinished } };
+  const provided = { ...interfaces, "oncue:kit/loop": { unfinished, unit } };
   const load = () => {
     const module = { exports: {} };
     evaluate(module, module.exports, (name) => hostInterface(provided, name));
@@ -46,6 +46,7 @@ export function start(evaluate, interfaces, origins) {
   }
   const exported = (name, convert) => ({
     handle(input) {
+      unit.number++;
       try {
         const returned = (handlers ??= load())[name].handle(convert ? convert(input) : input);
         if (returned === undefined) runToEnd(hasReturned);

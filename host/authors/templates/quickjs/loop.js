@@ -11,6 +11,9 @@ export const unhandled = new Map();
 /** Work that must be ended before a commit, such as an open transaction, each with its error. */
 export const unfinished = new Map();
 
+/** Identifies the unit of work. The number changes with each call, commit and backout. */
+export const unit = { number: 0 };
+
 /** The scheduler of timers.ts, or null. */
 export let scheduler = null;
 
@@ -52,6 +55,7 @@ export function finishUnit(verb) {
     unhandled.set(finishUnit, error);
     throw error;
   }
+  unit.number++;
 }
 
 /** Runs until nothing is left to do. `hasEnded` says whether the handler itself is through. */

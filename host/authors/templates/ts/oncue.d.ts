@@ -218,6 +218,8 @@ declare module "oncue:sql/postgres@0.1.0" {
 declare module "oncue:kit/loop" {
   /** While this has an entry, the call cannot commit and fails with the entry's error. */
   export const unfinished: Map<object, Error>;
+  /** Identifies the unit of work. The number changes with each call, commit and backout. */
+  export const unit: { readonly number: number };
 }
 
 declare module "oncue:handler/unit-of-work@0.1.0" {

@@ -97,6 +97,7 @@ func runMain()
 
 //go:wasmexport oncue:handler/on-message@0.1.0#handle
 func onMessage(handle uint32) (address uint32) {
+	abi.HandlerCalls++
 	if handler == nil {
 		runMain()
 		noteBackground()

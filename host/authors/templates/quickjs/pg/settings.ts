@@ -1,6 +1,7 @@
 // Detects that one client has overwritten another's setting in the session that they share. Only
 // the text of statements is read, so a change inside a stored function goes unnoticed.
 
+import { unit } from "oncue:kit/loop";
 import type { Value } from "oncue:sql/postgres@0.1.0";
 import { tokens } from "./statement.ts";
 import { textOf } from "./values.ts";
@@ -13,6 +14,7 @@ const ALIASES: Record<string, string> = { schema: "search_path", time: "timezone
 
 /** The latest change of each setting in each database, with the most recent change last. */
 let latest: (Change & { database: string | undefined })[] = [];
+let latestUnit = unit.number;
 
 function toChange([, written, value]: string[]): Change {
   const name = written.toLowerCase().replaceAll('"', "");
@@ -33,12 +35,33 @@ export function changesOf(command: string, text: string, parameters: Value[]): C
 
 /** The settings that one client or pool has made. */
 export class Settings {
-  expected: Readonly<Record<string, string>> = {};
-  #saved = { expected: this.expected, shared: latest };
+  #unit = unit.number;
+  #expected: Readonly<Record<string, string>> = {};
+  #saved = { expected: this.#expected, shared: latest };
 
   constructor(readonly database: string | undefined) {}
 
+  /** Discards the records of earlier units of work, whose settings the host has reset. */
+  #expire(): void {
+    if (latestUnit !== unit.number) [latestUnit, latest] = [unit.number, []];
+    if (this.#unit === unit.number) return;
+    this.#unit = unit.number;
+    this.#expected = {};
+    this.#saved = { expected: {}, shared: [] };
+  }
+
+  get expected(): Readonly<Record<string, string>> {
+    this.#expire();
+    return this.#expected;
+  }
+
+  set expected(values) {
+    this.#expire();
+    this.#expected = values;
+  }
+
   #shared(): typeof latest {
+    this.#expire();
     const own = this.database;
     return latest.filter(({ database = own }) => own === undefined || database === own);
   }
@@ -57,6 +80,7 @@ export class Settings {
   }
 
   record({ name, value }: Change): void {
+    this.#expire();
     if (name === "all") {
       // RESET ALL keeps the role and the session authorization.
       const reset = this.#shared().filter((it) => !/^(role|authorization)$/.test(it.name));

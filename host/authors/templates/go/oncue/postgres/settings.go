@@ -6,24 +6,34 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"oncue/internal/abi"
 )
 
 // This file detects that one connection has overwritten another's setting in the session that they
 // share. Only the text of statements is read, so a change inside a stored function goes unnoticed.
 
-type setting struct{ database, name, value string }
+type setting struct {
+	database, name, value string
+	call                  uint64 // The value of abi.HandlerCalls when the setting was made.
+}
+
+// isExpired reports whether the host has reset the setting, because its unit of work has ended.
+func (s setting) isExpired() bool { return s.call != abi.HandlerCalls }
 
 // The latest change of each setting in each database, with the most recent change last.
 var latestSettings []setting
 
 // withSetting returns a copy of a list, in which a change replaces the setting's earlier value.
 func withSetting(list []setting, change setting) []setting {
-	isOld := func(it setting) bool { return it.database == change.database && it.name == change.name }
+	isOld := func(it setting) bool {
+		return it.isExpired() || (it.database == change.database && it.name == change.name)
+	}
 	return append(slices.DeleteFunc(slices.Clone(list), isOld), change)
 }
 
 func (c *conn) sharedSettings() []setting {
-	isForeign := func(it setting) bool { return !c.mayShare(it.database) }
+	isForeign := func(it setting) bool { return it.isExpired() || !c.mayShare(it.database) }
 	return slices.DeleteFunc(slices.Clone(latestSettings), isForeign)
 }
 
@@ -36,7 +46,7 @@ func (c *conn) checkSettings() error {
 				actual = it.value
 			}
 		}
-		if actual != expected.value {
+		if !expected.isExpired() && actual != expected.value {
 			return fmt.Errorf("another connection has changed the setting %q, and all connections "+
 				"to a database share one session; set it again on this connection (if these are "+
 				"two databases, open both by name)", expected.name)
@@ -60,7 +70,7 @@ func (c *conn) recordSetting(name, value string) {
 		}
 		return
 	}
-	change := setting{c.database, name, value}
+	change := setting{c.database, name, value, abi.HandlerCalls}
 	c.settings, latestSettings = withSetting(c.settings, change), withSetting(latestSettings, change)
 }
 

@@ -10,7 +10,7 @@ from wit_world.imports import postgres
 from .._values import optional, required
 from ._errors import InterfaceError, ProgrammingError, call
 from ._placeholders import Parameters, number
-from ._settings import Settings, changes_of
+from ._settings import Settings, changes_of, forget_settings
 from ._values import checked_text, from_field, to_parameter
 
 Row = tuple[Any, ...]
@@ -195,10 +195,10 @@ def finish_transactions() -> None:
                 "call commit() or rollback() before the handler returns"
             )
         connection.commit()
+    forget_settings()
 
 
 def forget_transactions() -> None:
     """Notes that the host rolls back the unit of work, and with it all open transactions."""
-    for connection in _in_transaction:
-        connection._settings.rollback()
+    forget_settings()
     _in_transaction.clear()

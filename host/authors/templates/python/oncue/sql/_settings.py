@@ -3,6 +3,7 @@ Only the text of statements is read, so a change inside a stored function goes u
 
 import re
 from collections.abc import Sequence
+from weakref import WeakSet
 
 from ._errors import InterfaceError
 
@@ -19,6 +20,7 @@ ALIASES = {"schema": "search_path", "time": "timezone"}
 
 # The latest value of each setting by database and name, with the most recent change last.
 _latest: dict[tuple[str | None, str], str] = {}
+_instances: WeakSet["Settings"] = WeakSet()
 
 
 def changes_of(text: str, values: Sequence[object]) -> dict[str, str]:
@@ -40,6 +42,7 @@ class Settings:
     def __init__(self, database: str | None) -> None:
         self._database = database
         self.expected: dict[str, str] = {}
+        _instances.add(self)
 
     def _shared(self) -> dict[tuple[str | None, str], str]:
         own = self._database
@@ -73,3 +76,10 @@ class Settings:
             del _latest[key]
         self.expected, shared = self._saved
         _latest.update(shared)
+
+
+def forget_settings() -> None:
+    """Discards all records, because the host resets the settings when the unit of work ends."""
+    _latest.clear()
+    for settings in _instances:
+        settings.expected.clear()

@@ -5,6 +5,9 @@ package abi
 
 import "unsafe"
 
+// HandlerCalls counts the host's calls of the handler. Each call is one unit of work.
+var HandlerCalls uint64
+
 // List is a list or a string.
 type List struct{ address, length uint32 }
 
