@@ -246,8 +246,8 @@ impl Restored {
             "queue \"{source}\" has messages from before a restore or a repair. When process \
              \"{process}\" handled or failed them, they may have been passed on under new ids to a \
              handler that uses database \"{name}\", so they could be committed twice. Remove the \
-             messages that were already handled, {define}then run \"oncue database alter {name} \
-             accept-restore={origin:08x}\""
+             messages whose results are already in the database, {define}then run \"oncue \
+             database alter {name} accept-restore={origin:08x}\""
         );
         Ok(Some(with_other_queues(catalog, &name, source, hint)))
     }
