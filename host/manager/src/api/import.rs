@@ -87,7 +87,7 @@ impl DeadLetters<'_> {
             _ => label,
         };
         let mut counts = Imported::default();
-        let (mut puts, mut new, mut unchecked) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut puts, mut new) = (Vec::new(), Vec::new());
         let backout_queues = self.backout_queues();
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
@@ -110,7 +110,6 @@ impl DeadLetters<'_> {
                     options,
                 });
                 new.push(letter);
-                unchecked.push(places.iter().any(|it| it != queue && !browsable.has(it)));
             }
             self.handle.give_way().await?;
         }
@@ -125,8 +124,9 @@ impl DeadLetters<'_> {
         let repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
         counts.repeated += repeated;
         counts.imported = answers.len() as u64 - repeated;
-        for (answer, is_unchecked) in answers.iter().zip(unchecked) {
-            counts.unchecked += u64::from(is_unchecked && !answer.repeated);
+        // The count must not reveal whether a hidden queue has dead letters.
+        if !browsable.is_unrestricted() {
+            counts.unchecked = counts.imported;
         }
         Ok(counts)
     }

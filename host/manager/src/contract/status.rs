@@ -36,6 +36,10 @@ impl VisibleQueues {
     pub fn has(&self, queue: &QueueName) -> bool {
         self.0.as_ref().is_none_or(|sees| sees(queue))
     }
+
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.0.is_none()
+    }
 }
 
 impl fmt::Debug for VisibleQueues {

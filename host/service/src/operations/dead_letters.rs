@@ -11,6 +11,7 @@ use oncue_manager::api::{
     Browsed, DeadLetterFilter, DeadLettersDone, ExportedLetter, Imported, Page, Redactor,
 };
 use oncue_manager::contract::status::DeadLettersView;
+use oncue_manager::contract::status::VisibleQueues;
 use tokio::sync::watch;
 
 use super::facet::facet;
@@ -169,7 +170,10 @@ impl DeadLetters<'_> {
                     self.check_reply_to(address)?;
                 }
             }
-            let browsable = self.queues_with(Right::Browse);
+            let browsable = match self.identity().may(Right::Browse) {
+                true => VisibleQueues::default(),
+                false => self.queues_with(Right::Browse),
+            };
             self.handle()
                 .dead_letters()
                 .import(queue, letters, label, self.putter(), &browsable)
