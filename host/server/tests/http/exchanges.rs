@@ -131,6 +131,16 @@ async fn an_exchange_is_patched_bound_and_deleted() {
     server.delete(path).await.problem(409, "exchange-in-use");
     let removed = server.json("POST", "/v1/bindings/remove", binding).await;
     assert_eq!(removed.is(200).json()["changed"], true);
+    let incoming = json!({"exchange": "amq.fanout", "to-exchange": "a/\"b\""});
+    server
+        .json("POST", "/v1/bindings", incoming.clone())
+        .await
+        .is(200);
+    server.delete(path).await.problem(409, "exchange-in-use");
+    server
+        .json("POST", "/v1/bindings/remove", incoming)
+        .await
+        .is(200);
     server.delete(path).await.is(204);
     server.delete(path).await.problem(404, "unknown-exchange");
 }

@@ -63,6 +63,9 @@ impl Exchanges<'_> {
 
     /// Deletes an exchange that must exist. With `force`, its bindings are deleted too.
     pub async fn delete_existing(self, name: &ExchangeName, force: bool) -> Result<()> {
+        if !force {
+            self.check_not_destination(name)?;
+        }
         match self.delete(name, !force).await? {
             true => Ok(()),
             false => Err(RoutingError::Unknown(name.clone()).into()),
