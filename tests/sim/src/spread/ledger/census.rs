@@ -88,7 +88,11 @@ struct Ending<'a> {
 impl Ending<'_> {
     fn reason(&self) -> Option<DeadLetterReason> {
         // A message that the sender holds back behind a set-aside one counts as set aside too.
-        if self.entry.parcel.group.is_some() && envelope::target(&self.message.header).is_some() {
+        let record = self.message.dead_letter.as_ref();
+        if record.is_some_and(|it| it.reason == DeadLetterReason::Undeliverable)
+            && self.entry.parcel.group.is_some()
+            && envelope::target(&self.message.header).is_some()
+        {
             return Some(DeadLetterReason::InDoubt);
         }
         self.message
