@@ -226,6 +226,10 @@ fn inherited(flag: Arg) -> Arg {
 
 /// Arguments of `message resend`.
 #[derive(Args, Debug)]
+#[allow(
+    clippy::duplicated_attributes,
+    reason = "each attribute names another flag"
+)]
 #[command(mut_arg("correlation_id", inherited))]
 #[command(mut_arg("reply_to", inherited))]
 #[command(mut_arg("group", inherited))]

@@ -242,10 +242,10 @@ fn a_misplaced_name_is_valid_but_gets_a_warning() {
 fn a_step_longer_than_its_field_is_valid_but_gets_a_warning() {
     let warning = |text: &str| Schedule::parse(text).expect(text).step_warning();
     for (text, field) in [
-        ("*/90 * * * *", "the minute field"),
-        ("*/90 * * * * *", "the second field"),
-        ("0 5,0-23/36 * * *", "the hour field"),
-        ("0 0 */45 * *", "the day of month field"),
+        ("*/90 * * * *", "The minute field"),
+        ("*/90 * * * * *", "The second field"),
+        ("0 5,0-23/36 * * *", "The hour field"),
+        ("0 0 */45 * *", "The day of month field"),
     ] {
         assert!(warning(text).expect(text).contains(field), "{text}");
     }

@@ -175,7 +175,7 @@ mod tests {
             refused(r#"(type (stream u8)) (export "wasi:http/handler@0.3.0" (instance $e))"#);
         check(
             &both,
-            &["in message style", "export wasi:http/handler@0.3.0"],
+            &["(message style)", "export wasi:http/handler@0.3.0"],
             1,
         );
     }

@@ -75,8 +75,8 @@ impl Translated {
         });
         if let Some(told) = cause {
             told.text.push_str(
-                ": differs from IBM MQ, where a FIFO queue compares TRIGMPRI with DEFPRTY; oncue \
-                 compares it with each message's priority, so set TRIGMPRI(0) to count every \
+                ": differs from IBM MQ, where a FIFO queue compares TRIGMPRI with DEFPRTY; here \
+                 it is compared with each message's priority, so set TRIGMPRI(0) to count every \
                  message, or NOTRIGGER to count none",
             );
         }
