@@ -38,15 +38,8 @@ impl Record {
     }
 }
 
-/// Prints the logs of finished tasks. With `--follow`, keeps printing as more tasks finish.
-pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
-    // Subscribe before listing the finished tasks, so that no task is missed in between.
-    let mut events = match args.follow {
-        true => Some(context.client.events()?),
-        false => None,
-    };
-    let records = ended(context, args)?;
-    let shown = show_ended(context, args, &records)?;
+/// Warns if a filter that matched nothing names a queue or plugin that does not exist.
+fn warn_of_unknown_names(context: &Context, args: &LogsArgs, records: &[Record], shown: bool) {
     if records.is_empty() {
         dangling::warn_of_unknown_queue(context, args.queue.as_ref());
     }
@@ -57,6 +50,18 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
             "warning: plugin {plugin:?} does not exist; check the name with \"oncue plugin list\""
         ));
     }
+}
+
+/// Prints the logs of finished tasks. With `--follow`, keeps printing as more tasks finish.
+pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
+    // Subscribe before listing the finished tasks, so that no task is missed in between.
+    let mut events = match args.follow {
+        true => Some(context.client.events()?),
+        false => None,
+    };
+    let records = ended(context, args)?;
+    let shown = show_ended(context, args, &records)?;
+    warn_of_unknown_names(context, args, &records, shown);
     let Some(events) = &mut events else {
         if !shown {
             context.screen.say(&nothing(context, args));

@@ -176,10 +176,9 @@ impl<'a> Executor<'a> {
             None => None,
         };
         // The base values come from the altered object, or from the `LIKE` object for a new one.
-        let kept = if command.verb == Verb::Alter {
-            &there
-        } else {
-            &like
+        let kept = match command.verb {
+            Verb::Alter => &there,
+            _ => &like,
         };
         translated.settle(kept.as_ref().and_then(Option::as_ref));
         translated.report_fifo_trigger(kept.as_ref().and_then(Option::as_ref));
