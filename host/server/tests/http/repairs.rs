@@ -312,9 +312,14 @@ async fn with_a_secret_dead_letter() -> (Guarded, Value, Vec<String>) {
         operate: patterns(&["oncue.dead-letter", "*"]),
         ..grants(&["b", "oncue.dead-letter"], &[], &[])
     };
+    let wide = Grants {
+        operate: patterns(&["a"]),
+        ..grants(&["a"], &[], &["*"])
+    };
     let tokens = [
         ("team", Role::Application, team),
         ("blind", Role::Application, blind),
+        ("wide", Role::Application, wide),
     ];
     let (host, admin, made) = Guarded::with(&tokens).await;
     let exported = letter(&json!("1".repeat(24)), "b", "secret");
@@ -541,4 +546,12 @@ async fn a_filter_on_dead_letters_does_not_match_a_hidden_name() {
             .await;
         assert_eq!(done.is(200).json()[counted], wanted, "{action} {detail}");
     }
+}
+
+#[tokio::test]
+async fn browsing_all_ordinary_queues_confirms_no_guess_at_a_dead_letter() {
+    let (host, id, made) = with_a_secret_dead_letter().await;
+    let (path, guess) = ("/v1/queues/a/import", letter(&id, "a", "secret"));
+    let counts = host.json(&made[2], "POST", path, guess).await;
+    assert_eq!(counts.is(200).json()["imported"], 1);
 }

@@ -170,7 +170,8 @@ impl DeadLetters<'_> {
                     self.check_reply_to(address)?;
                 }
             }
-            let browsable = match self.identity().may(Right::Browse) {
+            // A grant of `*` is not enough, because it excludes the reserved queues.
+            let browsable = match self.identity().role.gives(Right::Browse) {
                 true => VisibleQueues::default(),
                 false => self.queues_with(Right::Browse),
             };
