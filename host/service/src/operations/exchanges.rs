@@ -5,9 +5,7 @@ use oncue_api_types::{BindingView, ExchangeView, RouteTrace};
 use oncue_core::amqp::names::DIRECT_REPLY;
 use oncue_core::code::Code;
 use oncue_core::definition::Pattern;
-use oncue_core::exchange::{
-    Binding, Creator, Destination, ExchangeDefinition, ExchangeName, RoutingError,
-};
+use oncue_core::exchange::{Binding, Creator, Destination, ExchangeDefinition, ExchangeName};
 use oncue_core::names::QueueName;
 use oncue_manager::ApiError;
 use oncue_manager::api::Impact;
@@ -134,7 +132,7 @@ impl Exchanges<'_> {
         self.change(DeleteExchange, change, rights).await
     }
 
-    /// Fails if other exchanges that the caller can see are bound to `name`. AMQP's `if-unused`
+    /// Fails if other exchanges are bound to `name`. AMQP's `if-unused`
     /// ignores such bindings, although they are deleted with the exchange.
     pub(super) fn check_not_destination(self, name: &ExchangeName) -> Result<()> {
         // The deletion itself reports and audits a missing right.
@@ -148,15 +146,15 @@ impl Exchanges<'_> {
             source: None,
             destination: Some(Destination::Exchange(name.clone())),
         };
-        let is_visible = |binding: &Binding| self.identity().sees_exchange(&binding.source);
         let exchanges = self.handle().exchanges();
-        match exchanges
-            .bindings(&filter, (0, MAX_PAGE), &is_visible)
-            .len()
-        {
-            0 => Ok(()),
-            count => Err(RoutingError::InUse(name.clone(), count).into()),
+        if exchanges.bindings(&filter, (0, 1), &|_| true).is_empty() {
+            return Ok(());
         }
+        let text = format!(
+            "exchange \"{name}\" was not deleted, because another exchange routes messages to it; \
+             remove that binding first, or force the deletion"
+        );
+        Err(ApiError::new(Code::ExchangeInUse, text).into())
     }
 
     /// Adds a binding, and returns whether it is new.
