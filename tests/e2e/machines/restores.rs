@@ -23,15 +23,12 @@ impl Scene {
         self.expect_stop("sender-restored", "may arrive twice");
         assert_eq!(self.received(), received);
 
-        // New orders must wait until the dead letters that block their groups are gone.
-        self.paris.says("pause --queue to.berlin", 0, "");
         self.paris
             .says("channel reset berlin --set-aside --yes", 0, "");
         assert_eq!(self.paris.depth(DEAD_LETTERS), orders as u64);
         self.paris
             .post(&format!("/v1/queues/{DEAD_LETTERS}/clear"), &[])
             .expect(200);
-        self.paris.says("resume --queue to.berlin", 0, "");
     }
 
     /// Restores the receiver from a backup. The channel must report the later batches as lost.

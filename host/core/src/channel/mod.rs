@@ -143,7 +143,7 @@ pub struct Progress {
     pub dead_letters: u64,
     /// When the receiver last reported a dead letter.
     pub last_dead_letter: Option<Timestamp>,
-    /// Whether the sender has ever dead-lettered a message after a refusal or in a reset. Such a
+    /// Whether the sender has ever dead-lettered a message because the receiver refused it. Such a
     /// dead letter blocks the later messages of its group. While this is false, the sender need not
     /// check for blocked groups.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use oncue_core::channel::envelope;
 use oncue_core::message::{DeadLetterReason, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
@@ -113,20 +112,14 @@ impl Row {
 /// Returns a [`Blocker`] if the message with this id still blocks its message group. It does so
 /// while it is a dead letter that a channel could not deliver, unless it has expired or was resent.
 fn blocker_of(shared: &ManagerState, id: MessageId) -> Result<Option<Blocker>, StoreError> {
-    use DeadLetterReason::{HopLimit, InDoubt, NotPermitted, Undeliverable};
+    use DeadLetterReason::{HopLimit, NotPermitted, Undeliverable};
 
     let found = shared.store.find(&QueueName::dead_letter(), id)?;
-    let is_outgoing = found
-        .as_ref()
-        .is_some_and(|it| envelope::target(&it.message.header).is_some());
     // A message that was redriven and then failed in a handler was already delivered in order.
     Ok(found
         .and_then(|found| found.message.dead_letter)
         .filter(|record| !record.expired && !record.resent)
-        .filter(|record| {
-            matches!(record.reason, Undeliverable | NotPermitted | HopLimit)
-                || (is_outgoing && record.reason == InDoubt)
-        })
+        .filter(|record| matches!(record.reason, Undeliverable | NotPermitted | HopLimit))
         .map(|record| Blocker {
             id,
             reason: record.reason,

@@ -229,12 +229,9 @@ impl Sender<'_> {
         if progress.in_doubt.is_some() {
             unit.writes.extend(own_name::keep(self.shared));
         }
-        let has_settles = !unit.settles.is_empty();
         if let Err(error) = store.commit(unit).await {
             // If the store still accepts writes, its row shows whether the commit was applied.
-            // An unchanged row proves nothing about the messages that the commit settles.
             let is_stored = matches!(error, CommitError::Unknown(_))
-                && (!has_settles || progress != self.channel.progress())
                 && store.status().stopped.is_none()
                 && read_row::<Progress>(store, SENT, name)?.is_some_and(|(row, _)| row == progress);
             if !is_stored {

@@ -8,10 +8,8 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Unit};
 
 use super::Sender;
-use super::refusals::{group_of, move_to_dead_letters};
 use crate::contract::channel::{ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
-use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 
 impl Sender<'_> {
     /// Performs an operator's action on the channel, and returns the number of messages moved to
@@ -45,10 +43,6 @@ impl Sender<'_> {
             (ChannelAction::Reset(choice), Some(stop)) => {
                 if choice == ResetChoice::SetAside {
                     set_aside = self.set_doubtful_aside(&mut held, &stop).await?;
-                    progress = Progress {
-                        stop: None,
-                        ..self.channel.progress()
-                    };
                 }
                 if let Some(theirs) = &stop.seen {
                     progress.accept(self.channel.origin(), theirs);
@@ -130,13 +124,12 @@ impl Sender<'_> {
 
     async fn set_aside(&self, messages: &[Message], stop: &Stop) -> Result<u64, ApiError> {
         let (channel, reason) = (self.channel, DeadLetterReason::InDoubt);
-        let (mut unit, mut progress) = (Unit::default(), channel.progress());
-        // Otherwise a restart would take a redriven message for a member of the emptied batch.
-        if let Some(batch) = &mut progress.in_doubt {
-            batch.members.clear();
-        }
-        let mut groups = BlockedGroups::new(self.shared, &channel.name);
+        let mut unit = Unit {
+            owner: Some(channel.owner),
+            ..Unit::default()
+        };
         for message in messages {
+            let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
             let detail = format!(
                 "channel \"{channel}\" was reset ({cause}), and message {id} may already have \
                  been delivered under another id; check whether the receiver has the message \
@@ -146,16 +139,6 @@ impl Sender<'_> {
                 id = message.header.id
             );
             let mut record = self.record_for(message, reason, detail);
-            if let Some((queue, name)) = &group_of(message) {
-                // The message keeps its id, so a redrive returns it ahead of the rest of its group.
-                let id = message.header.id;
-                groups.block_outgoing(Group { queue, name }, Blocker { id, reason })?;
-                progress.has_set_aside = true;
-                unit.settles
-                    .push(self.settle(message, move_to_dead_letters(message, record)));
-                continue;
-            }
-            let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
             // A dead letter keeps its envelope, which holds its original record.
             if envelope::record(&put.header).is_none()
                 && let Some(opened) = envelope::open(&mut put.header)
@@ -166,8 +149,7 @@ impl Sender<'_> {
             unit.puts.push(put);
             unit.settles.push(self.settle(message, Disposition::Remove));
         }
-        groups.write_to(&mut unit);
-        self.save(progress, unit, &[]).await?;
+        self.shared.store.commit(unit).await?;
         self.shared
             .metrics
             .dead_letters(reason, messages.len() as u64);

@@ -216,7 +216,7 @@ fn with_marks_of(earlier: Option<&DeadLetter>, mut record: Box<DeadLetter>) -> B
     record
 }
 
-pub(super) fn move_to_dead_letters(message: &Message, record: Box<DeadLetter>) -> Disposition {
+fn move_to_dead_letters(message: &Message, record: Box<DeadLetter>) -> Disposition {
     Disposition::Move {
         to: QueueName::dead_letter(),
         record: Some(record),
@@ -225,7 +225,7 @@ pub(super) fn move_to_dead_letters(message: &Message, record: Box<DeadLetter>) -
 }
 
 /// Returns the target queue and the group of a message on a transmission queue.
-pub(super) fn group_of(message: &Message) -> Option<(QueueName, String)> {
+fn group_of(message: &Message) -> Option<(QueueName, String)> {
     let mut header = message.header.clone();
     Some((envelope::open(&mut header)?.to, header.group?))
 }

@@ -8,7 +8,6 @@ use oncue_manager::contract::transfer::Transfer;
 use oncue_store::backup::Reader;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 
-use super::groups::{arrived, in_group};
 use super::{DEAD, Site, URL, define, options, pair};
 
 /// Another manager, from a backup that is taken now.
@@ -267,40 +266,6 @@ fn a_batch_in_doubt_is_set_aside_without_a_link_and_its_late_copy_still_fits() {
     paris.send_to(&mut berlin);
     assert_eq!(paris.rig.bodies(DEAD), ["two"]);
     assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
-}
-
-#[test]
-fn a_message_that_a_reset_sets_aside_blocks_its_group() {
-    let (mut paris, mut berlin) = pair();
-    paris.order("one", &mut berlin);
-    paris.rig.put_with("orders@berlin", "two", in_group("g"));
-    paris.cut();
-    paris.stop();
-    paris.rig.put_with("orders@berlin", "three", in_group("g"));
-    paris.rig.put_with("orders@berlin", "other", in_group("h"));
-    assert_eq!(paris.reset(SetAside), 1);
-    let mut paris = paris.restart();
-    paris.send_to(&mut berlin);
-    assert_eq!(arrived(&berlin, "orders"), ["one", "other"]);
-    assert_eq!(paris.redrive(), 2);
-    paris.send_to(&mut berlin);
-    assert_eq!(arrived(&berlin, "orders"), ["one", "other", "two", "three"]);
-}
-
-#[test]
-fn a_redriven_message_is_not_confirmed_by_the_batch_that_a_reset_emptied() {
-    let (mut paris, mut berlin) = pair();
-    paris.order("one", &mut berlin);
-    paris.rig.put_with("orders@berlin", "two", in_group("g"));
-    paris.cut();
-    paris.stop();
-    assert_eq!(paris.reset(SetAside), 1);
-    let (question, answer) = paris.request().unwrap();
-    answer.send(berlin.receive(question)).unwrap();
-    berlin.receive(paris.cut());
-    assert_eq!(paris.redrive(), 1);
-    paris.restart().send_to(&mut berlin);
-    assert_eq!(arrived(&berlin, "orders"), ["one", "two"]);
 }
 
 #[test]

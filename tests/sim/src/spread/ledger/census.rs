@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use oncue_core::channel::envelope;
 use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::CallEnd;
@@ -87,14 +86,6 @@ struct Ending<'a> {
 
 impl Ending<'_> {
     fn reason(&self) -> Option<DeadLetterReason> {
-        // A message that the sender holds back behind a set-aside one counts as set aside too.
-        let record = self.message.dead_letter.as_ref();
-        if record.is_some_and(|it| it.reason == DeadLetterReason::Undeliverable)
-            && self.entry.parcel.group.is_some()
-            && envelope::target(&self.message.header).is_some()
-        {
-            return Some(DeadLetterReason::InDoubt);
-        }
         self.message
             .dead_letter
             .as_ref()

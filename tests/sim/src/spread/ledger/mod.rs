@@ -165,15 +165,7 @@ impl Ledger {
 
     /// The label of a message, if the message is as it was put.
     fn identify(&self, message: &Message, body: &[u8]) -> Option<Label> {
-        let mut header = message.header.clone();
-        // A group's dead letters keep their envelopes at the sender.
-        if message
-            .dead_letter
-            .as_ref()
-            .is_some_and(|it| it.queue.as_str().starts_with("to."))
-        {
-            oncue_core::channel::envelope::open(&mut header);
-        }
+        let header = &message.header;
         let label = Label::read(body).filter(|label| self.entries.contains_key(&label.parcel));
         ensure!(
             self,
