@@ -288,6 +288,11 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
     if view.cause.as_deref() != Some("operator") {
         stakes.extend(AFTER_RESTORE.map(str::to_owned));
     }
+    if !args.resend {
+        let warning = "messages that are set aside do not hold back later messages of their \
+             groups; to keep the order, use --resend, at the risk of duplicates";
+        stakes.push(warning.to_owned());
+    }
     if !args.resend && !args.set_aside {
         let choices = [
             "--resend sends the messages that may already have been delivered, at the risk of \
