@@ -2,6 +2,7 @@
 //! mark a dead letter as resent, so that a redrive does not deliver it a second time.
 
 use bytes::Bytes;
+use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::{DeadLetterReason, Header, Message, MessageId};
@@ -55,7 +56,11 @@ pub fn resend_target<'a>(queue: &'a QueueName, message: &'a Message) -> &'a Queu
 }
 
 /// Returns the put options of a resent copy. The original's expiry and delay are not inherited.
-fn edited(original: Header, mut options: PutOptions, unset: &[String]) -> PutOptions {
+fn edited(mut original: Header, mut options: PutOptions, unset: &[String]) -> PutOptions {
+    // The rest of an envelope is meaningless without its destination, and it holds the group.
+    if unset.iter().any(|name| name == envelope::TARGET) {
+        envelope::open(&mut original);
+    }
     scope_to_original(&mut options, original.id);
     let priority = priority_of_copy(&original);
     let amqp = original.amqp.map(|it| resent(&it, &options, unset));

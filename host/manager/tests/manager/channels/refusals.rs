@@ -2,7 +2,7 @@
 
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
-use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::api::{DeadLetterFilter, Edit};
 use oncue_manager::contract::channel::ResetChoice;
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::transfer::Transfer;
@@ -62,6 +62,25 @@ fn a_message_that_is_too_large_is_set_aside_with_its_group_and_the_channel_conti
         let all = ["1", "other", &large, "3", "4", "5"];
         assert_eq!(arrived(&berlin, "orders"), all);
     }
+}
+
+#[test]
+fn a_resent_copy_of_a_refused_message_keeps_its_group() {
+    let (mut paris, mut berlin) = pair();
+    *paris.wire.limit.lock() = Some((LIMIT, "too-large"));
+    paris.rig.put_with("orders@berlin", &large(), in_group("g"));
+    keep_sending(&mut paris, &mut berlin);
+    let letter = paris.rig.browse(DEAD).remove(0).message;
+    let edit = Edit {
+        to: Some(name("orders@berlin")),
+        unset: vec!["oncue-transmit-to".to_owned()],
+        ..Edit::default()
+    };
+    let messages = paris.rig.handle.messages();
+    let copy = messages.copy_of(&name(DEAD), &letter, edit).unwrap();
+    assert_eq!(copy.options.group.as_deref(), Some("g"));
+    let origin = ("oncue-resent-from".to_owned(), letter.header.id.to_string());
+    assert_eq!(copy.options.properties, [origin]);
 }
 
 #[test]
