@@ -6,10 +6,14 @@ use oncue_core::code::Code;
 use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Unit};
+use oncue_store::{Browse, MessageState};
 
 use super::Sender;
 use crate::contract::channel::{ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
+
+/// The number of messages that a reset checks in one read of the store.
+const CHECK_PAGE: usize = 500;
 
 impl Sender<'_> {
     /// Performs an operator's action on the channel, and returns the number of messages moved to
@@ -42,6 +46,7 @@ impl Sender<'_> {
             }
             (ChannelAction::Reset(choice), Some(stop)) => {
                 if choice == ResetChoice::SetAside {
+                    self.check_doubtful_available(&stop)?;
                     set_aside = self.set_doubtful_aside(&mut held, &stop).await?;
                 }
                 if let Some(theirs) = &stop.seen {
@@ -85,6 +90,45 @@ impl Sender<'_> {
         self.release(&held.split_off(kept));
         self.channel.status.lock().try_again(self.shared.now());
         Ok(())
+    }
+
+    /// Refuses a reset that would skip a possible duplicate because the message cannot be taken
+    /// now. The channel would send that message later.
+    fn check_doubtful_available(&self, stop: &Stop) -> Result<(), ApiError> {
+        if stop.doubtful_below.0 == 0 {
+            return Ok(());
+        }
+        let queue = &self.channel.queue;
+        let mut browse = Browse {
+            queue: queue.clone(),
+            cursor: None,
+            max: CHECK_PAGE,
+            now: self.shared.now(),
+            ready_only: false,
+        };
+        loop {
+            let page = self.shared.store.browse(&browse)?;
+            let unavailable = page.messages.iter().find(|it| {
+                it.message.header.id.sequence < stop.doubtful_below
+                    && matches!(
+                        it.state,
+                        MessageState::Leased(_) | MessageState::Waiting(..)
+                    )
+            });
+            if let Some(found) = unavailable {
+                let text = format!(
+                    "message {id} of queue \"{queue}\" may already have been delivered, but cannot \
+                     be set aside while it is leased or waiting; repeat the reset when \
+                     \"oncue browse {queue}\" shows the message as ready",
+                    id = found.message.header.id
+                );
+                return Err(ApiError::new(Code::MessageInUse, text));
+            }
+            browse.cursor = page.next;
+            if browse.cursor.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     /// Moves the messages that may already have been delivered to the dead-letter queue, and

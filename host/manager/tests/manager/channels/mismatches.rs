@@ -67,6 +67,26 @@ fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
 }
 
 #[test]
+fn a_reset_sets_nothing_aside_while_a_possible_duplicate_is_leased() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    paris.stop();
+    paris.rig.put("orders@berlin", "two");
+    let mut again = restored(&paris);
+    again.start();
+    again.send_to(&mut berlin);
+    assert_stopped(&mut again, "sender-restored", "may arrive twice");
+    let handle = again.rig.handle.clone();
+    let get = crate::trigger_types::outside_get("to.berlin");
+    let token = again.rig.ask(handle.leases().get(get)).unwrap()[0].token;
+    let reset = handle.channels().reset(super::berlin(), SetAside);
+    assert_eq!(again.rig.ask(reset).unwrap_err().code, Code::MessageInUse);
+    let nack = handle.leases().nack(token, None, Some(0));
+    again.rig.ask(nack).unwrap();
+    assert_eq!(again.reset(SetAside), 1);
+}
+
+#[test]
 fn a_restored_sender_that_had_never_sent_forwards_nothing_until_a_reset() {
     let (paris, mut berlin) = pair();
     let mut again = restored(&paris).restart();
