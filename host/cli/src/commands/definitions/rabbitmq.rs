@@ -65,6 +65,19 @@ const DUPLICATE: &str = "an earlier entry has the same name but other settings, 
 const NO_DEFAULT_TYPE: &str = "oncue has no default queue type. If a client declares an imported \
     quorum queue without x-queue-type, the declaration is refused; have clients pass x-queue-type";
 
+const NO_DELIVERY_LIMIT: &str = "RabbitMQ 3 has no default delivery limit, but oncue drops or \
+    dead-letters a message that is returned to this quorum queue more than 20 times; add \
+    x-delivery-limit=-1 (or the limit of the queue's policy) to the imported file and to the \
+    clients' declarations";
+
+const QUEUE_POLICY: &str = "Run \"rabbitmqctl list_queues name effective_policy_definition\", and \
+    add only the queue settings that it shows, as \"x-\" arguments, to the imported file and to \
+    the clients' declarations";
+
+const EXCHANGE_POLICY: &str = "Run \"rabbitmqctl list_exchanges name arguments policy\", and give \
+    each exchange that has this policy the argument \"alternate-exchange\", with no prefix, in the \
+    imported file and in the clients' declarations";
+
 /// A definition in a RabbitMQ export that was not imported, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Skipped {
@@ -231,6 +244,9 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         }
     }
     import.note_missing_exchanges(&built_in);
+    if text(file, "rabbit_version").is_some_and(|it| it.starts_with("3.")) {
+        import.note_default_delivery_limits();
+    }
     for entry in ours("policies") {
         import.note("policy", name_of(entry), Err(policy_reason(entry)));
     }
@@ -272,11 +288,14 @@ fn policy_reason(policy: &Raw) -> String {
     let keys = fields(policy, "definition")
         .iter()
         .map(|(key, _)| key.as_str());
+    let advice = BTreeSet::from_iter(keys.clone().map(|key| match key {
+        "alternate-exchange" => EXCHANGE_POLICY,
+        _ => QUEUE_POLICY,
+    }));
     format!(
         "its settings ({settings}) will not apply to the queues or exchanges whose names match \
-         {pattern:?}; RabbitMQ may not apply them to every match either. Run \"rabbitmqctl \
-         list_queues name effective_policy_definition\", and add only the settings that it shows, \
-         as \"x-\" arguments, to the imported file and to the clients' declarations",
+         {pattern:?}; RabbitMQ may not apply them to every match either. {advice}",
+        advice = Vec::from_iter(advice).join(". "),
         settings = Vec::from_iter(keys).join(", "),
         pattern = text(policy, "pattern").unwrap_or_default()
     )
@@ -355,6 +374,19 @@ impl Import {
                 reason,
                 pending: None,
             });
+        }
+    }
+
+    /// Adds an entry to `skipped` for each queue that gets a delivery limit without declaring one.
+    fn note_default_delivery_limits(&mut self) {
+        let queues = self.topology.declared.iter();
+        let limited = queues.filter(|(_, it)| {
+            it.arguments.delivery_limit.is_none() && it.delivery_limit().is_some()
+        });
+        let names = Vec::from_iter(limited.map(|(name, _)| name.as_str().to_owned()));
+        for name in names {
+            let reason = Err(NO_DELIVERY_LIMIT.to_owned());
+            self.note("unlimited redelivery of queue", name, reason);
         }
     }
 
@@ -462,6 +494,35 @@ impl Import {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_advice_for_a_policy_depends_on_its_keys() {
+        for (key, wanted) in [
+            ("alternate-exchange", [true, false]),
+            ("expires", [false, true]),
+        ] {
+            let policy = format!(r#"{{"definition": {{"{key}": "1"}}}}"#);
+            let policy: Raw = serde_json::from_str(&policy).expect("JSON");
+            let reason = policy_reason(&policy);
+            let found = [EXCHANGE_POLICY, QUEUE_POLICY].map(|it| reason.contains(it));
+            assert_eq!(found, wanted, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_quorum_queue_of_rabbitmq_3_without_a_delivery_limit_is_reported() {
+        let file = r#"{"rabbit_version": "VERSION", "queues": [
+            {"name": "classic"}, {"name": "pay", "type": "quorum"},
+            {"name": "five", "type": "quorum", "arguments": {"x-delivery-limit": 5}},
+            {"name": "none", "type": "quorum", "arguments": {"x-delivery-limit": -1}}]}"#;
+        for (version, wanted) in [("3.13.7", vec!["pay"]), ("4.2.5", vec![])] {
+            let file: Raw = serde_json::from_str(&file.replace("VERSION", version)).expect("JSON");
+            let import = convert(&file, None).expect("an import");
+            let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+            assert_eq!(skipped, wanted, "{version}");
+            assert_eq!(import.topology.declared.len(), 4);
+        }
+    }
 
     #[test]
     fn arguments_that_are_not_an_object_are_reported() {
