@@ -35,6 +35,9 @@ const FACTS: &str = "
             OR current_setting('log_min_duration_statement') <> '-1'
             OR current_setting('log_min_duration_sample') <> '-1'
             OR current_setting('log_transaction_sample_rate') <> '0') AS logs_values,
+        EXISTS (SELECT FROM pg_settings
+            WHERE name = 'auto_explain.log_parameter_max_length' AND setting <> '0'
+                AND current_setting('auto_explain.log_min_duration', true) <> '-1') AS logs_plans,
         coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace WHERE nspname = $1),
             has_database_privilege(current_database(), 'CREATE')) AS may_create,
         (SELECT pg_size_pretty(coalesce(sum(pg_total_relation_size(pg_class.oid)), 0))
@@ -61,7 +64,7 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
             let name = &address.schema;
             return Err(unsupported(format!(
                 "the user may not create tables in schema \"{name}\"; create a schema for the user \
-                 with CREATE SCHEMA {name} AUTHORIZATION user"
+                 with CREATE SCHEMA {name} AUTHORIZATION <role>"
             )));
         }
         0 => "no store yet".to_owned(),
@@ -231,7 +234,19 @@ fn log(row: &Row) -> Found {
             "statements are logged with their values, so the database server's log contains \
              whole messages"
                 .to_owned(),
-            Some("ALTER ROLE user SET log_parameter_max_length = 0"),
+            Some(
+                "run ALTER ROLE <role> SET log_parameter_max_length = 0, and then restart the \
+                 hosts, because open sessions keep the old value",
+            ),
+        ),
+        false if row.get::<_, bool>("logs_plans") => (
+            "auto_explain logs statements with their values, so the database server's log \
+             contains whole messages"
+                .to_owned(),
+            Some(
+                "run ALTER ROLE <role> SET auto_explain.log_parameter_max_length = 0, and then \
+                 restart the hosts, because open sessions keep the old value",
+            ),
         ),
         false => (
             "statements are not logged with their values".to_owned(),

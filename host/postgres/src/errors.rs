@@ -91,7 +91,7 @@ fn of_server(error: &DbError) -> io::Error {
         SqlState::INSUFFICIENT_PRIVILEGE => (
             ErrorKind::Unsupported,
             "the user needs the CONNECT privilege and its own schema, which you can create with \
-             CREATE SCHEMA oncue AUTHORIZATION user",
+             CREATE SCHEMA oncue AUTHORIZATION <role>",
         ),
         SqlState::DUPLICATE_TABLE => (
             ErrorKind::Unsupported,
