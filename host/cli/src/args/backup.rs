@@ -10,7 +10,7 @@ const BACKUP: &str = "\
 Examples:
   oncue backup monday.backup                    # back up a running host; needs the admin role
   oncue backup monday.backup --data-dir ./data  # back up a stopped host
-  oncue backup - | gzip > monday.backup.gz
+  oncue backup monday.backup && gzip monday.backup
   oncue backup --list                           # list the backups in progress
 
 A backup is a consistent snapshot of persistent messages in every state, leases, idempotency \

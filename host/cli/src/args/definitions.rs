@@ -35,7 +35,7 @@ const DEFINE_PROCESS: &str = "\
 Examples:
   oncue process define route-orders component=route-orders.wasm fuel='10 G'
   oncue process define route-orders --grants.put 'invoices,audit.*'
-  oncue process define route-orders config=region=eu  # set the configuration key region to eu
+  oncue process define route-orders config.region=eu  # set the configuration key region to eu
 
 The attributes \"config\" and \"output\" can only be given as NAME=VALUE.";
 

@@ -77,8 +77,8 @@ pub(crate) struct CreateArgs {
     /// allows pausing the host or a process, and rolling back plugins
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) operate: Vec<Pattern>,
-    /// Allow choosing the process that handles matching queues; the pattern * also allows defining
-    /// processes
+    /// Allow choosing the process that handles matching queues, which also needs --define on them;
+    /// the pattern * also allows defining processes
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) bind: Vec<Pattern>,
     /// Allow publishing to matching exchanges, which reaches all queues that are bound to them
