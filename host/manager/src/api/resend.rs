@@ -7,6 +7,7 @@ use oncue_core::code::Code;
 use oncue_core::lineage::{Event, EventKind};
 use oncue_core::message::{DeadLetterReason, Header, Message, MessageId};
 use oncue_core::names::QueueName;
+use oncue_core::time::Millis;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 
 use super::handle::{Messages, stopping};
@@ -114,7 +115,7 @@ impl Messages<'_> {
     ///
     /// # Errors
     /// Same as [`Messages::body`], or `message-in-use` if the copy could repeat a database
-    /// transaction.
+    /// transaction, or `invalid-message` if the queue would shorten the requested expiry.
     pub fn copy_of(
         self,
         queue: &QueueName,
@@ -125,6 +126,7 @@ impl Messages<'_> {
             .to
             .unwrap_or_else(|| resend_target(queue, original).clone());
         check_not_in_doubt(original, &to)?;
+        self.check_expiry(&to, edit.options.expiry)?;
         let priority = edit.options.priority;
         let mut options = edited(original.header.clone(), edit.options, &edit.unset);
         options.priority = priority
@@ -140,6 +142,20 @@ impl Messages<'_> {
             body: edit.body.map_or_else(|| self.body(&original.body), Ok)?,
             options,
         })
+    }
+
+    /// Refuses an expiry that the queue's `x-message-ttl` would shorten.
+    fn check_expiry(self, queue: &QueueName, expiry: Option<Millis>) -> Result<(), ApiError> {
+        let state = self.shared.queue_state(queue);
+        let ttl = state.and_then(|it| it.declaration()?.arguments.message_ttl);
+        if ttl.zip(expiry).is_none_or(|(ttl, expiry)| expiry <= ttl) {
+            return Ok(());
+        }
+        let text = format!(
+            "the copy would expire earlier than requested, because queue \"{queue}\" has a shorter \
+             x-message-ttl; omit the expiry to accept that, or resend to another queue"
+        );
+        Err(ApiError::new(Code::InvalidMessage, text))
     }
 
     /// Converts the AMQP priority with which a message was published to the priority that `queue`

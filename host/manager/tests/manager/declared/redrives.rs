@@ -5,7 +5,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
-use oncue_manager::api::{DeadLetterFilter, ExportedLetter};
+use oncue_manager::api::{DeadLetterFilter, Edit, ExportedLetter};
 use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::declared::DeleteIf;
 use oncue_manager::contract::port::PutOptions;
@@ -265,4 +265,18 @@ fn at_least_once_keeps_nothing_that_drop_head_pushes_out() {
     assert_eq!(rig.bodies("q"), ["b"]);
     assert!(rig.browse("oncue.dead-letter").is_empty());
     assert!(loss(rig).is_some());
+}
+
+#[test]
+fn a_resend_refuses_an_expiry_that_the_queue_would_shorten() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-message-ttl", Integer(60_000))]);
+    rig.put("q", "m");
+    let original = rig.browse("q").remove(0).message;
+    for (expiry, code) in [(60_000, None), (60_001, Some(Code::InvalidMessage))] {
+        let mut edit = Edit::default();
+        edit.options.expiry = Some(expiry);
+        let copy = rig.handle.messages().copy_of(&name("q"), &original, edit);
+        assert_eq!(copy.err().map(|it| it.code), code);
+    }
 }
