@@ -147,6 +147,9 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
     kit.fails("date", "soon", "an invalid date");
     kit.fails("unawaited", "", "a promise; await it (handler.ts:");
     kit.fails("unread", "a b", "read its contents first");
+    kit.fails("uncalled", "", "JSON cannot hold a function");
+    kit.fails("forward-options", "", "forward takes no options");
+    kit.fails("retry-without-reason", "", "taken as the reason");
     kit.fails(
         "given-options",
         r#"{"delay":"1s"}"#,
@@ -164,6 +167,8 @@ fn the_python_kit_does_a_handlers_usual_work() {
         kit.puts(library, "Asia/Kolkata", "05:30");
     }
     kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
+    kit.fails("unread-future", "kit.otu", "did you mean \"kit.out\"?");
+    kit.fails("retry-without-reason", "", "taken as the reason");
     kit.fails(
         "given-options",
         r#"{"delay":5}"#,

@@ -34,6 +34,10 @@ export class Retry extends Error {
 
   constructor(reason: string, options: { after?: number } = {}) {
     super(reason);
+    if (Object.hasOwn(Object(reason), "after") && !(Object(reason) instanceof Error)) {
+      reason = "{ after } was taken as the reason, not a delay; use new Retry(reason, { after })";
+      this.message = reason;
+    }
     const named = typeof options === "object" ? options : { after: options };
     this.payload = { tag: "retry", val: { ...named, reason } };
   }
@@ -120,7 +124,8 @@ export class Message {
   }
 
   /** Puts it on to another queue as it is, without reading the body. Returns the new id. */
-  forward(queue: string): string {
+  forward(queue: string, options?: never): string {
+    if (options !== undefined) throw new TypeError("forward takes no options; use put to set them");
     return ask(() => queues.forward(this.plain, queue));
   }
 
@@ -186,6 +191,8 @@ function stringify(value: unknown): string {
     if (typeof part === "bigint") return rawJSON(String(part));
     if (part === null && this[key] instanceof Date) refuse(`an invalid date${at(key)}`);
     if (typeof part === "number" && !Number.isFinite(part)) refuse(`${part}${at(key)}`);
+    // The result of a `toJSON` method may still contain that method.
+    if (typeof part === "function" && key !== "toJSON") refuse(`a function${at(key)}; call it`);
     if (typeof part === "object" && part !== null) {
       const kind: unknown = Object.getPrototypeOf(part);
       if (kind !== Object.prototype && kind !== Array.prototype) checkContents(part, refuse);

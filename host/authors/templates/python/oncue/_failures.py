@@ -27,6 +27,8 @@ class Retry(Exception):
     """Tries the message again: `after` so long, or else as the queue's `retry` says."""
 
     def __init__(self, reason: object, after: timedelta | None = None) -> None:
+        if isinstance(reason, timedelta) and after is None:
+            reason = f"{reason} was taken as the reason, not a delay; use Retry(reason, after=...)"
         super().__init__(reason)
         self.milliseconds = milliseconds(after, "after")
 

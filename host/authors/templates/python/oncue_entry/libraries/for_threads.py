@@ -5,18 +5,40 @@ from collections.abc import Callable
 from concurrent.futures import Future, thread
 from typing import Any
 
+from .. import archive, unfinished
 from .for_threading import Workers
+
+# The exceptions that the handler has not retrieved from their futures, oldest first.
+_unread: dict[Future[Any], Exception] = {}
+
+
+class _Future(Future[Any]):
+    """Fails the unit of work if its exception is never retrieved, as an asyncio task does."""
+
+    def result(self, timeout: float | None = None) -> Any:
+        _unread.pop(self, None)
+        return super().result(timeout)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        _unread.pop(self, None)
+        return super().exception(timeout)
+
+    def cancel(self) -> bool:
+        # `Executor.map` cancels the remaining futures when it raises the first exception.
+        _unread.pop(self, None)
+        return super().cancel()
 
 
 def _submit(executor: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     if executor._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
     executor._simulated_workers.prepare()
-    future: Future[Any] = Future()
+    future = _Future()
     try:
         future.set_result(executor._simulated_workers.run(lambda: function(*args, **kwargs)))
     except Exception as error:
         future.set_exception(error)
+        _unread[future] = error
     return future
 
 
@@ -36,3 +58,7 @@ def install() -> None:
         executor._simulated_workers = Workers(executor._thread_name_prefix, initialize)
 
     pool.__init__, pool.submit = create, _submit
+    unfinished.unit_checks.append(lambda: unfinished.errors.extend(_unread.values()))
+    unfinished.on_rollback.append(_unread.clear)
+    # An exception at import belongs to no message, so it must not enter the snapshot.
+    archive.before_packing.append(_unread.clear)
