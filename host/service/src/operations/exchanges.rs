@@ -154,7 +154,7 @@ impl Exchanges<'_> {
             "exchange \"{name}\" was not deleted, because another exchange routes messages to it; \
              remove that binding first, or force the deletion"
         );
-        Err(ApiError::new(Code::ExchangeInUse, text).into())
+        Err(ApiError::new(Code::ExchangeInUse, text))
     }
 
     /// Adds a binding, and returns whether it is new.
