@@ -352,17 +352,11 @@ impl Manager {
     /// Advances the periodic check of all queues by one batch of queues, if a batch is due. Returns
     /// true once every queue has been checked in this round.
     fn sweep(&mut self, now: Timestamp) -> bool {
-        let Some(due) = self.sweep.due(now) else {
+        let Some(mut due) = self.sweep.due(now) else {
             return false;
         };
-        for _ in 0..due {
-            let Some(queue_state) = self.sweep.draw(&mut self.random) else {
-                break;
-            };
-            if !queue_state.is_idle() {
-                let queue_state = Arc::clone(queue_state);
-                self.sweep_one(&queue_state, now);
-            }
+        while let Some(queue_state) = self.sweep.next_changed(&mut self.random, &mut due) {
+            self.sweep_one(&queue_state, now);
         }
         let all = self.sweep.finish_round();
         if all {

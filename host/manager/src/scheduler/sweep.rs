@@ -92,9 +92,29 @@ impl Sweep {
         is_complete
     }
 
+    /// Draws up to `due` queues, and returns the first one that is not idle. Subtracts the queues
+    /// drawn from `due`.
+    ///
+    /// This is not inlined, so that its cost does not depend on the rest of the scheduler's loop.
+    #[inline(never)]
+    pub(super) fn next_changed(
+        &mut self,
+        random: &mut fastrand::Rng,
+        due: &mut usize,
+    ) -> Option<Arc<QueueState>> {
+        for remaining in (0..std::mem::take(due)).rev() {
+            let queue_state = self.draw(random)?;
+            if !queue_state.is_idle() {
+                *due = remaining;
+                return Some(Arc::clone(queue_state));
+            }
+        }
+        None
+    }
+
     /// Returns a random queue that has not been checked in the current period.
     #[inline]
-    pub(super) fn draw(&mut self, random: &mut fastrand::Rng) -> Option<&Arc<QueueState>> {
+    fn draw(&mut self, random: &mut fastrand::Rng) -> Option<&Arc<QueueState>> {
         while self.at < self.queue_states.len() {
             let drawn = random.usize(self.at..self.queue_states.len());
             if self.queue_states.get(drawn).is_some_and(|it| it.is_gone()) {
