@@ -122,7 +122,8 @@ impl ManagerState {
     /// direct put, meaning one that did not go through an exchange.
     ///
     /// # Errors
-    /// `unknown-queue` if the queue is being deleted, or `queue-full`.
+    /// `unknown-queue` if the queue is being deleted, `queue-full`, or `invalid-message` if the put
+    /// has the expiry `never` and the queue has a time to live.
     #[cold]
     pub(crate) fn admit_put(
         &self,
@@ -135,6 +136,13 @@ impl ManagerState {
         };
         if queue.is_deleting() {
             return Err(ApiError::unknown_queue(&queue.name));
+        }
+        // A finite expiry is only an upper bound, but `never` asks the queue to keep the message.
+        if declared.declaration.arguments.message_ttl.is_some()
+            && put.header.expires.is_some_and(Timestamp::is_never)
+            && !self.pass_as_repeat(queue, declared, put)
+        {
+            return Err(must_expire(queue));
         }
         // The store decides on a put with a key, because a retry must get its original result.
         if !fits_share(declared, put) {
@@ -351,6 +359,15 @@ fn over_share(queue: &QueueState) -> ApiError {
         queue = queue.name
     );
     ApiError::new(Code::QueueFull, text)
+}
+
+fn must_expire(queue: &QueueState) -> ApiError {
+    let text = format!(
+        "the expiry is \"never\", but queue \"{queue}\" has an x-message-ttl that expires every \
+         message; omit the expiry to accept that, or put the message on another queue",
+        queue = queue.name
+    );
+    ApiError::new(Code::InvalidMessage, text)
 }
 
 fn at_length_limit(queue: &QueueState) -> ApiError {

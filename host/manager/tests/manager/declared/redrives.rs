@@ -13,7 +13,7 @@ use oncue_manager::contract::status::VisibleQueues;
 
 use super::{TO_DEFAULT, dead_letters_to, declare, delete, discarded, loss};
 use crate::rig::Rig;
-use crate::values::{name, retry};
+use crate::values::{name, request, retry};
 
 /// Makes dead letters that are meant for the existing queue `to`.
 fn make_undeliverable(rig: &mut Rig, to: &str, bodies: &[&str]) {
@@ -279,4 +279,24 @@ fn a_resend_refuses_an_expiry_that_the_queue_would_shorten() {
         let copy = rig.handle.messages().copy_of(&name("q"), &original, edit);
         assert_eq!(copy.err().map(|it| it.code), code);
     }
+}
+
+#[test]
+fn a_put_that_must_never_expire_is_refused_by_a_queue_with_a_time_to_live() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "q", &[("x-message-ttl", Integer(60_000))]);
+    declare(&mut rig, "plain", &[]);
+    for (queue, expiry, code) in [
+        ("q", u64::MAX, Some(Code::InvalidMessage)),
+        ("q", 90_000, None),
+        ("plain", u64::MAX, None),
+    ] {
+        let options = PutOptions {
+            expiry: Some(expiry),
+            ..PutOptions::default()
+        };
+        let result = rig.put_all(vec![request(queue, "m", options)]);
+        assert_eq!(result.err().map(|it| it.code), code);
+    }
+    assert_eq!(rig.bodies("q"), ["m"]);
 }
