@@ -17,7 +17,7 @@ use crate::contract::amqp::{priority_of_copy, resent};
 use crate::contract::error::ApiError;
 use crate::contract::idempotency::scope_to_original;
 use crate::contract::port::{PutOptions, PutRequest};
-use crate::queues::declared::stored_priority;
+use crate::queues::declared::{RedriveRoom, stored_priority};
 use crate::tasks::request_marks::deletion_if_marked;
 
 /// The property of a resent copy that holds the id of the original message.
@@ -178,7 +178,7 @@ impl Messages<'_> {
     ///
     /// # Errors
     /// Same as [`crate::Handle::put`], or `message-in-use` if the original must change and is in
-    /// flight.
+    /// flight, or `queue-full` if the copy would push a message out of a `drop-head` queue.
     pub async fn resend(
         self,
         queue: &QueueName,
@@ -205,6 +205,8 @@ impl Messages<'_> {
                 disposition,
             });
         }
+        // A claimed original no longer counts as ready, so its copy can replace it on a full queue.
+        self.check_resend_room(&copy)?;
         let (history, owner) = (&self.shared.history, held.owner);
         let amend = |put: &mut Put, unit: &mut Unit| {
             history.put(&put.queue, &put.header, Some(id));
@@ -230,6 +232,32 @@ impl Messages<'_> {
             self.shared.settled(queue, [id.sequence]);
         }
         Ok(answer)
+    }
+
+    /// Refuses a copy for which a `drop-head` queue would discard its oldest message. A repeated
+    /// resend needs no room, because it puts no second copy.
+    fn check_resend_room(self, copy: &PutRequest) -> Result<(), ApiError> {
+        let (queue, size) = (&copy.queue, copy.body.len() as u64);
+        let Some(state) = self.shared.queue_state(queue) else {
+            return Ok(());
+        };
+        if RedriveRoom::default().reserve(self.shared, &state, size) {
+            return Ok(());
+        }
+        if let Some(key) = copy.options.idempotency_key.as_deref()
+            && self
+                .shared
+                .store
+                .key(queue, key, self.shared.now())?
+                .is_some()
+        {
+            return Ok(());
+        }
+        let text = format!(
+            "the copy would exceed the length limit that queue \"{queue}\" was declared with, so a \
+             message would be dropped; drain the queue, or resend to another queue"
+        );
+        Err(ApiError::new(Code::QueueFull, text))
     }
 
     /// Claims the original message, so that no redrive or handler can take it while its copy is

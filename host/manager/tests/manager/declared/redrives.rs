@@ -5,7 +5,7 @@ use oncue_core::code::Code;
 use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
-use oncue_manager::api::{DeadLetterFilter, Edit, ExportedLetter};
+use oncue_manager::api::{DeadLetterFilter, Edit, ExportedLetter, OriginalAction};
 use oncue_manager::contract::amqp::options_of;
 use oncue_manager::contract::declared::DeleteIf;
 use oncue_manager::contract::port::PutOptions;
@@ -299,4 +299,38 @@ fn a_put_that_must_never_expire_is_refused_by_a_queue_with_a_time_to_live() {
         assert_eq!(result.err().map(|it| it.code), code);
     }
     assert_eq!(rig.bodies("q"), ["m"]);
+}
+
+/// Resends the first message of `from` with an idempotency key, and returns whether the resend was
+/// a repeat.
+fn resend_first(rig: &mut Rig, from: &str, action: OriginalAction) -> Result<bool, Code> {
+    let (handle, queue) = (rig.handle.clone(), name(from));
+    let original = rig.browse(from).remove(0).message;
+    let mut edit = Edit::default();
+    edit.options.idempotency_key = Some("key".to_owned());
+    let copy = handle.messages().copy_of(&queue, &original, edit);
+    let copy = copy.expect("a valid copy");
+    let result = rig.ask(
+        handle
+            .messages()
+            .resend(&queue, &original, copy, action, None),
+    );
+    result.map(|it| it.repeated).map_err(|error| error.code)
+}
+
+#[test]
+fn a_resend_pushes_no_message_out_of_a_full_queue() {
+    use OriginalAction::{Mark, Remove};
+    for limit in ["x-max-length", "x-max-length-bytes"] {
+        let (rig, dead) = (&mut Rig::new(), "oncue.dead-letter");
+        declare(rig, "q", &[(limit, Integer(1))]);
+        make_undeliverable(rig, "q", &["a", "b"]);
+        assert_eq!(resend_first(rig, dead, Mark), Ok(false));
+        assert_eq!(resend_first(rig, dead, Remove), Ok(true));
+        assert_eq!(resend_first(rig, dead, Remove), Err(Code::QueueFull));
+        assert_eq!(resend_first(rig, "q", Remove), Ok(false));
+        rig.advance(100);
+        assert_eq!(rig.bodies("q"), ["a"]);
+        assert_eq!(rig.bodies(dead), ["b"]);
+    }
 }
