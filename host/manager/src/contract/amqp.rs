@@ -195,6 +195,19 @@ pub(crate) fn priority_of_copy(original: &Header) -> u8 {
     published.map_or(original.priority, |it| it.min(MAX_PRIORITY))
 }
 
+/// Returns the AMQP metadata for an export, without the hidden `BCC` routing keys. An empty `BCC`
+/// is kept, because [`restore`] needs it to recognize `CC` keys that dead-lettering has replaced.
+#[must_use]
+pub fn for_export(stored: &Publication) -> Publication {
+    let copy = stored.clone().without_bcc();
+    match stored.header(BCC) {
+        Some(FieldValue::Array(keys)) if keys.is_empty() => {
+            copy.with_headers(&[(BCC, Some(FieldValue::Array(keys)))])
+        }
+        _ => copy,
+    }
+}
+
 /// Restores the AMQP metadata of an imported message from its export. The export also lists that
 /// metadata as text properties, so those duplicates are removed from `options`.
 pub fn restore(options: &mut PutOptions, exported: &Publication) {

@@ -10,7 +10,7 @@ use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
 use oncue_manager::ApiError;
 use oncue_manager::api::{Edit, ExportedLetter};
-use oncue_manager::contract::amqp::{options_of, restore};
+use oncue_manager::contract::amqp::{for_export, options_of, restore};
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
 use oncue_manager::contract::put::MAX_PROPERTIES;
 use oncue_manager::contract::status::VisibleQueues;
@@ -510,4 +510,21 @@ fn a_consumer_that_publishes_its_delivery_again_does_not_repeat_the_delay() {
     let sent = with_headers(&[("oncue-delay", FieldValue::Int(50))]);
     let delivered = sent.unwrap().amqp.unwrap().for_consumer();
     assert_eq!(options_of(delivered).unwrap().delay, None);
+}
+
+#[test]
+fn an_imported_dead_letter_does_not_regain_replaced_cc_keys() {
+    for hidden in [Vec::new(), vec![FieldValue::from("secret")]] {
+        let is_rerouted = hidden.is_empty();
+        let stored = Publication::routed("shop", "rpc").unwrap().with_headers(&[
+            ("CC", Some(FieldValue::Array(vec!["audit".into()]))),
+            ("BCC", Some(FieldValue::Array(hidden))),
+            ("x-death", Some(FieldValue::Array(Vec::new()))),
+        ]);
+        let text = for_export(&stored).to_text();
+        assert!(!text.contains("secret"), "{text}");
+        let mut options = PutOptions::default();
+        restore(&mut options, &Publication::from_text(&text).unwrap());
+        assert_eq!(options.amqp.unwrap().header("CC").is_none(), is_rerouted);
+    }
 }

@@ -8,6 +8,7 @@ use oncue_core::quantity::format_millis;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{LeaseToken, Wait};
 use oncue_manager::api::{Browsed, MessageState};
+use oncue_manager::contract::amqp::for_export;
 use serde_json::{Map, Value};
 
 use super::{NON_PERSISTENT, PERSISTENT, header, lease, property_headers, text};
@@ -95,7 +96,7 @@ pub(crate) fn to_json(message: &Message, context: MessageContext<'_>) -> Message
         persistence: persistence(header),
         content_type: header.content_type.clone(),
         properties: properties(header),
-        amqp: header.amqp.clone().map(|it| it.without_bcc().to_text()),
+        amqp: header.amqp.as_ref().map(|it| for_export(it).to_text()),
         put_time: header.put_time.0,
         expires: header
             .expires
