@@ -9,6 +9,7 @@ use oncue_core::trigger::HoldReason;
 use super::catalog::Catalog;
 use crate::contract::plugin::PluginState;
 use crate::contract::status::{ConditionView, Explanation};
+use crate::queues::declared::is_retry_queue;
 
 /// Returns whether the reason why a queue starts no task may resolve itself once the plugins have
 /// been read and compiled.
@@ -90,11 +91,15 @@ pub(super) fn awaits_clients(catalog: &Catalog, entry: &QueueEntry) -> bool {
 /// consumed by clients and needs no handler.
 pub(super) fn consumers_text(catalog: &Catalog, entry: &QueueEntry) -> Option<&'static str> {
     let (shared, name) = (&catalog.shared, &entry.name);
-    let queue = shared.queue_state(name);
-    if entry.attributes.process.is_some() || queue.is_none_or(|it| it.declared.is_none()) {
+    let queue = shared.queue_state(name)?;
+    if entry.attributes.process.is_some() || queue.declared.is_none() {
         return None;
     }
     Some(match shared.consumers.count(name) {
+        0 if is_retry_queue(&queue) => {
+            "no consumer is attached, which is normal for a retry queue; its messages go to its \
+             dead-letter exchange when their x-message-ttl ends"
+        }
         0 => "no consumer is attached; start a client that consumes the queue",
         _ => "its consumers receive the messages",
     })

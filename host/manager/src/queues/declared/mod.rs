@@ -38,7 +38,7 @@ use length::Limit;
 pub(crate) use length::Reservations;
 pub(crate) use losses::Loss;
 use losses::Losses;
-pub(crate) use redrive::RedriveRoom;
+pub(crate) use redrive::{RedriveRoom, is_retry_queue};
 use share::{Account, Shares};
 use subscribed::SubscriberRights;
 

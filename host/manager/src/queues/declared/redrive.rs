@@ -126,7 +126,7 @@ impl ManagerState {
 }
 
 /// Returns whether messages are meant to leave a queue by expiring to its dead-letter exchange.
-fn is_retry_queue(queue: &QueueState) -> bool {
+pub(crate) fn is_retry_queue(queue: &QueueState) -> bool {
     queue.declaration().is_some_and(|it| {
         it.arguments.message_ttl.is_some() && it.arguments.dead_letter_exchange.is_some()
     })

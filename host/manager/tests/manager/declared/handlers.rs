@@ -178,3 +178,13 @@ fn a_unit_of_work_is_released_if_its_destination_is_replaced_before_the_commit()
         assert_eq!(rig.browse("in")[0].message.attempts.backout_count, 0);
     }
 }
+
+#[test]
+fn explain_advises_no_consumer_for_a_retry_queue() {
+    let mut rig = Rig::new();
+    let ttl = ("x-message-ttl", Integer(60_000));
+    declare(&mut rig, "q", &[ttl, TO_DEFAULT, dead_letters_to("work")]);
+    rig.put("q", "a");
+    let sentence = rig.explain("q").sentence;
+    assert!(sentence.contains("retry queue"), "{sentence}");
+}
