@@ -440,6 +440,13 @@ fn queue_full(seen: &AlarmInput<'_>, refused: bool, was: bool) -> Option<String>
     (refused || !has_room || size.is_some()).then(|| {
         let text = match size {
             Some((bytes, limit)) if has_room => format!("{bytes} of {limit} bytes"),
+            // A batch or uncommitted puts can cause a refusal, and the queue may have drained.
+            None if depth < max => {
+                return format!(
+                    "queue \"{queue}\" had no room for a recent put (now depth {depth} of {max})",
+                    queue = seen.queue
+                );
+            }
             _ => format!("depth {depth} of {max}"),
         };
         format!(

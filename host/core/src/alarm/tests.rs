@@ -342,3 +342,23 @@ fn durations_are_readable() {
     let shown = [776, 7_776, 301_500, 929_291].map(super::coarse);
     assert_eq!(shown, ["776ms", "7s", "5m 1s", "15m"]);
 }
+
+#[test]
+fn a_queue_with_room_is_not_called_full_after_a_refusal() {
+    for (depth, is_full) in [(0, false), (9, false), (10, true)] {
+        let mut scene = Scene::new(TriggerType::None, ready(0, depth));
+        scene.attributes.max_depth = 10;
+        let name = queue("q");
+        let seen = AlarmInput {
+            queue: &name,
+            facts: scene.facts(),
+            oldest: None,
+            refused: true,
+            declaration: None,
+            unserved: None,
+            is_for_consumers: false,
+        };
+        let text = queue_full(&seen, true, false).expect("an alarm");
+        assert_eq!(text.contains("is full"), is_full, "{text}");
+    }
+}
