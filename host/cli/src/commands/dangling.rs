@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use oncue_api_types::client::{BindingsPage, QueuesPage};
+use oncue_api_types::client::{BindingsPage, ExchangesPage, QueuesPage};
 use oncue_core::amqp;
 use oncue_core::code::Code;
 use oncue_core::names::QueueName;
@@ -35,6 +35,15 @@ pub(super) fn warn_of_dead_lettering(context: &Context, exchange: &str) {
     let found = page.and_then(|page| Ok(queues_dead_lettering_to(decode(&page)?, exchange)));
     let problem = format!("these queues still have the dead-letter exchange \"{exchange}\"");
     let fix = "their dead letters cannot be routed until you define and bind the exchange again";
+    warn(context, found, &problem, fix);
+}
+
+/// Warns if other exchanges still name `exchange` as their alternate exchange.
+pub(super) fn warn_of_alternates(context: &Context, exchange: &str) {
+    let page = context.client.list("exchanges", &[], None);
+    let found = page.and_then(|page| Ok(exchanges_with_alternate(decode(&page)?, exchange)));
+    let problem = format!("these exchanges still have the alternate exchange \"{exchange}\"");
+    let fix = "messages that match no binding are not kept until you define and bind it again";
     warn(context, found, &problem, fix);
 }
 
@@ -148,6 +157,12 @@ fn exchanges_bound_to(page: BindingsPage, manager: &str) -> BTreeSet<String> {
         .collect()
 }
 
+fn exchanges_with_alternate(page: ExchangesPage, alternate: &str) -> BTreeSet<String> {
+    let exchanges = page.exchanges.into_iter();
+    let found = exchanges.filter(|it| it.alternate.as_deref() == Some(alternate));
+    found.map(|it| it.name).collect()
+}
+
 fn queues_dead_lettering_to(page: QueuesPage, exchange: &str) -> BTreeSet<String> {
     let found = page.queues.into_iter().filter_map(|queue| {
         let arguments = queue.declaration?.arguments;
@@ -199,6 +214,14 @@ mod tests {
 
     use super::*;
     use crate::client::sample;
+
+    #[test]
+    fn only_exchanges_with_that_alternate_are_found() {
+        let exchange = |name: &str, to: &str| json!({ "name": name, "alternate": to });
+        let page = json!({ "exchanges": [exchange("a", "rest"), exchange("b", "other")] });
+        let found = exchanges_with_alternate(sample(page), "rest");
+        assert_eq!(Vec::from_iter(found), ["a"]);
+    }
 
     #[test]
     fn only_queues_with_that_dead_letter_exchange_are_found() {

@@ -244,6 +244,7 @@ fn delete(context: &Context, args: &DeleteArgs) -> Result<(), Failure> {
     let request = request.query("force", args.force.then_some(true));
     context.perform(request, &format!("exchange \"{name}\" is deleted"))?;
     dangling::warn_of_dead_lettering(context, name.as_str());
+    dangling::warn_of_alternates(context, name.as_str());
     Ok(())
 }
 
