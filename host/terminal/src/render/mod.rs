@@ -227,7 +227,7 @@ impl Screen {
         }
         let _ = write!(
             io::stderr(),
-            "{what} cannot be undone. Type its name to confirm: "
+            "{what} cannot be undone. Type \"{name}\" to confirm: "
         );
         let mut answer = String::new();
         let mut limited = io::Read::take(io::stdin().lock(), MAX_ANSWER);

@@ -6,7 +6,7 @@ use oncue_terminal::exit::Failure;
 use super::holders;
 use super::selection::require_selection;
 use super::settle::{request_for, say_done, settle_all, stayed};
-use crate::args::dead_letters::DiscardArgs;
+use crate::args::dead_letters::{DiscardArgs, SelectionArgs};
 use crate::client::decode;
 use crate::commands::{Context, bulk, messages};
 
@@ -17,9 +17,7 @@ pub(super) fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failu
     // A discard cannot be undone, so it reaches only backout queues that the user has implied.
     let is_specific = selection.filter.from.is_some() || !selection.id.is_empty();
     let spared = holders.split_off(if is_specific { holders.len() } else { 1 });
-    let which = if args.all { "all" } else { "those" };
-    let names = holders.join("\" and \"");
-    let what = format!("discarding {which} dead letters of queue \"{names}\"");
+    let what = describe(selection, &holders);
     let first = holders.first().map_or("", String::as_str);
     context.screen.confirm(&what, first, args.yes)?;
     settle_all(
@@ -50,4 +48,43 @@ pub(super) fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failu
         context.screen.warn_incomplete(&note);
     }
     Ok(())
+}
+
+/// Describes a discard for its confirmation prompt. `queues` store the dead letters, and may differ
+/// from the queue where the messages failed.
+fn describe(SelectionArgs { id, filter, .. }: &SelectionArgs, queues: &[String]) -> String {
+    let limits = [
+        (!id.is_empty()).then(|| "with the given ids".to_owned()),
+        (filter.from.as_ref()).map(|it| format!("from queue \"{it}\"")),
+        (filter.reason.as_ref()).map(|it| format!("with reason {it:?}")),
+        (filter.detail.as_ref()).map(|it| format!("with {it:?} in the error")),
+        filter.max.map(|it| format!("at most {it}")),
+    ];
+    let limits = Vec::from_iter(limits.into_iter().flatten()).join(", ");
+    let names = queues.join("\" and \"");
+    match limits.is_empty() {
+        true => format!("discarding all dead letters stored on \"{names}\""),
+        false => format!("discarding dead letters ({limits}) stored on \"{names}\""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::dead_letters::{FilterArgs, HolderArgs};
+
+    #[test]
+    fn the_prompt_names_the_selection() {
+        let mut selection = SelectionArgs {
+            id: Vec::new(),
+            holder: HolderArgs { queue: None },
+            filter: FilterArgs::default(),
+        };
+        let queues = ["dead".to_owned()];
+        assert!(describe(&selection, &queues).contains(" all "));
+        selection.filter.reason = Some("rejected".to_owned());
+        selection.filter.max = Some(2);
+        let text = describe(&selection, &queues);
+        assert!(text.contains("\"rejected\", at most 2"), "{text}");
+    }
 }
