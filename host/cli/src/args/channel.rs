@@ -99,8 +99,8 @@ pub(crate) struct ResetArgs {
     /// Resend messages that may already have been delivered, at the risk of duplicates
     #[arg(long, conflicts_with = "set_aside")]
     pub(crate) resend: bool,
-    /// Move messages that may already have been delivered to the dead-letter queue. They do not
-    /// hold back later messages of their groups; to keep the order, use --resend
+    /// Move messages that may already have been delivered to the dead-letter queue, with the
+    /// waiting later messages of their groups. Messages put after the reset are not held back
     #[arg(long)]
     pub(crate) set_aside: bool,
     /// Do not ask for confirmation

@@ -289,8 +289,9 @@ fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {
         stakes.extend(AFTER_RESTORE.map(str::to_owned));
     }
     if !args.resend {
-        let warning = "messages that are set aside do not hold back later messages of their \
-             groups; to keep the order, use --resend, at the risk of duplicates";
+        let warning = "--set-aside also sets aside the waiting later messages of the same groups, \
+             which were never sent, so do not discard them. To keep the order, stop those groups' \
+             producers until you have redriven the dead letters";
         stakes.push(warning.to_owned());
     }
     if !args.resend && !args.set_aside {

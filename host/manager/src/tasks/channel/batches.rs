@@ -19,7 +19,7 @@ use crate::queues::channel::{SENT, read_row, write_row};
 use crate::queues::own_name;
 
 impl Sender<'_> {
-    fn limit(&self) -> usize {
+    pub(super) fn limit(&self) -> usize {
         let most = self.channel.attributes().batch;
         self.channel.status.lock().size.limit(most)
     }

@@ -2,9 +2,11 @@
 //! stopped.
 //!
 //! `batches` has its commits, `refusals` handles messages that cannot be sent, and `operator` has
-//! stop, start and reset. The numbering rules are in [`oncue_core::channel`].
+//! stop, start and reset. `doubtful` selects the messages that a reset sets aside. The numbering
+//! rules are in [`oncue_core::channel`].
 
 mod batches;
+mod doubtful;
 mod operator;
 mod refusals;
 

@@ -6,14 +6,11 @@ use oncue_core::code::Code;
 use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Unit};
-use oncue_store::{Browse, MessageState};
 
 use super::Sender;
-use crate::contract::channel::{ChannelAction, ResetChoice};
+use super::doubtful::Candidate;
+use crate::contract::channel::{BATCH_BYTES, ChannelAction, ResetChoice};
 use crate::contract::error::ApiError;
-
-/// The number of messages that a reset checks in one read of the store.
-const CHECK_PAGE: usize = 500;
 
 impl Sender<'_> {
     /// Performs an operator's action on the channel, and returns the number of messages moved to
@@ -46,7 +43,6 @@ impl Sender<'_> {
             }
             (ChannelAction::Reset(choice), Some(stop)) => {
                 if choice == ResetChoice::SetAside {
-                    self.check_doubtful_available(&stop)?;
                     set_aside = self.set_doubtful_aside(&mut held, &stop).await?;
                 }
                 if let Some(theirs) = &stop.seen {
@@ -92,47 +88,8 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Refuses a reset that would skip a possible duplicate because the message cannot be taken
-    /// now. The channel would send that message later.
-    fn check_doubtful_available(&self, stop: &Stop) -> Result<(), ApiError> {
-        if stop.doubtful_below.0 == 0 {
-            return Ok(());
-        }
-        let queue = &self.channel.queue;
-        let mut browse = Browse {
-            queue: queue.clone(),
-            cursor: None,
-            max: CHECK_PAGE,
-            now: self.shared.now(),
-            ready_only: false,
-        };
-        loop {
-            let page = self.shared.store.browse(&browse)?;
-            let unavailable = page.messages.iter().find(|it| {
-                it.message.header.id.sequence < stop.doubtful_below
-                    && matches!(
-                        it.state,
-                        MessageState::Leased(_) | MessageState::Waiting(..)
-                    )
-            });
-            if let Some(found) = unavailable {
-                let text = format!(
-                    "message {id} of queue \"{queue}\" may already have been delivered, but cannot \
-                     be set aside while it is leased or waiting; repeat the reset when \
-                     \"oncue browse {queue}\" shows the message as ready",
-                    id = found.message.header.id
-                );
-                return Err(ApiError::new(Code::MessageInUse, text));
-            }
-            browse.cursor = page.next;
-            if browse.cursor.is_none() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Moves the messages that may already have been delivered to the dead-letter queue, and
-    /// returns their number.
+    /// Moves the messages that may already have been delivered, and the later messages of their
+    /// groups, to the dead-letter queue. Returns their number.
     ///
     /// The messages are moved in small commits while the channel is still stopped, so an
     /// interrupted reset can be repeated. The unconfirmed batch keeps its number and is resent
@@ -142,7 +99,8 @@ impl Sender<'_> {
         held: &mut Vec<Message>,
         stop: &Stop,
     ) -> Result<u64, ApiError> {
-        let moved = self.set_aside(held, stop).await;
+        let selected = self.select_for_reset(held, stop)?;
+        let moved = self.set_aside(held, stop, true).await;
         // A commit that reported an error may still have been applied, so the store is checked.
         let find = |it: &Message| self.shared.store.find(&self.channel.queue, it.header.id);
         if moved.is_ok()
@@ -152,21 +110,48 @@ impl Sender<'_> {
         {
             held.clear();
         }
-        let mut count = moved?;
-        loop {
-            let is_doubtful = |it: &Message| it.header.id.sequence < stop.doubtful_below;
-            let (doubtful, newer): (Vec<_>, Vec<_>) =
-                self.take()?.into_iter().partition(is_doubtful);
-            self.release(&newer);
-            if doubtful.is_empty() {
-                return Ok(count);
-            }
-            let moved = self.set_aside(&doubtful, stop).await;
-            count += moved.inspect_err(|_| self.release(&doubtful))?;
+        let (mut count, mut rest) = (moved?, selected.as_slice());
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let fitting = rest.iter().take(self.limit()).take_while(|it| {
+                bytes += it.bytes;
+                bytes <= BATCH_BYTES
+            });
+            let (next, later) = rest.split_at(fitting.count().max(1));
+            let mut taken = Vec::new();
+            let moved = match self.take_selected(next, &mut taken) {
+                Ok(()) => self.set_aside(&taken, stop, false).await,
+                Err(error) => Err(error),
+            };
+            count += moved.inspect_err(|_| self.release(&taken))?;
+            rest = later;
         }
+        Ok(count)
     }
 
-    async fn set_aside(&self, messages: &[Message], stop: &Stop) -> Result<u64, ApiError> {
+    /// Takes the `selected` messages that are still on the queue, and adds them to `taken`.
+    fn take_selected(
+        &self,
+        selected: &[Candidate],
+        taken: &mut Vec<Message>,
+    ) -> Result<(), ApiError> {
+        let (store, queue) = (&self.shared.store, &self.channel.queue);
+        for candidate in selected {
+            if let Some(message) = store.take_any(self.channel.owner, queue, candidate.id)? {
+                taken.push(message);
+            } else if store.find(queue, candidate.id)?.is_some() {
+                return Err(self.in_use(candidate.id));
+            }
+        }
+        Ok(())
+    }
+
+    async fn set_aside(
+        &self,
+        messages: &[Message],
+        stop: &Stop,
+        is_unconfirmed_batch: bool,
+    ) -> Result<u64, ApiError> {
         let (channel, reason) = (self.channel, DeadLetterReason::InDoubt);
         let mut unit = Unit {
             owner: Some(channel.owner),
@@ -174,10 +159,19 @@ impl Sender<'_> {
         };
         for message in messages {
             let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
+            // Until the two ends have compared their records, the store may be an older copy.
+            let is_unverified =
+                stop.seen.is_none() && message.header.id.sequence < channel.first_id.sequence;
+            let advice = if is_unconfirmed_batch || is_unverified || self.is_doubtful(message, stop)
+            {
+                "may already have been delivered under another id; check whether the receiver has \
+                 the message before you redrive it"
+            } else {
+                "was never sent, but follows a message of its group that was set aside; redrive it \
+                 with or after the group's earlier dead letters"
+            };
             let detail = format!(
-                "channel \"{channel}\" was reset ({cause}), and message {id} may already have \
-                 been delivered under another id; check whether the receiver has the message \
-                 before you redrive it",
+                "channel \"{channel}\" was reset ({cause}), and message {id} {advice}",
                 channel = channel.name,
                 cause = stop.cause.as_str(),
                 id = message.header.id

@@ -225,7 +225,7 @@ fn move_to_dead_letters(message: &Message, record: Box<DeadLetter>) -> Dispositi
 }
 
 /// Returns the target queue and the group of a message on a transmission queue.
-fn group_of(message: &Message) -> Option<(QueueName, String)> {
+pub(super) fn group_of(message: &Message) -> Option<(QueueName, String)> {
     let mut header = message.header.clone();
     Some((envelope::open(&mut header)?.to, header.group?))
 }

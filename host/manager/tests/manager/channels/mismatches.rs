@@ -1,14 +1,19 @@
 //! Two ends that disagree: the channel stops and says why, and a reset deletes nothing.
 
 use oncue_core::code::Code;
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
 use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
+use oncue_manager::contract::home::MoveOrder;
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::transfer::Transfer;
+use oncue_store::Store as _;
 use oncue_store::backup::Reader;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 
+use super::groups::{arrived, in_group};
 use super::{DEAD, Site, URL, define, options, pair};
+use crate::values::name;
 
 /// Another manager, from a backup that is taken now.
 fn restored(site: &Site) -> Site {
@@ -84,6 +89,85 @@ fn a_reset_sets_nothing_aside_while_a_possible_duplicate_is_leased() {
     let nack = handle.leases().nack(token, None, Some(0));
     again.rig.ask(nack).unwrap();
     assert_eq!(again.reset(SetAside), 1);
+}
+
+#[test]
+fn a_reset_sets_aside_a_parked_message() {
+    let (mut paris, mut berlin) = pair();
+    paris.stop();
+    paris.rig.put("orders@berlin", "one");
+    let mut again = restored(&paris);
+    again.start();
+    again.send_to(&mut berlin);
+    let (owner, queue, store) = (OwnerId(u64::MAX), name("to.berlin"), again.store.clone());
+    let id = again.rig.browse("to.berlin")[0].message.header.id;
+    let message = store.take_any(owner, &queue, id).unwrap().unwrap();
+    let park = Settle {
+        queue,
+        sequence: id.sequence,
+        disposition: Disposition::Park(message.attempts),
+    };
+    let unit = Unit {
+        owner: Some(owner),
+        settles: vec![park],
+        ..Unit::default()
+    };
+    again.rig.drive(store.commit(unit)).unwrap();
+    assert_eq!(again.reset(SetAside), 1);
+    assert_eq!(again.rig.bodies(DEAD), ["one"]);
+}
+
+#[test]
+fn a_reset_sets_aside_the_restored_messages_of_a_forced_move() {
+    let (mut paris, _) = pair();
+    paris.stop();
+    paris.rig.define("orders", &[("home", "paris")]);
+    paris.rig.put("orders", "old");
+    let mut again = restored(&paris);
+    again.rig.define("to.berlin", &[("max-depth", "1")]);
+    again.rig.put("orders@berlin", "new");
+    let handle = again.rig.handle.clone();
+    let order = MoveOrder {
+        to: super::berlin(),
+        leave_state: false,
+        reuse_state: false,
+        force: true,
+    };
+    again
+        .rig
+        .ask(handle.homes().move_queue(name("orders"), order))
+        .unwrap();
+    let reset = handle.channels().reset(super::berlin(), SetAside);
+    assert_eq!(again.rig.ask(reset).unwrap_err().code, Code::MessageInUse);
+    again.rig.define("to.berlin", &[("max-depth", "10")]);
+    for _ in 0..30 {
+        again.rig.advance(1_000);
+    }
+    // This commit completes after the one that forwards the restored message.
+    again.rig.put("orders@berlin", "newer");
+    assert_eq!(again.reset(SetAside), 1);
+    assert_eq!(again.rig.bodies(DEAD), ["old"]);
+}
+
+#[test]
+fn a_reset_sets_aside_the_waiting_messages_of_a_group_in_order() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("first", &mut berlin);
+    paris.rig.put_with("orders@berlin", "g1", in_group("g"));
+    paris.cut();
+    paris.stop();
+    for (body, group) in [("h1", "h"), ("g2", "g"), ("g3", "g")] {
+        paris.rig.put_with("orders@berlin", body, in_group(group));
+    }
+    assert_eq!(paris.reset(SetAside), 3);
+    paris.send_to(&mut berlin);
+    assert_eq!(arrived(&berlin, "orders"), ["first", "h1"]);
+    assert_eq!(paris.redrive(), 3);
+    paris.send_to(&mut berlin);
+    assert_eq!(
+        arrived(&berlin, "orders"),
+        ["first", "h1", "g1", "g2", "g3"]
+    );
 }
 
 #[test]
@@ -293,7 +377,7 @@ fn a_ping_of_a_paused_channel_advises_resuming_it_before_the_reset() {
     let (mut paris, mut berlin) = pair();
     paris.order("one", &mut berlin);
     let (mut berlin, handle) = (restored(&berlin), paris.rig.handle.clone());
-    let queue = || crate::values::name("to.berlin");
+    let queue = || name("to.berlin");
     paris.rig.ask(handle.queues().pause(queue(), true)).unwrap();
     paris.order("two", &mut berlin);
     let mut ping = Box::pin(handle.channels().ping(super::berlin()));

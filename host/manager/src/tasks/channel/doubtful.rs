@@ -1,0 +1,155 @@
+//! Selects the messages that a reset sets aside: those that may already have been delivered, and
+//! the later messages of their groups. This module only reads the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::channel::{Stop, envelope};
+use oncue_core::code::Code;
+use oncue_core::message::{DeadLetterReason, Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_store::{Browse, Browsed, MessageState};
+
+use super::Sender;
+use super::refusals::group_of;
+use crate::contract::error::ApiError;
+
+/// The number of messages that a reset checks in one read of the store.
+const CHECK_PAGE: usize = 500;
+
+/// A message on the transmission queue that a reset may have to set aside.
+pub(super) struct Candidate {
+    pub(super) id: MessageId,
+    pub(super) bytes: u64,
+    group: Option<(QueueName, String)>,
+    is_doubtful: bool,
+    is_available: bool,
+}
+
+impl Sender<'_> {
+    /// Returns whether a message outside the unconfirmed batch may already have been delivered.
+    pub(super) fn is_doubtful(&self, message: &Message, stop: &Stop) -> bool {
+        let is_stray = || envelope::open(&mut message.header.clone()).is_some_and(|it| it.is_stray);
+        message.header.id.sequence < stop.doubtful_below || (self.doubts_strays(stop) && is_stray())
+    }
+
+    /// Returns whether messages forwarded from a local queue to its new home may be copies.
+    /// Forwarding assigns a new id, so the id does not show whether the backup had the message.
+    fn doubts_strays(&self, stop: &Stop) -> bool {
+        stop.doubtful_below.0 > 0 || self.channel.awaits_reset()
+    }
+
+    /// Returns the messages to set aside after the unconfirmed batch (`held`), in arrival order.
+    /// Fails if any of them cannot be taken now, because the channel would send that message later.
+    pub(super) fn select_for_reset(
+        &self,
+        held: &[Message],
+        stop: &Stop,
+    ) -> Result<Vec<Candidate>, ApiError> {
+        if self.doubts_strays(stop) {
+            self.check_strays_forwarded()?;
+        }
+        let batch = BTreeSet::from_iter(held.iter().map(|it| it.header.id));
+        let (mut candidates, now) = (BTreeMap::new(), self.shared.now());
+        self.scan(&self.channel.queue, |found| {
+            let header = &found.message.header;
+            if batch.contains(&header.id) || header.expires.is_some_and(|at| at <= now) {
+                return;
+            }
+            let candidate = Candidate {
+                id: header.id,
+                bytes: header.size + header.property_bytes(),
+                group: group_of(&found.message),
+                is_doubtful: self.is_doubtful(&found.message, stop),
+                is_available: !matches!(
+                    found.state,
+                    MessageState::InUnit | MessageState::Leased(_) | MessageState::Waiting(..)
+                ),
+            };
+            if candidate.is_doubtful || candidate.group.is_some() {
+                candidates.insert(header.id.sequence, candidate);
+            }
+        })?;
+        let mut groups = BTreeSet::from_iter(held.iter().filter_map(group_of));
+        if candidates.values().any(|it| !it.is_doubtful) {
+            groups.extend(self.groups_set_aside(stop)?);
+        }
+        let mut selected = Vec::new();
+        for mut candidate in candidates.into_values() {
+            let group = candidate.group.take();
+            if candidate.is_doubtful || group.as_ref().is_some_and(|it| groups.contains(it)) {
+                if !candidate.is_available {
+                    return Err(self.in_use(candidate.id));
+                }
+                groups.extend(group);
+                selected.push(candidate);
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Returns the groups of the messages that an interrupted reset has set aside since `stop`.
+    fn groups_set_aside(&self, stop: &Stop) -> Result<BTreeSet<(QueueName, String)>, ApiError> {
+        let mut groups = BTreeSet::new();
+        self.scan(&QueueName::dead_letter(), |found| {
+            let message = &found.message;
+            if let Some(record) = &message.dead_letter
+                && record.reason == DeadLetterReason::InDoubt
+                && record.time >= stop.since
+            {
+                let opened = || Some((record.queue.clone(), message.header.group.clone()?));
+                groups.extend(group_of(message).or_else(opened));
+            }
+        })?;
+        Ok(groups)
+    }
+
+    /// Fails if a local queue still has messages to forward over this channel.
+    fn check_strays_forwarded(&self) -> Result<(), ApiError> {
+        let (shared, mut queues) = (self.shared, BTreeSet::new());
+        shared.each_queue_state(|it| {
+            let attributes = it.attributes.load();
+            if it.depth() > 0 && attributes.home_elsewhere(&shared.name) == Some(&self.channel.name)
+            {
+                queues.insert(it.name.clone());
+            }
+        });
+        // A move in progress transfers its messages without the transmission queue.
+        let Some(queue) = queues.iter().find(|it| shared.check_no_move(it).is_ok()) else {
+            return Ok(());
+        };
+        let text = format!(
+            "queue \"{queue}\" has messages that may already have been delivered, but they cannot \
+             be set aside until they have moved to the transmission queue \"{to}\"; wait and \
+             repeat the reset, and raise the max-depth of \"{to}\" if it is full",
+            to = self.channel.queue
+        );
+        Err(ApiError::new(Code::MessageInUse, text))
+    }
+
+    pub(super) fn in_use(&self, id: MessageId) -> ApiError {
+        let text = format!(
+            "message {id} of queue \"{queue}\" cannot be set aside while it is in flight, leased \
+             or waiting; repeat the reset when \"oncue browse {queue}\" shows the message as ready",
+            queue = self.channel.queue
+        );
+        ApiError::new(Code::MessageInUse, text)
+    }
+
+    fn scan(&self, queue: &QueueName, mut visit: impl FnMut(&Browsed)) -> Result<(), ApiError> {
+        let mut browse = Browse {
+            queue: queue.clone(),
+            cursor: None,
+            max: CHECK_PAGE,
+            now: self.shared.now(),
+            ready_only: false,
+        };
+        loop {
+            let page = self.shared.store.browse(&browse)?;
+            page.messages.iter().for_each(&mut visit);
+            browse.cursor = page.next;
+            if browse.cursor.is_none() {
+                return Ok(());
+            }
+        }
+    }
+}
