@@ -1,6 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::definition::{Style, TriggerType};
+use crate::message::Sequence;
 use crate::trigger::scene::{NOW, later, process, queue};
 
 const ROOM: Room = Room {
