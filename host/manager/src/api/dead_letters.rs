@@ -1,4 +1,6 @@
-//! Summarizes, redrives and discards dead letters.
+//! Redrives and discards dead letters.
+
+mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,25 +11,19 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
 
+pub use self::summary::MAX_DEAD_LETTERS;
 use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, check_none_damaged, interrupted, is_being_cleared};
 use super::handle::DeadLetters;
 use super::import::IMPORTED_FROM;
-use super::messages::MAX_PAGE;
 use super::redactor::Redactor;
 use crate::contract::error::ApiError;
-use crate::contract::status::{DeadLetterGroup, DeadLettersView, VisibleQueues};
+use crate::contract::status::VisibleQueues;
 use crate::queues::damage::check_complete;
 use crate::queues::declared::RedriveRoom;
 use crate::tasks::request_marks::is_marked;
 
 /// The maximum number of dead letters in one redrive or discard.
 pub const MAX_REDRIVE: usize = 100_000;
-
-/// The maximum number of messages that one summary of dead letters reads.
-pub const MAX_DEAD_LETTERS: usize = 10_000;
-
-/// The maximum length of the error text of a group of dead letters, in characters.
-const DETAIL_LENGTH: usize = 400;
 
 /// Selects the dead letters to redrive or discard. Messages without a dead-letter record never
 /// match.
@@ -148,66 +144,6 @@ pub struct DeadLettersDone {
 }
 
 impl DeadLetters<'_> {
-    /// Groups the dead letters of a queue, largest group first, optionally also by cause. At most
-    /// [`MAX_DEAD_LETTERS`] messages are read.
-    ///
-    /// # Errors
-    /// `unknown-queue`, or a failed read.
-    pub fn summary(self, queue: &QueueName, by_cause: bool) -> Result<DeadLettersView, ApiError> {
-        self.redacted_summary(queue, by_cause, &Redactor::default())
-    }
-
-    /// Groups dead letters like [`Self::summary`], but redacts each record first.
-    ///
-    /// # Errors
-    /// `unknown-queue`, or a failed read.
-    pub fn redacted_summary(
-        self,
-        queue: &QueueName,
-        by_cause: bool,
-        redactor: &Redactor,
-    ) -> Result<DeadLettersView, ApiError> {
-        let mut groups = Groups::default();
-        let mut view = DeadLettersView {
-            queue: queue.clone(),
-            groups: Vec::new(),
-            scanned: 0,
-            without_record: 0,
-            damaged: None,
-            more: false,
-            now: self.shared.wall(),
-            backout_queues: Default::default(),
-        };
-        let mut cursor = None;
-        loop {
-            let left = MAX_DEAD_LETTERS - view.scanned as usize;
-            let messages = self.handle.messages();
-            let mut page = messages.browse(queue, cursor, left.min(MAX_PAGE), false)?;
-            view.scanned += page.messages.len() as u64;
-            if page.damaged > 0 {
-                view.damaged = Some(view.damaged.unwrap_or(0) + page.damaged);
-            }
-            for browsed in &mut page.messages {
-                if let Some(record) = &mut browsed.message.dead_letter {
-                    redactor.apply(record);
-                }
-                match &browsed.message.dead_letter {
-                    Some(record) => groups.add(browsed, record, by_cause),
-                    None => view.without_record += 1,
-                }
-            }
-            cursor = page.next;
-            if cursor.is_none() || view.scanned as usize >= MAX_DEAD_LETTERS {
-                break;
-            }
-        }
-        view.more = cursor.is_some();
-        view.groups = groups.0.into_values().collect();
-        view.groups
-            .sort_by_key(|group| std::cmp::Reverse(group.count));
-        Ok(view)
-    }
-
     /// Moves dead letters back to their source queues and resets their attempt counts. First waits
     /// until any new plugin files for those queues have been loaded or rejected.
     ///
@@ -518,55 +454,6 @@ impl Selection {
         } else if self.oldest.len() < filter.max() {
             self.answer.expired += u64::from(record.expired && !filter.include_expired);
             self.answer.resent += u64::from(record.resent && !filter.include_resent);
-        }
-    }
-}
-
-/// Dead letters grouped by source queue, reason, outcome, process and cause. There is at most one
-/// group per message read.
-#[derive(Default)]
-struct Groups(BTreeMap<GroupKey, DeadLetterGroup>);
-
-type GroupKey = (
-    QueueName,
-    &'static str,
-    Option<&'static str>,
-    Option<String>,
-    Option<u64>,
-);
-
-impl Groups {
-    fn add(&mut self, browsed: &Browsed, record: &DeadLetter, by_cause: bool) {
-        let cause = by_cause.then(|| fingerprint(&record.detail));
-        let (reason, outcome) = record.reason.words();
-        let header = &browsed.message.header;
-        let key = (
-            record.queue.clone(),
-            reason,
-            outcome,
-            record.process.clone(),
-            cause,
-        );
-        let group = self.0.entry(key).or_insert_with(|| DeadLetterGroup {
-            reason,
-            outcome,
-            queue: record.queue.clone(),
-            process: record.process.clone(),
-            cause,
-            count: 0,
-            oldest: header.put_time,
-            newest: header.put_time,
-            last: record.time,
-            message: header.id,
-            detail: String::new(),
-        });
-        group.count += 1;
-        group.oldest = group.oldest.min(header.put_time);
-        group.newest = group.newest.max(header.put_time);
-        if group.count == 1 || record.time >= group.last {
-            group.last = record.time;
-            group.message = header.id;
-            group.detail = record.detail.chars().take(DETAIL_LENGTH).collect();
         }
     }
 }
