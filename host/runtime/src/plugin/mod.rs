@@ -43,6 +43,7 @@ mod loader;
 mod main_thread;
 mod manifest;
 mod manifest_routing;
+mod manifest_toml;
 mod module;
 mod packed;
 mod received;
