@@ -37,3 +37,24 @@ fn a_restore_names_the_tokens_and_never_opens_a_store_that_required_them() {
     expect(&home, "restore stopped --data-dir data", 0, NAMES);
     assert_eq!(tokens(), before);
 }
+
+#[test]
+fn a_host_that_lost_its_tokens_starts_only_after_auth_was_turned_off() {
+    for keeps_audit_log in [true, false] {
+        let home = Dirs::new();
+        token(&home, &["ops", "--role", "admin"]);
+        assert_eq!(home.start().stop(), 0);
+        fs::remove_file(home.data().join("tokens.toml")).unwrap();
+        if keeps_audit_log {
+            fs::remove_file(home.data().join("tokens-required")).unwrap();
+        } else {
+            fs::remove_dir_all(home.data().join("audit")).unwrap();
+        }
+        for _ in 0..2 {
+            let log = home.try_start(&[], &[]).err().expect("refused");
+            assert!(log.contains("[invalid-configuration]"), "{log}");
+        }
+        assert_eq!(home.start_with(&["--auth", "off"], &[]).stop(), 0);
+        home.start().get("/v1/queues").expect(200);
+    }
+}

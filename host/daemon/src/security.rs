@@ -18,9 +18,6 @@ use crate::config::Config;
 /// tokens.
 const NO_TOKENS: &str = "no tokens";
 
-/// Replaces [`NO_TOKENS`] while the tokens file is lost, so that the next start reports it too.
-const LOST_TOKENS: &str = "tokens file missing";
-
 /// Loads the access tokens and the TLS certificate.
 ///
 /// # Errors
@@ -43,6 +40,16 @@ pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
             \"insecure-http\" is on, which suggests a proxy in front of the host. Anyone who \
             reaches that proxy would have full access; put tokens.toml back, create a token with \
             \"oncue token create\", or set auth to off";
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
+    if mode == Mode::Auto && !access.is_enforced() && (access.has_marker() || required_tokens(data))
+    {
+        let message = format!(
+            "the host refuses to start, because it used to require tokens and \"{path}\" no longer \
+             exists; put the file back, create a token with \"oncue token create\", or start with \
+             --auth off to give every caller full access",
+            path = Tokens::path(data).display()
+        );
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
     if mode == Mode::Off {
@@ -74,15 +81,9 @@ pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failu
     let names = if security.access.is_enforced() {
         security.access.names().join(", ")
     } else {
-        if !Tokens::path(data).exists() && required_tokens(&audit) {
-            security.access.note_lost_tokens();
-        }
-        let fault = security.access.fault();
-        if let Some(fault) = &fault {
-            tracing::warn!("{fault}");
-        }
-        fault.map_or(NO_TOKENS, |_| LOST_TOKENS).to_owned()
+        NO_TOKENS.to_owned()
     };
+    security.access.update_marker();
     audit.note_host("host-started", &names);
     Ok(Security {
         audit: Some(audit),
@@ -90,15 +91,15 @@ pub(super) fn audited(security: Security, data: &Path) -> Result<Security, Failu
     })
 }
 
-/// Returns whether the audit log shows that the host required tokens when it last ran, or had
-/// already lost them.
-fn required_tokens(log: &Audit) -> bool {
+/// Returns whether the audit log shows that the host required tokens when it last ran. This
+/// covers a run that left no marker file, because of its version or a full disk.
+fn required_tokens(data: &Path) -> bool {
     let mut query = AuditQuery {
         max: audit::MAX_ENTRIES,
         ..AuditQuery::default()
     };
     HOST.clone_into(&mut query.wanted.identity);
-    let Ok(page) = audit::read(log.directory(), &query) else {
+    let Ok(page) = audit::read(&data.join(audit::DIRECTORY), &query) else {
         return false;
     };
     let mut entries = page.entries.iter();
@@ -153,30 +154,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_tokens_are_reported_at_every_start_until_auth_is_turned_off() {
-        let data = tempfile::tempdir().expect("a directory");
-        Audit::open(data.path())
-            .expect("an audit log")
-            .note_host("host-started", "admin");
-        let reported = [Mode::Auto, Mode::Auto, Mode::Off, Mode::Auto].map(|mode| {
-            let access = Access::load(data.path(), mode, None).expect("no tokens file");
-            let security = Security {
-                access: access.clone(),
-                ..Security::default()
-            };
-            assert!(audited(security, data.path()).is_ok());
-            access.reload(true);
-            assert_eq!(access.why_closed(), None);
-            access.fault().is_some()
-        });
-        assert_eq!(reported, [true, true, false, false]);
-    }
-
-    #[test]
     fn the_audit_log_shows_whether_the_last_run_required_tokens() {
         let data = tempfile::tempdir().expect("a directory");
         let log = Audit::open(data.path()).expect("an audit log");
-        assert!(!required_tokens(&log));
+        assert!(!required_tokens(data.path()));
         for (action, object, wanted) in [
             ("host-started", "admin", true),
             ("entries-missed", "1", true),
@@ -184,7 +165,7 @@ mod tests {
             ("tokens-read", "admin", true),
         ] {
             log.note_host(action, object);
-            assert_eq!(required_tokens(&log), wanted, "{action} {object}");
+            assert_eq!(required_tokens(data.path()), wanted, "{action} {object}");
         }
     }
 }

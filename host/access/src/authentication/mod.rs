@@ -63,8 +63,6 @@ struct AuthInner {
     path: Option<PathBuf>,
     /// Whether requests need a token. Once set, it stays set until the host stops.
     is_enforced: AtomicBool,
-    /// Whether the host started without the tokens file that an earlier run had.
-    has_lost_tokens: AtomicBool,
     held: ArcSwap<TokenTable>,
     stamp: Mutex<Option<Stamp>>,
     /// The error from the last attempt to load the tokens file, if that attempt failed.
@@ -156,7 +154,6 @@ impl Access {
             mode,
             path,
             is_enforced: AtomicBool::new(false),
-            has_lost_tokens: AtomicBool::new(false),
             held: ArcSwap::default(),
             stamp: Mutex::new(None),
             fault: ArcSwapOption::empty(),

@@ -1,12 +1,15 @@
 //! Reloads the tokens file while the host runs, and decides what applies when the file is unusable.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::{fs, io};
 
 use super::{Access, Mode};
 use crate::audit::Audit;
 use crate::tokens::shared::TokenSet;
 use crate::tokens::{Tokens, TokensError};
+
+/// An empty file beside the tokens file, which records that the host has required tokens.
+const MARKER: &str = "tokens-required";
 
 impl Access {
     /// Makes the host use the given tokens from the shared database instead of its own tokens file.
@@ -23,6 +26,7 @@ impl Access {
         if self.reload(always)
             && let Some(audit) = audit
         {
+            self.update_marker();
             audit.note_host("tokens-read", &self.names().join(", "));
         }
     }
@@ -71,7 +75,7 @@ impl Access {
                 let path = path.display();
                 tracing::warn!(
                     "tokens file \"{path}\" no longer exists, so all requests are rejected; \
-                     create a token, or restart the host to run without tokens"
+                     put the file back, create a token, or restart the host with --auth off"
                 );
                 self.take(Tokens::default());
                 true
@@ -112,22 +116,29 @@ impl Access {
         self.0.held.load().tokens.all().is_empty()
     }
 
-    /// Records that the tokens file of an earlier run is missing. Unless authentication is turned
-    /// off, [`Self::fault`] reports the loss until tokens are required again.
-    pub fn note_lost_tokens(&self) {
-        self.0
-            .has_lost_tokens
-            .store(self.0.mode != Mode::Off, Ordering::Relaxed);
+    /// Records for the next start whether a missing tokens file means that the file was lost.
+    pub fn update_marker(&self) {
+        let Some(path) = &self.0.path else { return };
+        let marker = path.with_file_name(MARKER);
+        let updated: io::Result<()> = match (self.is_enforced(), marker.exists()) {
+            (true, false) => fs::write(&marker, ""),
+            (false, true) if !path.exists() => fs::remove_file(&marker),
+            _ => Ok(()),
+        };
+        if let Err(error) = updated {
+            tracing::warn!(%error, "cannot update \"{}\"", marker.display());
+        }
+    }
+
+    /// Returns whether [`Self::update_marker`] has recorded that this host requires tokens.
+    #[must_use]
+    pub fn has_marker(&self) -> bool {
+        let path = self.0.path.as_ref();
+        path.is_some_and(|path| path.with_file_name(MARKER).exists())
     }
 
     /// Returns why the tokens file is unusable, for operators.
     pub fn fault(&self) -> Option<String> {
-        if self.0.has_lost_tokens.load(Ordering::Relaxed) && !self.is_enforced() {
-            let text = "this host used to require tokens, but tokens.toml no longer exists, so \
-                anyone who can reach the host has full access; put the file back, create a token \
-                with \"oncue token create\", or set auth to off";
-            return Some(text.to_owned());
-        }
         self.0.fault.load().as_deref().cloned()
     }
 

@@ -105,7 +105,7 @@ alarms! {
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; then restore a backup, or keep the readable data by \
          running \"oncue repair --accept-loss\" on this host's data directory";
-    /// The tokens file cannot be read or parsed, or its loss has turned authentication off.
+    /// The tokens file cannot be read or parsed.
     TokensUnusable = "tokens-unusable",
         "fix the owner, permissions or content of tokens.toml, or put the file back if it is \
          missing; the host rereads it automatically";
