@@ -245,6 +245,17 @@ impl Registration {
         access.check_rate(self.session.identity()).is_ok()
     }
 
+    /// Checks the tokens file now, and returns whether the client's login is still valid.
+    pub fn is_still_authorized(&self) -> bool {
+        let config = self.session.config();
+        if !config.access.is_enforced() {
+            return true;
+        }
+        config.access.refresh(config.audit.as_ref(), false);
+        let caller = self.session.waiting_caller();
+        caller.is_valid() && !caller.was_altered()
+    }
+
     /// Returns a future that resolves when the connection must be closed.
     pub fn disconnected(&self) -> impl Future<Output = Disconnect> + Send + use<> {
         let (service, caller) = (self.session.service.clone(), self.session.waiting_caller());

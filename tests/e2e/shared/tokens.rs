@@ -1,6 +1,8 @@
 //! Tokens and console sessions are valid on all hosts.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 
 use super::database::Database;
 use super::hosts::{join, owner, start};
@@ -142,4 +144,27 @@ fn a_revocation_fails_until_every_running_host_has_confirmed_it() {
     a.signal("CONT");
     until("the confirmation", || !is_unconfirmed());
     assert_eq!([&a, &b].map(|host| status(host, &gone)), [401, 401]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
+fn a_host_that_was_stalled_during_a_revocation_refuses_the_token_at_once() {
+    let database = Database::start();
+    let (homes, [_a, b]) = start(&database.url(), &[]);
+    let gone = token(&homes[1], &["gone", "--role", "admin"]);
+    until("the other host to have it", || {
+        homes[0].data().join("tokens.toml").exists() && status(&b, "none") == 401
+    });
+    b.get("/metrics").expect(401);
+    b.freeze();
+    let (code, _, error) = revoke(&homes[0], "gone");
+    assert_eq!(code, 0, "{error}");
+    let mut socket = TcpStream::connect(b.url.trim_start_matches("http://")).unwrap();
+    let request =
+        format!("GET /metrics HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {gone}\r\n\r\n");
+    socket.write_all(request.as_bytes()).unwrap();
+    b.signal("CONT");
+    let mut line = [0; 12];
+    socket.read_exact(&mut line).unwrap();
+    assert_eq!(&line, b"HTTP/1.1 401");
 }

@@ -4,6 +4,7 @@
 //! and has all rights. Once the file exists, every request needs an identity until the host stops.
 //! If the file disappears or cannot be read, all callers are refused.
 
+mod freshness;
 mod limits;
 mod reload;
 mod sessions;
@@ -82,6 +83,7 @@ struct AuthInner {
     unwritten: AtomicU64,
     /// Notifies waiting callers whenever a token or session may have become invalid.
     changes: watch::Sender<()>,
+    freshness: watch::Sender<freshness::Freshness>,
 }
 
 /// The tokens in effect, and a rate limiter for each if a rate limit is configured.
@@ -171,6 +173,7 @@ impl Access {
             refusals: limits::Failures::default(),
             unwritten: AtomicU64::new(0),
             changes: watch::Sender::default(),
+            freshness: watch::Sender::default(),
         }))
     }
 

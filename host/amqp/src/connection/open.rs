@@ -38,6 +38,10 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 /// tasks can run before the next read.
 const LARGE_READ: usize = 32 << 10;
 
+/// How long a connection accepts input without checking its token. This must be less than the
+/// second for which `oncue token revoke` waits.
+const TOKEN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Why the connection is not reading.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pause {
@@ -137,6 +141,7 @@ impl<'a> Connection<'a> {
         let mut ticks = interval_at(Instant::now() + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut stopping = std::pin::pin!(self.server.stopping());
+        let mut token_check = Instant::now();
         loop {
             let pause = self.process_input()?;
             let shortage = match pause {
@@ -154,6 +159,13 @@ impl<'a> Connection<'a> {
                 moved = self.socket.transfer(pause.is_none()) => {
                     let moved = moved.map_err(Ending::Lost)?;
                     self.count(moved, pause);
+                    // After a stall, input can arrive before the host's periodic token reload.
+                    if moved.read > 0 && Instant::now() >= token_check {
+                        token_check = Instant::now() + TOKEN_CHECK_INTERVAL;
+                        if !self.registration.is_still_authorized() {
+                            return Err(Disconnect::Credentials.into());
+                        }
+                    }
                     if moved.read >= LARGE_READ {
                         tokio::task::yield_now().await;
                     }

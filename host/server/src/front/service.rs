@@ -97,6 +97,10 @@ impl FrontService {
             }
         };
         let _working = self.connection.work();
+        if endpoint.operation.admission() != Admission::Probe {
+            let access = &front.options.security.access;
+            access.wait_until_synchronized().await;
+        }
         if known.is_some()
             && forwarded.is_none()
             && let Some(problem) = front.await_files(endpoint, &parts).await

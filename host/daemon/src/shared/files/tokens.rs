@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 use std::{io, thread};
 
 use oncue_access::Access;
@@ -144,6 +145,7 @@ impl Exchange {
     /// Synchronizes the local tokens file with the database and applies the database's tokens.
     /// Returns the reason if the local file is still out of sync.
     fn merge(&mut self) -> io::Result<Option<OutOfSync>> {
+        let began = Instant::now();
         let behind = loop {
             self.read()?;
             match self.merged.take() {
@@ -161,6 +163,8 @@ impl Exchange {
         };
         if let Some((member, access, versions)) = &self.host {
             access.apply_shared(behind.is_some().then_some(&self.set));
+            // Less than a lease, because the other hosts count from this host's last heartbeat.
+            access.note_synchronized(began + member.lease() / 2);
             versions.note_tokens(&self.revision, &self.set, behind.is_none());
             let file_fault = match &behind {
                 Some(OutOfSync::File(error)) => Some(error.to_string()),
