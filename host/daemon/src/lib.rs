@@ -28,6 +28,7 @@ pub mod host;
 pub mod host_lock;
 pub mod listener;
 pub mod log;
+mod log_output;
 mod log_targets;
 mod machine;
 pub mod network;

@@ -15,6 +15,7 @@ use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::reload::{Error, Handle};
 
 use crate::config::Config;
+use crate::log_output;
 use crate::log_targets::with_moved_modules;
 
 /// A default log filter that hides warnings about handlers' HTTP requests, because a handler could
@@ -39,17 +40,19 @@ pub struct Log {
 ///
 /// Write errors are ignored. The log formatter would try to report them on stderr too, and panic
 /// when that fails.
-struct Escaping(io::Stderr);
+struct Escaping {
+    is_json: bool,
+}
 
 impl Write for Escaping {
     fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(entry);
-        let _ = self.0.write_all(escape_json(&text).as_bytes());
+        log_output::write(&escape_json(&text), self.is_json);
         Ok(entry.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        Ok(())
     }
 }
 
@@ -58,13 +61,14 @@ impl Write for Escaping {
 /// # Errors
 /// Returns a usage error if the log filter is invalid.
 pub fn start(config: &Config) -> Result<Log, Failure> {
-    super::panic_hook::install(is_json(config));
+    let is_json = is_json(config);
+    super::panic_hook::install(is_json);
     let written = config.text("log");
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter(written)?)
         .log_internal_errors(false)
-        .with_writer(|| Escaping(io::stderr()));
-    let (started, replace) = if is_json(config) {
+        .with_writer(move || Escaping { is_json });
+    let (started, replace) = if is_json {
         let builder = builder.json().with_filter_reloading();
         let replace = replacing(builder.reload_handle());
         (builder.try_init(), replace)
@@ -110,12 +114,16 @@ pub(super) fn json_line(level: &str, fields: &Value) -> String {
 /// If the log format is JSON, logs a fatal error and returns it with an empty message, so that the
 /// caller does not print it again. Otherwise returns the error unchanged.
 pub(super) fn report_fatal(config: &Config, failure: Failure) -> Failure {
+    if log_output::is_blocked() {
+        // Printing the error would keep the process from exiting.
+        return Failure::new(failure.exit, "");
+    }
     if !is_json(config) {
         return failure;
     }
     let fields = json!({ "message": failure.message, "faults": failure.faults });
     // If stderr cannot be written, the exit code still reports the failure.
-    let _ = writeln!(io::stderr(), "{}", json_line("ERROR", &fields));
+    log_output::write(&format!("{}\n", json_line("ERROR", &fields)), true);
     Failure::new(failure.exit, "")
 }
 
@@ -162,7 +170,7 @@ fn warn_of_hidden_errors(config: &Config) {
         format!("oncue: {message}")
     };
     // Like any log entry, the warning is dropped if stderr cannot be written.
-    let _ = writeln!(io::stderr(), "{line}");
+    log_output::write(&format!("{line}\n"), is_json(config));
 }
 
 impl Log {

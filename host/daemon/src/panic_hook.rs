@@ -13,6 +13,7 @@ use oncue_terminal::exit::Exit;
 use serde_json::json;
 
 use super::log::json_line;
+use super::log_output::is_blocked;
 
 /// Installs the panic hook. If `is_json` is set, panics are written as JSON log entries.
 pub(super) fn install(is_json: bool) {
@@ -20,6 +21,7 @@ pub(super) fn install(is_json: bool) {
     panic::set_hook(Box::new(move |info| {
         match is_json {
             true => write_error(true, &describe(info)),
+            false if is_blocked() => {}
             false => report_as_text(info),
         }
         if panics::is_fatal() {
@@ -39,6 +41,9 @@ fn describe(info: &PanicHookInfo<'_>) -> String {
 /// Writes an error directly to stderr, because the logger may filter it out or may itself have
 /// panicked.
 fn write_error(is_json: bool, message: &str) {
+    if is_blocked() {
+        return;
+    }
     let line = match is_json {
         true => json_line("ERROR", &json!({ "message": message })),
         false => format!("oncue: {}", escape_json(message)),
