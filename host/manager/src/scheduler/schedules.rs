@@ -56,6 +56,8 @@ pub(crate) struct Schedules {
     under_way: Vec<(QueueName, Timestamp, Commit)>,
     /// The message of each schedule's latest run.
     last_runs: BTreeMap<QueueName, MessageId>,
+    /// The searches for an unfinished run that continue at the next check.
+    searches: BTreeMap<QueueName, puts::Search>,
     restored: RestoredSchedules,
     pub(super) stopped: stopped::StoppedSchedules,
 }
@@ -151,6 +153,7 @@ impl Schedules {
     /// Adjusts the schedules after the wall clock jumped by `by` milliseconds to `now`. Returns the
     /// rows that changed.
     pub(crate) fn clock_stepped(&mut self, by: i64, now: Timestamp) -> Vec<RecordChange> {
+        self.searches.clear();
         let mut rows = Vec::new();
         // A schedule with a put in progress is not listed here, and is adjusted when the put
         // completes.
@@ -178,6 +181,7 @@ impl Schedules {
     fn forget(&mut self, queue: &QueueName) {
         self.look_at(queue, None);
         self.entries.remove(queue);
+        self.searches.remove(queue);
         self.under_way.retain(|(name, _, _)| name != queue);
     }
 

@@ -6,7 +6,7 @@ use oncue_manager::ManagerConfig;
 use oncue_manager::scheduler::schedules::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
 
 use crate::rig::Rig;
-use crate::values::{name, queue_patch};
+use crate::values::{name, plain, queue_patch};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -380,4 +380,25 @@ fn a_skipping_schedule_that_waits_for_the_trigger_depth_raises_an_alarm() {
     alter(&mut rig, &[("trigger-max-wait", "1m")]);
     rig.advance(MINUTE);
     assert!(!alarms(&mut rig).contains(&"schedule-stopped"));
+}
+
+#[test]
+fn an_earlier_run_is_found_behind_many_other_messages() {
+    let mut rig = hourly_without_overlap();
+    for _ in 0..12 {
+        rig.put_all(vec![plain("q", "x"); 50]).unwrap();
+    }
+    let depth_after_an_hour = |rig: &mut Rig| {
+        for millis in [HOUR, 1, 1, 1] {
+            rig.advance(millis);
+        }
+        rig.depth("q")
+    };
+    assert_eq!(depth_after_an_hour(&mut rig), 601);
+    alter(&mut rig, &[("default-expiry", "1s")]);
+    let handle = rig.handle.clone();
+    rig.ask(handle.queues().run_schedule(name("q"))).unwrap();
+    rig.advance(MINUTE);
+    alter(&mut rig, &[("default-expiry", "24h")]);
+    assert_eq!(depth_after_an_hour(&mut rig), 601);
 }

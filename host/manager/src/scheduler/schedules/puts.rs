@@ -27,14 +27,27 @@ const MAX_PUTS: usize = 100;
 /// The number of messages that a search for an unfinished run reads at a time.
 const SEARCH_PAGE: usize = 16;
 
-/// The maximum number of pages of messages to read when searching a queue for an unfinished
-/// scheduled run. The search is limited because it blocks the scheduler's thread.
+/// The maximum number of pages that a search for an unfinished run reads per scheduler iteration.
+/// It is limited because the search blocks the scheduler's thread.
 const SEARCH_PAGES: usize = 16;
+
+/// How long a search may delay a run. Otherwise a queue that keeps growing could stop its schedule.
+const SEARCH_TIMEOUT: Millis = 30_000;
+
+/// The progress of a search for an unfinished run.
+#[derive(Debug)]
+pub(super) struct Search {
+    began: Timestamp,
+    /// The next page to read, or `None` before the first page and after the last.
+    cursor: Option<String>,
+}
 
 /// The action to take after checking a schedule.
 enum ScheduleAction {
     /// Nothing is due. Check again at the given time, if any.
     Wait(Option<Timestamp>),
+    /// The search for an unfinished run must continue in the next iteration.
+    Search(Search),
     /// Marks the scheduled time as completed without putting a message.
     Skip(Timestamp),
     /// The put is not possible now, for the given reason.
@@ -60,7 +73,15 @@ impl Schedules {
             let Some((_, queue)) = due.cloned() else {
                 return;
             };
-            match self.next_action(&cx.catalog, &queue, wall) {
+            let search = self.searches.remove(&queue).unwrap_or(Search {
+                began: wall,
+                cursor: None,
+            });
+            match self.next_action(&cx.catalog, &queue, search, wall) {
+                ScheduleAction::Search(search) => {
+                    self.look_at(&queue, Some(wall.after(1)));
+                    self.searches.insert(queue, search);
+                }
                 ScheduleAction::Wait(look) => self.look_at(&queue, look),
                 ScheduleAction::Skip(at) => {
                     tracing::info!(%queue, missed = at.0,
@@ -99,7 +120,13 @@ impl Schedules {
         }
     }
 
-    fn next_action(&self, catalog: &Catalog, queue: &QueueName, now: Timestamp) -> ScheduleAction {
+    fn next_action(
+        &self,
+        catalog: &Catalog,
+        queue: &QueueName,
+        mut search: Search,
+        now: Timestamp,
+    ) -> ScheduleAction {
         let known = catalog.queues.get(queue).zip(self.entries.get(queue));
         let Some((entry, known)) = known else {
             return ScheduleAction::Wait(None);
@@ -122,13 +149,25 @@ impl Schedules {
             // The queue may have moved after the backup, and its new home would make this run too.
             return ScheduleAction::Wait(Some(now.after(AGAIN)));
         }
-        if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
+        let is_late = now.since(due.at) > IN_TIME + now.since(search.began).min(SEARCH_TIMEOUT);
+        if schedule.missed == Missed::Skip && is_late {
             return ScheduleAction::Skip(due.at);
         }
-        if schedule.overlap == Overlap::Skip && self.has_unfinished_run(&catalog.shared, queue) {
-            tracing::info!(%queue,
-                "a scheduled put was skipped, because the previous run has not finished");
-            return ScheduleAction::Put(None, known.position.done(due.at));
+        if schedule.overlap == Overlap::Skip {
+            if self.has_latest_run(&catalog.shared, queue)
+                || finds_run(&catalog.shared, queue, &mut search)
+            {
+                tracing::info!(%queue,
+                    "a scheduled put was skipped, because the previous run has not finished");
+                return ScheduleAction::Put(None, known.position.done(due.at));
+            }
+            if search.cursor.is_some() {
+                if now.since(search.began) < SEARCH_TIMEOUT {
+                    return ScheduleAction::Search(search);
+                }
+                tracing::warn!(%queue,
+                    "the search for an unfinished run timed out, so the scheduled put is made");
+            }
         }
         if !entry.attributes.put {
             return ScheduleAction::Refused(format!(
@@ -198,27 +237,26 @@ impl Schedules {
         self.look_at(queue, Some(now.after(AGAIN)));
     }
 
-    /// Returns whether the message of any run is still on the queue, in any state.
-    fn has_unfinished_run(&self, shared: &ManagerState, queue: &QueueName) -> bool {
+    /// Returns whether the message of the latest run is still on the queue, in any state.
+    fn has_latest_run(&self, shared: &ManagerState, queue: &QueueName) -> bool {
         let last = self.last_runs.get(queue);
         last.is_some_and(|id| matches!(shared.store.find(queue, *id), Ok(Some(_))))
-            || finds_run(shared, queue)
     }
 }
 
-/// Searches the front of the queue for a run's message. The latest run's id is not enough, because
+/// Searches the queue's next pages for a run's message. The latest run's id is not enough, because
 /// runs can finish out of order or be redriven, and a queue move gives messages new ids.
-fn finds_run(shared: &ManagerState, queue: &QueueName) -> bool {
+fn finds_run(shared: &ManagerState, queue: &QueueName, search: &mut Search) -> bool {
     let mut browse = Browse {
         queue: queue.clone(),
-        cursor: None,
+        cursor: search.cursor.take(),
         max: SEARCH_PAGE,
         now: shared.now(),
         ready_only: false,
     };
     for _ in 0..SEARCH_PAGES {
         let Ok(page) = shared.store.browse(&browse) else {
-            break;
+            return false;
         };
         let mut messages = page.messages.iter().map(|it| &it.message);
         // A dead letter is a run of another queue's schedule.
@@ -232,6 +270,7 @@ fn finds_run(shared: &ManagerState, queue: &QueueName) -> bool {
             break;
         }
     }
+    search.cursor = browse.cursor;
     false
 }
 
