@@ -100,3 +100,12 @@ fn fixture(name: &str) -> Vec<u8> {
         .join(name);
     std::fs::read(path).expect("the fixture is read")
 }
+
+#[test]
+fn plugin_wait_reports_a_deleted_process() {
+    let (_home, host) = host_with_version_1();
+    until("the process to be deleted", || {
+        crate::host::oncue(&host, &["process", "delete", "p"]).0 == 0
+    });
+    crate::drain::says(&host, "plugin wait p", 0, "oncue process define p");
+}

@@ -54,7 +54,7 @@ fn a_sender_channel_of_mqsc_carries_messages() {
     mqsc(
         "PING CHANNEL(BERLIN)\nSTOP CHL(TO.BERLIN) MODE(FORCE)",
         4,
-        "1 commands done",
+        "1 command done",
     );
     paris.set_secret("key", &berlin.token_for("paris", &["--transfer", "*"]));
     let alter = format!(

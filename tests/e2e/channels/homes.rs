@@ -225,6 +225,7 @@ fn a_brake_away_from_the_home_holds_for_clients_or_says_that_it_does_not() {
     paris.says("get orders", 4, "[get-disabled]");
     let lease = got.header("oncue-lease").unwrap();
     paris.says(&format!("lease ack {lease}"), 0, "acknowledged");
+    paris.says("queue delete orders", 0, "only the local queue manager");
 }
 
 #[test]

@@ -186,7 +186,14 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
             ""
         };
         let next = rollout::summary(&plugin).map_or(String::new(), |text| format!("; {text}"));
-        let sentence = format!("plugin \"{name}\" serves version {digest}{pinned}{next}");
+        let process = plugin.process.as_str();
+        let sentence = match context.client.ask(Request::get(&["processes", process])) {
+            Err(failure) if failure.code == Some(Code::UnknownProcess) => format!(
+                "plugin \"{name}\" has loaded version {digest}, but its process is not defined; to \
+                 handle messages, run: oncue process define {process}"
+            ),
+            _ => format!("plugin \"{name}\" serves version {digest}{pinned}{next}"),
+        };
         return done(context, &answer, &sentence);
     }
     waited(&["plugins"])?;

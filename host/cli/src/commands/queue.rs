@@ -286,6 +286,7 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
         let what = format!("deleting queue \"{name}\" with all its messages");
         context.screen.confirm(&what, name, args.yes)?;
     }
+    let scope = local_deletion_note(context, name).unwrap_or_default();
     // The bindings are deleted with the queue.
     let exchanges = dangling::exchanges_of(context, name);
     let request = Request::delete(&["queues", name]).query("force", args.force.then_some(true));
@@ -301,11 +302,29 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
         );
         Failure::coded(Code::QueueNotEmpty, message)
     })?;
-    done(context, &answer, &format!("queue \"{name}\" is deleted"))?;
+    done(
+        context,
+        &answer,
+        &format!("queue \"{name}\" is deleted{scope}"),
+    )?;
     dangling::warn_of_backouts(context, name);
     dangling::warn_of_dead_letter_sources(context, name, &exchanges);
     dangling::warn_of_removed_bindings(context, exchanges);
     Ok(())
+}
+
+/// Returns a note if the queue's home is another queue manager, which a deletion does not affect.
+/// A failed query is ignored, because the caller may only have the right to delete the queue.
+fn local_deletion_note(context: &Context, name: &str) -> Option<String> {
+    let answer = context.client.ask(Request::get(&["queues", name])).ok()?;
+    let queue: QueueView = decode(&answer).ok()?;
+    (queue.reason.as_deref() == Some("home-elsewhere")).then(|| {
+        format!(
+            "; this affects only the local queue manager. To delete the queue and its messages at \
+             \"{home}\" (its home queue manager), repeat the command there",
+            home = plain(&queue.attributes["home"])
+        )
+    })
 }
 
 fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {

@@ -19,6 +19,7 @@ mod tally;
 
 use std::path::Path;
 
+use oncue_core::quantity::number_of;
 use oncue_core::text::{decode, decode_latin1};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input;
@@ -172,7 +173,8 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
     } else {
         ""
     };
-    let sum = format!("{done} commands done, {refused} refused{dry}");
+    let commands = number_of(done as u64, "command");
+    let sum = format!("{commands} done, {refused} refused{dry}");
     if refused > 0 {
         return Err(Failure::new(Exit::Refused, sum).with_faults(tally.refusals()));
     }
