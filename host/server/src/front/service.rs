@@ -97,10 +97,7 @@ impl FrontService {
             }
         };
         let _working = self.connection.work();
-        if endpoint.operation.admission() != Admission::Probe {
-            let access = &front.options.security.access;
-            access.wait_until_synchronized().await;
-        }
+        front.await_tokens(endpoint.operation).await;
         if known.is_some()
             && forwarded.is_none()
             && let Some(problem) = front.await_files(endpoint, &parts).await
@@ -250,6 +247,13 @@ impl FrontService {
 }
 
 impl Front {
+    /// Delays a request, other than a probe, while this host may have missed a revocation.
+    async fn await_tokens(&self, operation: Operation) {
+        if operation.admission() != Admission::Probe {
+            self.options.security.access.wait_until_synchronized().await;
+        }
+    }
+
     /// Builds the error response for a store that has no owner. A browser gets an HTML page. Host
     /// names and addresses are shown only to a caller with the right `observe`.
     fn refuse(
