@@ -3,14 +3,17 @@
 //! Queues become declared queues, so that their clients can go on declaring them unchanged. For the
 //! same reason a policy is not turned into arguments: every redeclaration would then be refused.
 
+mod bindings;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_api_types::{ExchangeAttributes, Topology, declaration_argument};
 use oncue_core::declared::{ArgumentValue, Declaration, SERVER_PREFIX};
 use oncue_core::definition::Raw;
 use oncue_core::exchange::{
-    Argument, Arguments, Binding, Destination, ExchangeDefinition, ExchangeKind, ExchangeName,
-    ExchangeTable,
+    Binding, ExchangeDefinition, ExchangeKind, ExchangeName, ExchangeTable,
 };
 use oncue_core::names::QueueName;
 use serde::Serialize;
@@ -416,168 +419,5 @@ impl Import {
                 self.note("exchange", name, Err(NOT_EXPORTED.to_owned()));
             }
         }
-    }
-
-    /// Adds a binding to the import. If one of its exchanges is neither in the file nor `built_in`,
-    /// the binding goes into `skipped` instead. It can still be imported later if the host has that
-    /// exchange.
-    fn add_binding(&mut self, built_in: &ExchangeTable, name: String, binding: Binding) {
-        let mut ends = vec![&binding.source];
-        if let Destination::Exchange(destination) = &binding.destination {
-            ends.push(destination);
-        }
-        ends.retain(|&it| !self.topology.exchanges.contains_key(it) && built_in.get(it).is_none());
-        let missing = Vec::from_iter(ends.iter().map(ToString::to_string));
-        if missing.is_empty() {
-            self.topology.bindings.insert(binding);
-            return;
-        }
-        self.skipped.push(Skipped {
-            what: "binding".to_owned(),
-            name,
-            reason: format!(
-                "the file does not define exchange \"{}\"; define it on the host as durable, and \
-                 import the file again",
-                missing.join("\" or \"")
-            ),
-            pending: Some((binding, missing)),
-        });
-    }
-
-    /// Parses a binding from a RabbitMQ export. Returns `None` for a binding of the default
-    /// exchange, which reaches every queue without bindings.
-    fn read_binding(&self, entry: &Raw) -> Result<Option<Binding>, String> {
-        let topology = &self.topology;
-        let exchange = |field: &str| {
-            let given = text(entry, field).unwrap_or_default();
-            let name = exchange_name(given)?;
-            // The host's exchange of that name may route differently from a skipped one.
-            let is_skipped = |it: &Skipped| it.what == "exchange" && it.name == given;
-            match topology.exchanges.contains_key(&name)
-                || name.is_default()
-                || !self.skipped.iter().any(is_skipped)
-            {
-                true => Ok(name),
-                false => Err(format!("exchange \"{name}\" is not imported")),
-            }
-        };
-        let source = exchange("source")?;
-        if source.is_default() {
-            // The default exchange reaches every queue without bindings.
-            return Ok(None);
-        }
-        let destination = match text(entry, "destination_type") {
-            Some("exchange") => Destination::Exchange(exchange("destination")?),
-            _ => {
-                let queue = QueueName::from_amqp(text(entry, "destination").unwrap_or_default());
-                let queue = queue.ok().filter(|it| topology.declared.contains_key(it));
-                Destination::Queue(queue.ok_or("its queue is not imported")?)
-            }
-        };
-        check_arguments(entry)?;
-        // RabbitMQ exports both an argument without a value and this text as "undefined".
-        let exact =
-            |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));
-        let arguments = fields(entry, "arguments").iter();
-        let arguments = arguments.map(|(name, value)| Some((name.clone(), exact(value)?)));
-        let inexact = "an argument of this binding is a list, a table, a very large number or \
-            \"undefined\", and such a value cannot be imported; have the client create this \
-            binding";
-        let key = text(entry, "routing_key").unwrap_or_default();
-        Ok(Some(Binding {
-            arguments: Arguments(arguments.collect::<Option<_>>().ok_or(inexact)?),
-            ..Binding::new(source, destination, key)
-        }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_advice_for_a_policy_depends_on_its_keys() {
-        for (key, wanted) in [
-            ("alternate-exchange", [true, false]),
-            ("expires", [false, true]),
-        ] {
-            let policy = format!(r#"{{"definition": {{"{key}": "1"}}}}"#);
-            let policy: Raw = serde_json::from_str(&policy).expect("JSON");
-            let reason = policy_reason(&policy);
-            let found = [EXCHANGE_POLICY, QUEUE_POLICY].map(|it| reason.contains(it));
-            assert_eq!(found, wanted, "{key}");
-        }
-    }
-
-    #[test]
-    fn a_quorum_queue_of_rabbitmq_3_without_a_delivery_limit_is_reported() {
-        let file = r#"{"rabbit_version": "VERSION", "queues": [
-            {"name": "classic"}, {"name": "pay", "type": "quorum"},
-            {"name": "five", "type": "quorum", "arguments": {"x-delivery-limit": 5}},
-            {"name": "none", "type": "quorum", "arguments": {"x-delivery-limit": -1}}]}"#;
-        for (version, wanted) in [("3.13.7", vec!["pay"]), ("4.2.5", vec![])] {
-            let file: Raw = serde_json::from_str(&file.replace("VERSION", version)).expect("JSON");
-            let import = convert(&file, None).expect("an import");
-            let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
-            assert_eq!(skipped, wanted, "{version}");
-            assert_eq!(import.topology.declared.len(), 4);
-        }
-    }
-
-    #[test]
-    fn arguments_that_are_not_an_object_are_reported() {
-        let file = r#"{"queues": [{"name": "empty", "arguments": []},
-                                  {"name": "pairs", "arguments": [["x-max-length", 1]]}]}"#;
-        let file: Raw = serde_json::from_str(file).expect("JSON");
-        let import = convert(&file, None).expect("an import");
-        let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
-        assert_eq!(skipped, ["pairs"]);
-    }
-
-    #[test]
-    fn a_default_queue_type_of_quorum_is_reported() {
-        let file = r#"{
-            "vhosts": [{"name": "a", "metadata": {"default_queue_type": "quorum"}},
-                       {"name": "b", "metadata": {"default_queue_type": "classic"}}],
-            "queues": [{"vhost": "a", "name": "q"}, {"vhost": "b", "name": "q"}]}"#;
-        let file: Raw = serde_json::from_str(file).expect("JSON");
-        let is_reported = |vhost: &str| {
-            let import = convert(&file, Some(vhost)).expect("an import");
-            import.skipped.iter().any(|it| it.name == "quorum")
-        };
-        assert!(is_reported("a"));
-        assert!(!is_reported("b"));
-    }
-
-    #[test]
-    fn duplicates_quoted_flags_and_undefined_types_are_not_misread() {
-        let file = r#"{"queues": [
-            {"name": "twice", "arguments": {"x-max-length": 1}},
-            {"name": "twice", "arguments": {"x-max-length": 2}},
-            {"name": "same"}, {"name": "same", "durable": "true"},
-            {"name": "transient", "durable": "false"},
-            {"name": "unclear", "auto_delete": "yes"},
-            {"name": "untyped", "arguments": {"x-queue-type": "undefined"}}]}"#;
-        let file: Raw = serde_json::from_str(file).expect("JSON");
-        let import = convert(&file, None).expect("an import");
-        let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
-        assert_eq!(skipped, ["twice", "transient", "unclear"]);
-        let declared = import.topology.declared.iter();
-        let limits = declared.map(|(name, it)| (name.as_str(), it.arguments.max_length));
-        let wanted = [("same", None), ("twice", Some(1)), ("untyped", None)];
-        assert_eq!(Vec::from_iter(limits), wanted);
-    }
-
-    #[test]
-    fn an_exchange_of_the_host_resolves_only_the_report_that_it_is_missing() {
-        let file = r#"{"exchanges": [{"name": "late", "type": "x-delayed-message"}], "queues": [
-            {"name": "a", "arguments": {"x-dead-letter-exchange": "known"}},
-            {"name": "b", "arguments": {"x-dead-letter-exchange": "unknown"}}]}"#;
-        let file: Raw = serde_json::from_str(file).expect("JSON");
-        let mut skipped = convert(&file, None).expect("an import").skipped;
-        let on_host = BTreeSet::from(["known", "late"].map(str::to_owned));
-        skipped.retain(|it| !it.is_resolved_by(&on_host));
-        let names = Vec::from_iter(skipped.iter().map(|it| it.name.as_str()));
-        assert_eq!(names, ["late", "unknown"]);
     }
 }

@@ -1,0 +1,81 @@
+//! Converts the bindings of a RabbitMQ export, after its exchanges and queues.
+
+use oncue_core::definition::Raw;
+use oncue_core::exchange::{Argument, Arguments, Binding, Destination, ExchangeTable};
+use oncue_core::names::QueueName;
+
+use super::{Import, Skipped, check_arguments, exchange_name, fields, text};
+
+impl Import {
+    /// Adds a binding to the import. If one of its exchanges is neither in the file nor `built_in`,
+    /// the binding goes into `skipped` instead. It can still be imported later if the host has that
+    /// exchange.
+    pub(super) fn add_binding(&mut self, built_in: &ExchangeTable, name: String, binding: Binding) {
+        let mut ends = vec![&binding.source];
+        if let Destination::Exchange(destination) = &binding.destination {
+            ends.push(destination);
+        }
+        ends.retain(|&it| !self.topology.exchanges.contains_key(it) && built_in.get(it).is_none());
+        let missing = Vec::from_iter(ends.iter().map(ToString::to_string));
+        if missing.is_empty() {
+            self.topology.bindings.insert(binding);
+            return;
+        }
+        self.skipped.push(Skipped {
+            what: "binding".to_owned(),
+            name,
+            reason: format!(
+                "the file does not define exchange \"{}\"; define it on the host as durable, and \
+                 import the file again",
+                missing.join("\" or \"")
+            ),
+            pending: Some((binding, missing)),
+        });
+    }
+
+    /// Parses a binding from a RabbitMQ export. Returns `None` for a binding of the default
+    /// exchange, which reaches every queue without bindings.
+    pub(super) fn read_binding(&self, entry: &Raw) -> Result<Option<Binding>, String> {
+        let topology = &self.topology;
+        let exchange = |field: &str| {
+            let given = text(entry, field).unwrap_or_default();
+            let name = exchange_name(given)?;
+            // The host's exchange of that name may route differently from a skipped one.
+            let is_skipped = |it: &Skipped| it.what == "exchange" && it.name == given;
+            match topology.exchanges.contains_key(&name)
+                || name.is_default()
+                || !self.skipped.iter().any(is_skipped)
+            {
+                true => Ok(name),
+                false => Err(format!("exchange \"{name}\" is not imported")),
+            }
+        };
+        let source = exchange("source")?;
+        if source.is_default() {
+            // The default exchange reaches every queue without bindings.
+            return Ok(None);
+        }
+        let destination = match text(entry, "destination_type") {
+            Some("exchange") => Destination::Exchange(exchange("destination")?),
+            _ => {
+                let queue = QueueName::from_amqp(text(entry, "destination").unwrap_or_default());
+                let queue = queue.ok().filter(|it| topology.declared.contains_key(it));
+                Destination::Queue(queue.ok_or("its queue is not imported")?)
+            }
+        };
+        check_arguments(entry)?;
+        // RabbitMQ exports both an argument without a value and this text as "undefined".
+        let exact =
+            |value: &Raw| Argument::of_raw(value).filter(|_| *value != Raw::text("undefined"));
+        let arguments = fields(entry, "arguments").iter();
+        let arguments = arguments.map(|(name, value)| Some((name.clone(), exact(value)?)));
+        let inexact = "an argument of this binding is a list, a table, a very large number or \
+            \"undefined\", and such a value cannot be imported; have the client create this \
+            binding";
+        let key = text(entry, "routing_key").unwrap_or_default();
+        Ok(Some(Binding {
+            arguments: Arguments(arguments.collect::<Option<_>>().ok_or(inexact)?),
+            ..Binding::new(source, destination, key)
+        }))
+    }
+}

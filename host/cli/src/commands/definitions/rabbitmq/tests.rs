@@ -1,0 +1,87 @@
+use super::*;
+
+#[test]
+fn the_advice_for_a_policy_depends_on_its_keys() {
+    for (key, wanted) in [
+        ("alternate-exchange", [true, false]),
+        ("expires", [false, true]),
+    ] {
+        let policy = format!(r#"{{"definition": {{"{key}": "1"}}}}"#);
+        let policy: Raw = serde_json::from_str(&policy).expect("JSON");
+        let reason = policy_reason(&policy);
+        let found = [EXCHANGE_POLICY, QUEUE_POLICY].map(|it| reason.contains(it));
+        assert_eq!(found, wanted, "{key}");
+    }
+}
+
+#[test]
+fn a_quorum_queue_of_rabbitmq_3_without_a_delivery_limit_is_reported() {
+    let file = r#"{"rabbit_version": "VERSION", "queues": [
+        {"name": "classic"}, {"name": "pay", "type": "quorum"},
+        {"name": "five", "type": "quorum", "arguments": {"x-delivery-limit": 5}},
+        {"name": "none", "type": "quorum", "arguments": {"x-delivery-limit": -1}}]}"#;
+    for (version, wanted) in [("3.13.7", vec!["pay"]), ("4.2.5", vec![])] {
+        let file: Raw = serde_json::from_str(&file.replace("VERSION", version)).expect("JSON");
+        let import = convert(&file, None).expect("an import");
+        let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+        assert_eq!(skipped, wanted, "{version}");
+        assert_eq!(import.topology.declared.len(), 4);
+    }
+}
+
+#[test]
+fn arguments_that_are_not_an_object_are_reported() {
+    let file = r#"{"queues": [{"name": "empty", "arguments": []},
+                              {"name": "pairs", "arguments": [["x-max-length", 1]]}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let import = convert(&file, None).expect("an import");
+    let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+    assert_eq!(skipped, ["pairs"]);
+}
+
+#[test]
+fn a_default_queue_type_of_quorum_is_reported() {
+    let file = r#"{
+        "vhosts": [{"name": "a", "metadata": {"default_queue_type": "quorum"}},
+                   {"name": "b", "metadata": {"default_queue_type": "classic"}}],
+        "queues": [{"vhost": "a", "name": "q"}, {"vhost": "b", "name": "q"}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let is_reported = |vhost: &str| {
+        let import = convert(&file, Some(vhost)).expect("an import");
+        import.skipped.iter().any(|it| it.name == "quorum")
+    };
+    assert!(is_reported("a"));
+    assert!(!is_reported("b"));
+}
+
+#[test]
+fn duplicates_quoted_flags_and_undefined_types_are_not_misread() {
+    let file = r#"{"queues": [
+        {"name": "twice", "arguments": {"x-max-length": 1}},
+        {"name": "twice", "arguments": {"x-max-length": 2}},
+        {"name": "same"}, {"name": "same", "durable": "true"},
+        {"name": "transient", "durable": "false"},
+        {"name": "unclear", "auto_delete": "yes"},
+        {"name": "untyped", "arguments": {"x-queue-type": "undefined"}}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let import = convert(&file, None).expect("an import");
+    let skipped = Vec::from_iter(import.skipped.iter().map(|it| it.name.as_str()));
+    assert_eq!(skipped, ["twice", "transient", "unclear"]);
+    let declared = import.topology.declared.iter();
+    let limits = declared.map(|(name, it)| (name.as_str(), it.arguments.max_length));
+    let wanted = [("same", None), ("twice", Some(1)), ("untyped", None)];
+    assert_eq!(Vec::from_iter(limits), wanted);
+}
+
+#[test]
+fn an_exchange_of_the_host_resolves_only_the_report_that_it_is_missing() {
+    let file = r#"{"exchanges": [{"name": "late", "type": "x-delayed-message"}], "queues": [
+        {"name": "a", "arguments": {"x-dead-letter-exchange": "known"}},
+        {"name": "b", "arguments": {"x-dead-letter-exchange": "unknown"}}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let mut skipped = convert(&file, None).expect("an import").skipped;
+    let on_host = BTreeSet::from(["known", "late"].map(str::to_owned));
+    skipped.retain(|it| !it.is_resolved_by(&on_host));
+    let names = Vec::from_iter(skipped.iter().map(|it| it.name.as_str()));
+    assert_eq!(names, ["late", "unknown"]);
+}
