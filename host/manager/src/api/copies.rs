@@ -1,8 +1,10 @@
 //! Turns routed messages into the puts of one unit of work, one copy for each queue.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::amqp::names::DIRECT_REPLY;
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Put, Receipt, Unit};
 use oncue_store::{Commit, CommitError};
@@ -41,6 +43,9 @@ pub(super) struct Copies {
     /// The tracing data for each put in `placed`, in the same order. It is empty if tracing is
     /// disabled.
     traced: Vec<Traced>,
+    /// The copies whose idempotency key depends on their content. A publisher is not told whether
+    /// they were duplicates, because it could then guess an earlier message's body without limit.
+    unreported: BTreeSet<MessageId>,
     began: u64,
     reservations: Reservations,
     /// A scratch buffer for the copies of the message that is being added. It is a field only so
@@ -148,6 +153,7 @@ impl Copies {
             options: routed.publish.options.clone(),
         };
         route.extend_expiry_of_copy(&mut request.options);
+        let is_unreported = shared.avoid_key_conflict(&routed.publish, &mut request);
         let of_repeat = handle.attributes_of_repeat(&request, &mut route)?;
         let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);
         let (size, max) = (request.body.len() as u64, attributes.max_depth);
@@ -170,6 +176,9 @@ impl Copies {
         let (id, putter) = (shared.store.next_id(), putter.map(str::to_owned));
         let mut put = put::build(request, attributes, shared.now(), id, putter)?;
         put.max_depth = Some(max);
+        if is_unreported {
+            self.unreported.insert(id);
+        }
         route.address(&mut put);
         self.built.push((put, route.queue, traced));
         Ok(())
@@ -190,12 +199,16 @@ impl Copies {
     /// future is dropped while the commit is pending.
     ///
     /// Returns `true` if every copy of those messages was a duplicate according to its idempotency
-    /// key.
+    /// key. The copies in `self.unreported` are ignored.
     pub(super) async fn commit(
         &mut self,
         handle: &Handle,
         unit: Unit,
     ) -> Result<bool, CommitError> {
+        let is_reported = |put: &Put| !self.unreported.contains(&put.header.id);
+        let places = self.placed.iter().map(|it| it.0);
+        let reported =
+            Vec::from_iter(places.filter(|it| unit.puts.get(*it).is_some_and(is_reported)));
         let commit = self.submit(handle, unit);
         let mut pending = PendingCopies {
             handle,
@@ -207,7 +220,7 @@ impl Copies {
         let receipt = result?;
         let copies = std::mem::take(pending.copies);
         let is_repeat = |place: usize| receipt.puts.get(place).is_some_and(|it| it.repeated);
-        let repeated = !copies.placed.is_empty() && copies.placed.iter().all(|it| is_repeat(it.0));
+        let repeated = !reported.is_empty() && reported.into_iter().all(is_repeat);
         copies.committed(handle, &receipt);
         Ok(repeated)
     }

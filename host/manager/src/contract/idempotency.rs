@@ -86,3 +86,20 @@ pub(crate) fn scope_to_exchange(options: &mut PutOptions, exchange: &ExchangeNam
     *key = format!("{COPY_KEY_PREFIX}{digits}");
     options.allows_copy_key = true;
 }
+
+/// Makes the idempotency key of an exchange's copy specific to the copy's content and persistence.
+/// A retry still matches the key, but another message can never conflict with it.
+pub(crate) fn scope_to_content(copy: &mut PutRequest) {
+    // An AMQP publish without a delivery mode is non-persistent, whatever the queue's default.
+    let is_amqp = matches!(&copy.options.amqp, Some(it) if it.has_properties());
+    let persistent = copy.options.persistent.or(is_amqp.then_some(false));
+    let mut digest = Sha256::new();
+    digest.update(body_digest(copy));
+    digest.update([persistent.map_or(2, u8::from)]);
+    if let Some(key) = &mut copy.options.idempotency_key {
+        digest.update(key.as_bytes());
+        let digest: [u8; 32] = digest.finalize().into();
+        let digits = digest.map(|byte| format!("{byte:02x}")).concat();
+        *key = format!("{COPY_KEY_PREFIX}{digits}");
+    }
+}

@@ -17,7 +17,8 @@ use oncue_core::names::QueueName;
 use super::ManagerState;
 use super::rerouting::resolve_live;
 use crate::contract::error::{Advice, ApiError};
-use crate::contract::idempotency::scope_to_exchange;
+use crate::contract::idempotency::{scope_to_content, scope_to_exchange};
+use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::contract::routing::{MAX_FAN_OUT, MAX_FAN_OUT_BYTES, Publish, Routed, RoutingChange};
 
@@ -117,6 +118,24 @@ impl ManagerState {
         };
         self.limit_fan_out(&mut routed)?;
         Ok(routed)
+    }
+
+    /// Keeps a reused idempotency key from failing a publish, if `copy` is for a kind of queue that
+    /// any subscriber may bind. Returns whether the copy's key was replaced.
+    ///
+    /// Only the declaration decides, because a queue's limits can change before a retry.
+    pub(crate) fn avoid_key_conflict(&self, publish: &Publish, copy: &mut PutRequest) -> bool {
+        if copy.options.idempotency_key.is_none() || publish.exchange.is_default() {
+            return false;
+        }
+        let Some(queue) = self.queue_state(&copy.queue) else {
+            return false;
+        };
+        let is_passive = (queue.declaration()).is_some_and(|it| !it.arguments.rejects_publishes());
+        if is_passive {
+            scope_to_content(copy);
+        }
+        is_passive
     }
 
     /// Limits a message to one copy for each queue, and applies the fan-out limits.

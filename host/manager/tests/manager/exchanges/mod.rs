@@ -294,8 +294,32 @@ fn a_persistent_publish_is_no_repeat_of_one_without_a_delivery_mode() {
     };
     assert_eq!(send(None), Ok(()));
     assert_eq!(send(None), Ok(()));
-    assert_eq!(send(Some(2)), Err(Code::DuplicateKey));
-    assert_eq!(rig.depth("q"), 1);
+    assert_eq!(send(Some(2)), Ok(()));
+    assert_eq!(send(Some(2)), Ok(()));
+    assert_eq!(rig.depth("q"), 2);
+}
+
+#[test]
+fn a_subscribers_queue_does_not_refuse_a_reused_idempotency_key() {
+    let rig = &mut Rig::new();
+    subscribe(rig, "placed", "placed");
+    rig.define("paid", &[("trigger", "none"), ("idempotency-window", "1s")]);
+    bind(rig, "amq.topic", "paid", "paid");
+    crate::declared::declare(rig, "tap", &[]);
+    bind(rig, "amq.topic", "tap", "#");
+    let send = |rig: &mut Rig, key: &str, body: &str| {
+        let mut keyed = message("amq.topic", key, body);
+        keyed.options.idempotency_key = Some("order".to_owned());
+        publish(rig, keyed).map_err(|error| error.code)
+    };
+    for key in ["placed", "paid", "paid"] {
+        assert_eq!(send(rig, key, "a"), Ok(2));
+    }
+    assert_eq!(send(rig, "paid", "b"), Err(Code::DuplicateKey));
+    rig.advance(2_000);
+    assert_eq!(send(rig, "paid", "b"), Ok(2));
+    assert_eq!(rig.bodies("paid"), ["a", "b"]);
+    assert_eq!(rig.bodies("tap"), ["a", "a", "b"]);
 }
 
 #[test]
