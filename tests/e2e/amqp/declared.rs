@@ -314,3 +314,27 @@ fn the_right_to_get_purges_neither_delayed_messages_nor_a_paused_queue() {
     assert_eq!(reader.purge("q").expect_err("a pause").code, 406);
     assert_eq!(admin.purge("q"), Ok(1));
 }
+
+#[test]
+fn a_paused_auto_delete_queue_keeps_its_messages_until_an_operator_purges_it() {
+    let dirs = Dirs::new();
+    let admin = token(&dirs, &["admin", "--role", "admin"]);
+    let operator = token(&dirs, &["op", "--role", "application", "--operate", "q"]);
+    let (host, address) = start(&dirs, &[]);
+    let bearer = format!("Bearer {admin}");
+    let headers = [("authorization", bearer.as_str())];
+    let client = &mut Client::login(&address, "admin", &admin).expect("a login");
+    client.declare("q", Kind::AutoDelete).expect("a queue");
+    let paused = host.request("POST", "/v1/queues/q/pause", &headers, b"");
+    paused.expect("the host answers").expect(200);
+    client.put("q", "held");
+    assert_eq!(client.ready("q"), 1);
+    client
+        .consume("q", "c", [false, false])
+        .expect("a consumer");
+    client.cancel("c");
+    assert_eq!(client.ready("q"), 1);
+
+    let operator = &mut Client::login(&address, "op", &operator).expect("a login");
+    assert_eq!(operator.purge("q"), Ok(1));
+}

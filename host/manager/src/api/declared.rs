@@ -17,6 +17,7 @@ use crate::contract::declared::{
 };
 use crate::contract::error::ApiError;
 use crate::queues::QueueState;
+use crate::queues::declared::is_auto_deletable;
 
 impl Declared<'_> {
     /// Returns a queue as clients see it, which excludes one that is being created or deleted.
@@ -339,14 +340,16 @@ impl Declared<'_> {
     }
 
     /// Returns the depth of a non-exclusive auto-delete queue, or `None` for any other queue. A
-    /// queue with a plugin also gives `None`, because the plugin counts as a consumer that never
-    /// leaves.
+    /// queue that would outlive its last consumer, as during a pause, also gives `None`.
     #[must_use]
     pub fn auto_delete_depth(self, name: &QueueName) -> Option<u64> {
         let queue = self.find(name)?;
         let declaration = queue.declaration()?;
-        let has_plugin = queue.attributes.load().process.is_some();
-        (declaration.auto_delete && !declaration.exclusive && !has_plugin).then(|| queue.depth())
+        let consumers = &self.shared.consumers;
+        let is_held = consumers
+            .get(name)
+            .is_some_and(|it| it.is_held_by_operator(consumers));
+        (!declaration.exclusive && is_auto_deletable(&queue, is_held)).then(|| queue.depth())
     }
 
     /// Begins to delete the exclusive queues of a connection that has ended, and returns their

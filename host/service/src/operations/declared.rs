@@ -226,6 +226,16 @@ impl Declared<'_> {
         let _ = self.handle().declared().await_deletion(queue).await;
     }
 
+    /// Returns whether purging or deleting a queue is audited. This applies to every queue whose
+    /// messages can survive a restart, even if it has auto-delete or `x-expires`.
+    fn is_removal_audited(self, queue: &QueueName) -> bool {
+        let declared = self.handle().declared();
+        match declared.declaration(queue) {
+            Some(declaration) => declaration.durable && !declaration.exclusive,
+            None => declared.is_lasting(queue),
+        }
+    }
+
     /// Deletes a queue with its messages, and returns how many were ready. A missing queue is no
     /// error.
     pub async fn delete(
@@ -239,7 +249,7 @@ impl Declared<'_> {
             self.definitions().check_deletion(queue).await?;
             declared.delete(queue, only_if, owner.connection()).await
         };
-        if declared.is_lasting(queue) {
+        if self.is_removal_audited(queue) {
             return self
                 .perform_with(DeleteQueue, OnQueue(queue), work, count)
                 .await;
@@ -265,17 +275,19 @@ impl Declared<'_> {
                 false => declared.purge_ready(queue, owner.connection()).await,
             }
         };
-        if !declared.is_lasting(queue) {
-            let purged = match self.authorize(PurgeQueue, OnQueue(queue)) {
+        let declaration = declared.declaration(queue);
+        let is_defined = declaration.is_none() && declared.is_lasting(queue);
+        let operation = match may_operate || is_defined {
+            true => ClearQueue,
+            false => PurgeQueue,
+        };
+        if !self.is_removal_audited(queue) {
+            let purged = match self.authorize(operation, OnQueue(queue)) {
                 Ok(()) => work.await,
                 Err(error) => Err(error),
             };
             return self.audit_refusal("queue-clear", queue, purged);
         }
-        let operation = match declared.declaration(queue) {
-            Some(_) if !may_operate => PurgeQueue,
-            _ => ClearQueue,
-        };
         self.perform_with(operation, OnQueue(queue), work, count)
             .await
     }

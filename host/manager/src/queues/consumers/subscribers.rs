@@ -319,7 +319,7 @@ impl Subscribers {
         let remaining = self.remove_from(shared, &mut state, id, None);
         // The lock is still held, so that no new consumer joins a queue that is then auto-deleted.
         if remaining == Some(0) {
-            shared.last_consumer_left(&self.queue);
+            shared.last_consumer_left(&self.queue, self.is_held_by_operator(&shared.consumers));
         }
     }
 
@@ -328,7 +328,7 @@ impl Subscribers {
         // The lock stays held, for the same reason as in `cancel`.
         let state = self.state.lock();
         if state.all.is_empty() {
-            shared.last_consumer_left(&self.queue);
+            shared.last_consumer_left(&self.queue, self.is_held_by_operator(&shared.consumers));
         }
     }
 

@@ -342,6 +342,21 @@ impl DeclaredQueues {
     }
 }
 
+/// Returns whether a queue is of a kind that its client does not return to after reconnecting.
+fn is_reply_queue(queue: &QueueState, declaration: &Declaration) -> bool {
+    declaration.exclusive || (!declaration.durable && queue.name.is_server_named())
+}
+
+/// Returns whether losing its last consumer would delete a queue. `is_held` says whether an
+/// operator has stopped the queue's deliveries.
+pub(crate) fn is_auto_deletable(queue: &QueueState, is_held: bool) -> bool {
+    queue.declaration().is_some_and(|it| {
+        // The exceptions keep short-lived queues from piling up while the host is paused.
+        let is_kept = is_held && !is_reply_queue(queue, it) && (it.durable || queue.depth() > 0);
+        it.auto_delete && !is_kept && queue.attributes.load().process.is_none()
+    })
+}
+
 impl ManagerState {
     /// Restarts a queue's `x-expires` idle timer, and drops any messages beyond its length limit.
     /// Call this before a client gets or counts messages. The caller must not hold any lock on the
@@ -364,16 +379,15 @@ impl ManagerState {
     }
 
     /// Restarts a queue's `x-expires` idle timer after its last consumer has left. Also deletes an
-    /// auto-delete queue, unless a plugin handles its messages or the host is stopping.
-    pub(crate) fn last_consumer_left(&self, queue: &Arc<QueueState>) {
+    /// auto-delete queue, unless the queue must be kept or the host is stopping. `is_held` says
+    /// whether an operator has stopped the queue's deliveries.
+    pub(crate) fn last_consumer_left(&self, queue: &Arc<QueueState>, is_held: bool) {
         let Some(declared) = &queue.declared else {
             return;
         };
         declared.note_use(self.now());
-        let has_plugin = queue.attributes.load().process.is_some();
-        let is_unwanted = declared.declaration.auto_delete && !has_plugin;
         // A stopping host disconnects consumers that will come back for their messages.
-        if is_unwanted && self.phase() == super::Phase::Running {
+        if is_auto_deletable(queue, is_held) && self.phase() == super::Phase::Running {
             let cause = "its last consumer left; declare it without auto-delete to keep it";
             self.delete_unused(queue, cause);
         }
@@ -389,10 +403,7 @@ impl ManagerState {
         let Some(declared) = queue.declared.as_ref().filter(|it| !it.may_be_outdated) else {
             return;
         };
-        let declaration = &declared.declaration;
-        let is_reply_queue =
-            declaration.exclusive || (!declaration.durable && queue.name.is_server_named());
-        if !is_reply_queue && !queue.is_deleting() {
+        if !is_reply_queue(queue, &declared.declaration) && !queue.is_deleting() {
             declared.deletion_cause.get_or_init(|| cause);
         }
         self.begin_deletion(queue, None);
