@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use oncue_api_types::client::{Changes, DefinitionChange, QueuesPage};
+use oncue_core::names::QueueName;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::text::escape_line;
 use oncue_terminal::render::time::number_of;
@@ -68,17 +69,22 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         );
         screen.line(&escape_line(&line))?;
     }
-    let mut summary = summary(
-        wanted.len() + file.topology.count(),
-        changed.len(),
-        args.dry_run,
-    );
+    let mut summary = summary(count_definitions(&file), changed.len(), args.dry_run);
     if !skipped.is_empty() {
         summary.push_str(&format!("; {} not imported (marked !)", skipped.len()));
     }
     screen.say(&summary);
     warn();
     Ok(())
+}
+
+/// Counts the objects in a file. `[declared.NAME]` and `[queue.NAME]` describe the same queue.
+fn count_definitions(file: &reading::DefinitionsFile) -> usize {
+    let declared = BTreeSet::from_iter(file.topology.declared.keys().map(QueueName::as_str));
+    let objects = file.objects.iter();
+    let others =
+        objects.filter(|it| it.what != ObjectKind::Queue || !declared.contains(it.name.as_str()));
+    others.count() + file.topology.count()
 }
 
 fn request_body(file: &reading::DefinitionsFile) -> Value {
