@@ -233,8 +233,9 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
         let added = add_exchange(&mut import.topology, &built_in, entry);
         import.note("exchange", name_of(entry), added);
     }
+    let default_type = defaults_to_quorum(file, vhost).then_some("quorum");
     for entry in ours("queues") {
-        let added = add_queue(&mut import.topology, entry);
+        let added = add_queue(&mut import.topology, entry, default_type);
         import.note("queue", name_of(entry), added);
     }
     for entry in ours("bindings") {
@@ -261,7 +262,7 @@ pub(super) fn convert(file: &Raw, vhost: Option<&str>) -> Result<Import, String>
             import.note(what, name, Err(reason.to_owned()));
         }
     }
-    if defaults_to_quorum(file, vhost) {
+    if default_type.is_some() {
         let reason = Err(NO_DEFAULT_TYPE.to_owned());
         import.note("default queue type", "quorum".to_owned(), reason);
     }
@@ -344,7 +345,11 @@ fn add_exchange(
     insert_first(&mut topology.exchanges, name, attributes)
 }
 
-fn add_queue(topology: &mut Topology, entry: &Raw) -> Result<(), String> {
+fn add_queue(
+    topology: &mut Topology,
+    entry: &Raw,
+    default_type: Option<&str>,
+) -> Result<(), String> {
     let name = text(entry, "name").ok_or("it has no name")?;
     let name = QueueName::from_amqp(name).map_err(|error| error.to_string())?;
     if name.is_reserved() || name.as_str().starts_with(SERVER_PREFIX) {
@@ -356,8 +361,10 @@ fn add_queue(topology: &mut Topology, entry: &Raw) -> Result<(), String> {
     check_arguments(entry)?;
     let arguments = fields(entry, "arguments").iter();
     let arguments = arguments.map(|(name, value)| (name.as_str(), declaration_argument(value)));
-    // The type can come from the virtual host's default. An argument takes precedence.
-    let kind = text(entry, "type").map(|kind| ("x-queue-type", ArgumentValue::Text(kind)));
+    // An argument takes precedence over the queue's type, and that over the virtual host's default.
+    let kind = text(entry, "type")
+        .or(default_type)
+        .map(|kind| ("x-queue-type", ArgumentValue::Text(kind)));
     let auto_delete = flag(entry, "auto_delete", false)?;
     // RabbitMQ can export this type for a classic queue that was declared without a type.
     let untyped = ("x-queue-type", ArgumentValue::Text("undefined"));

@@ -85,3 +85,16 @@ fn an_exchange_of_the_host_resolves_only_the_report_that_it_is_missing() {
     let names = Vec::from_iter(skipped.iter().map(|it| it.name.as_str()));
     assert_eq!(names, ["late", "unknown"]);
 }
+
+#[test]
+fn an_untyped_queue_gets_the_default_type_of_its_virtual_host() {
+    use oncue_core::declared::QueueKind::{Classic, Quorum};
+
+    let file = r#"{"metadata": {"default_queue_type": "quorum"}, "queues": [
+        {"name": "a"}, {"name": "b", "type": "classic"},
+        {"name": "c", "arguments": {"x-queue-type": "classic"}}]}"#;
+    let file: Raw = serde_json::from_str(file).expect("JSON");
+    let declared = convert(&file, None).expect("an import").topology.declared;
+    let kinds = Vec::from_iter(declared.values().map(|it| it.arguments.kind));
+    assert_eq!(kinds, [Quorum, Classic, Classic]);
+}
