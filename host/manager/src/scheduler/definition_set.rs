@@ -211,6 +211,10 @@ fn check_plan(
             Some(new) => declared::home_fault_of(&cx.shared, new, definition),
             None => declared::home_fault(&cx.shared, name, definition),
         });
+        found.extend(match plan.declarations.queues.get(name) {
+            Some(new) => declared::conflicts::attribute_faults_of(new, definition),
+            None => declared::conflicts::attribute_faults(&cx.catalog, name, definition),
+        });
         found.extend(declared::conflicts::limit_faults(
             &cx.shared, name, definition,
         ));

@@ -13,7 +13,7 @@ use super::alarms::Subject;
 use super::catalog::{Catalog, bound};
 use super::channels::ChannelTable;
 use super::context::Context;
-use super::declared::conflicts::adoption_fault;
+use super::declared::conflicts::{adoption_fault, attribute_faults};
 use super::definitions::processes::stage_process_removal;
 use super::exchanges::{check_subscriptions, with_manifest_routing};
 use super::main_loop::Manager;
@@ -260,6 +260,7 @@ fn claimed_queues(
         }
         let mut faults = definition.check_for(queue);
         faults.extend(catalog.backout_cycle(queue, &definition));
+        faults.extend(attribute_faults(catalog, queue, &definition));
         faults.extend(channels.usage_fault(queue, &definition));
         faults.extend(catalog.shared.encoded_name_fault(queue));
         let known = catalog.queues.get(queue);

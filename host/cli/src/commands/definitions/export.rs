@@ -1,6 +1,7 @@
 //! The `export` command.
 
 use oncue_api_types::Topology;
+use oncue_core::declared::QueueKind;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::values::at;
 use serde_json::{Map, Value, json};
@@ -62,6 +63,11 @@ fn entries(defined: &HostDefinition, topology: &Topology, all: bool) -> Vec<Attr
     {
         let implied = json!(declaration.attributes().to_raw());
         entries.retain(|(name, value)| at(&implied, name) != value);
+        // This is the default, which `apply` refuses as an explicit value on a classic queue.
+        if declaration.arguments.kind == QueueKind::Classic {
+            entries
+                .retain(|(name, value)| *name != "default-persistence" || *value != "persistent");
+        }
     }
     entries
 }

@@ -1,10 +1,11 @@
-//! Refuses an operator's definitions that would report success while a queue's declaration goes on
-//! deleting messages.
+//! Refuses definitions that would report success although a queue's declaration overrules them.
 
-use oncue_core::definition::{Change, Fault, Origin, QueueDefinition, QueuePatch};
+use oncue_core::declared::{Declaration, QueueKind};
+use oncue_core::definition::{Change, Delivery, Fault, Origin, QueueDefinition, QueuePatch, Usage};
 use oncue_core::names::QueueName;
 
 use crate::queues::ManagerState;
+use crate::scheduler::catalog::Catalog;
 
 /// The error text for an operator or a plugin manifest that tries to define a queue which a client
 /// declared as non-durable or exclusive.
@@ -41,23 +42,28 @@ pub(crate) fn adoption_fault(shared: &ManagerState, queue: &QueueName) -> Option
     Some(Fault { message, ..fault })
 }
 
-/// Keeps an AMQP client's `x-message-ttl` in effect when an operator resets `default-expiry`.
+/// Keeps a queue's declaration in effect when an operator resets `default-expiry` or `delivery`.
 ///
-/// If `patch` resets that attribute and no manifest sets it, `definition` gets the TTL with which
-/// the client declared the queue, instead of the built-in default.
-pub(crate) fn restore_declared_expiry(
+/// If `patch` resets such an attribute and no manifest sets it, `definition` gets the value that
+/// the declaration implies, instead of the built-in default.
+pub(crate) fn restore_declared_defaults(
     shared: &ManagerState,
     queue: &QueueName,
     patch: &QueuePatch,
     definition: &mut QueueDefinition,
 ) {
-    if matches!(patch.default_expiry, Some(Change::Reset))
-        && definition.origin("default-expiry") == Origin::Default
+    let is_unset = |name: &str| definition.origin(name) == Origin::Default;
+    let resets_expiry =
+        matches!(patch.default_expiry, Some(Change::Reset)) && is_unset("default-expiry");
+    let resets_delivery = matches!(patch.delivery, Some(Change::Reset)) && is_unset("delivery");
+    if (resets_expiry || resets_delivery)
         && let Some(state) = shared.queue_state(queue)
         && let Some(declaration) = state.declaration()
     {
+        let implied = declaration.attributes();
         definition.alter(&QueuePatch {
-            default_expiry: declaration.attributes().default_expiry,
+            default_expiry: implied.default_expiry.filter(|_| resets_expiry),
+            delivery: implied.delivery.filter(|_| resets_delivery),
             ..QueuePatch::default()
         });
     }
@@ -100,4 +106,81 @@ pub(crate) fn limit_faults(
         refuse("max-depth", "x-max-length", length);
     }
     faults
+}
+
+/// Returns the [`attribute_faults_of`] an existing queue that `definition` would add. A conflict
+/// that the queue already has must not block other changes, or the loading of its plugin.
+pub(crate) fn attribute_faults(
+    catalog: &Catalog,
+    queue: &QueueName,
+    definition: &QueueDefinition,
+) -> Vec<Fault> {
+    let state = catalog.shared.queue_state(queue);
+    let Some(declaration) = state.as_ref().and_then(|it| it.declaration()) else {
+        return Vec::new();
+    };
+    let mut faults = attribute_faults_of(declaration, definition);
+    if let Some(entry) = catalog.queues.get(queue) {
+        let existing = attribute_faults_of(declaration, &entry.definition);
+        faults.retain(|it| !existing.contains(it));
+    }
+    faults
+}
+
+/// Returns a validation error for each attribute that cannot work on a queue with `declaration`.
+pub(crate) fn attribute_faults_of(
+    declaration: &Declaration,
+    definition: &QueueDefinition,
+) -> Vec<Fault> {
+    let attributes = definition.resolve();
+    let is_quorum = declaration.arguments.kind == QueueKind::Quorum;
+    let highest_priority = declaration.priority(u8::MAX);
+    // The order that the declaration implies hides a manifest's value.
+    let wants_priorities = attributes.delivery == Delivery::Priority
+        || matches!(
+            definition.base.delivery,
+            Some(Change::Set(Delivery::Priority))
+        );
+    let sets_persistence = definition.origin("default-persistence") != Origin::Default;
+    let checks = [
+        (
+            "usage",
+            attributes.usage == Usage::Transmission,
+            "cannot be \"transmission\", because a client declared the queue, so it may discard \
+             messages; use another queue for the channel",
+        ),
+        (
+            "delivery",
+            wants_priorities && highest_priority == 0,
+            "must stay \"fifo\", because a client declared the queue without priorities; use a \
+             queue that is declared with x-max-priority",
+        ),
+        (
+            "trigger-priority",
+            attributes.trigger_priority > highest_priority,
+            "is above the highest priority that the queue was declared with, so no AMQP message \
+             would fire the trigger; lower or remove it",
+        ),
+        (
+            "default-priority",
+            attributes.default_priority > 0,
+            "does not apply to AMQP messages on a queue that a client declared; remove it, and \
+             have the publishers set a priority",
+        ),
+        (
+            "default-persistence",
+            !is_quorum && sets_persistence && attributes.default_persistent,
+            "does not make AMQP messages persistent on a queue that a client declared; remove or \
+             reset it, and publish with delivery mode 2 or use a quorum queue",
+        ),
+        (
+            "default-persistence",
+            is_quorum && !attributes.default_persistent,
+            "cannot be \"non-persistent\", because a quorum queue persists every message; remove it",
+        ),
+    ];
+    let failed = checks.into_iter().filter(|(_, conflicts, _)| *conflicts);
+    failed
+        .map(|(name, _, text)| Fault::new(name, text))
+        .collect()
 }

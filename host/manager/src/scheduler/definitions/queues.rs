@@ -25,7 +25,7 @@ use crate::scheduler::context::Context;
 use crate::scheduler::dead_letter_alarms::{former_holder, former_holder_row};
 use crate::scheduler::declared;
 use crate::scheduler::declared::conflicts::{
-    lifetime_fault, limit_faults, restore_declared_expiry,
+    attribute_faults, lifetime_fault, limit_faults, restore_declared_defaults,
 };
 use crate::scheduler::exchanges::with_unbound;
 use crate::scheduler::homes::holds::home_fault;
@@ -131,7 +131,7 @@ impl Manager {
         let entry = self.cx.catalog.queue(&name)?;
         let mut definition = entry.definition.clone();
         definition.alter(patch);
-        restore_declared_expiry(&self.shared, &name, patch, &mut definition);
+        restore_declared_defaults(&self.shared, &name, patch, &mut definition);
         check_queue(&self.cx, &self.channels, &name, &definition)?;
         let (before, after) = (entry.attributes.entries(), definition.resolve().entries());
         let dropped = dropped_parts(&before, &after, |name| patch.sets(name));
@@ -353,6 +353,7 @@ pub(crate) fn check_queue(
     faults.extend(cron_fault(&cx.catalog, name, definition));
     faults.extend(home_fault(cx, name, definition));
     faults.extend(declared::home_fault(&cx.shared, name, definition));
+    faults.extend(attribute_faults(&cx.catalog, name, definition));
     faults.extend(limit_faults(&cx.shared, name, definition));
     faults.extend(channels.usage_fault(name, definition));
     faults.extend(cx.shared.encoded_name_fault(name));

@@ -1,7 +1,7 @@
 //! Warnings about, and refusals of, attributes that a queue's declaration overrules.
 
 use oncue_core::code::Code;
-use oncue_core::declared::ArgumentValue::Integer;
+use oncue_core::declared::ArgumentValue::{Integer, Text};
 use oncue_core::declared::Declaration;
 use oncue_manager::contract::declared::Connection;
 use oncue_manager::contract::definition_set::DefinitionSet;
@@ -95,4 +95,25 @@ fn one_file_cannot_declare_a_queue_with_arguments_and_give_it_another_home() {
         planned.expect_err("a refusal").code,
         Code::InvalidDefinition
     );
+}
+
+#[test]
+fn an_attribute_that_cannot_work_for_amqp_messages_is_refused() {
+    for (kind, attribute) in [
+        ("classic", ("usage", "transmission")),
+        ("classic", ("delivery", "priority")),
+        ("classic", ("trigger-priority", "1")),
+        ("classic", ("default-persistence", "persistent")),
+        ("quorum", ("default-persistence", "non-persistent")),
+        ("quorum", ("default-priority", "7")),
+        ("quorum", ("trigger-priority", "6")),
+    ] {
+        let mut rig = Rig::new();
+        declare(&mut rig, "q", &[("x-queue-type", Text(kind))]);
+        let error = rig.try_define("q", &[attribute]).expect_err("a refusal");
+        assert_eq!(error.code, Code::InvalidDefinition, "{attribute:?}");
+        assert!(refusal_of_apply(&mut rig, attribute).contains(attribute.0));
+        let loaded = rig.update(update("p", ready("p", "1"), &[], &[("q", &[attribute])]));
+        assert!(loaded.expect_err("a refusal").contains(attribute.0));
+    }
 }
