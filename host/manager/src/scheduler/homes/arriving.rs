@@ -2,6 +2,7 @@
 //! progress.
 
 use oncue_core::canary::canary;
+use oncue_core::definition::Delivery;
 use oncue_core::home::{Move, MovePhase, Needs};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
@@ -49,6 +50,8 @@ impl HomeTable {
         let mut unmet = needs.unmet(from, &entry.attributes, catalog.handler_of(entry).is_some());
         let is_moving = row.current.is_some();
         let is_busy = catalog.shared.homes.moves.read().len() >= MAX_MOVES;
+        // A declared queue can move only if it has no arguments, so it has no priorities.
+        let needs_fifo = needs.precautions.as_ref().is_some_and(|it| it.is_declared);
         for (lacks, cure) in [
             (
                 is_moving,
@@ -64,6 +67,11 @@ impl HomeTable {
                 "a client declared the queue at the destination, so it would discard messages that \
                  the source keeps, such as rejected ones (delete the destination's queue, then \
                  create it with \"oncue queue define\")",
+            ),
+            (
+                needs_fifo && entry.attributes.delivery != Delivery::Fifo,
+                "a client declared the queue without priorities, but the destination would reorder \
+                 its messages by priority (set delivery=fifo at the destination)",
             ),
             (
                 catalog.host.store_stopped,

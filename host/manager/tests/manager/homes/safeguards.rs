@@ -271,3 +271,18 @@ fn only_a_declared_queue_moves_onto_a_declared_queue() {
         assert_eq!(net.order(A, to(B)).err().map(|it| it.code), expected);
     }
 }
+
+#[test]
+fn a_declared_queue_moves_only_onto_a_fifo_queue() {
+    let mut net = Net::new();
+    let rig = &mut net.at[A];
+    let handle = rig.handle.clone();
+    rig.ask(handle.queues().delete(name("q"), false))
+        .expect("a deletion");
+    crate::declared::declare(rig, "q", &[]);
+    rig.define("q", &[("home", "a")]);
+    for (delivery, expected) in [("priority", Some(Code::MoveRefused)), ("fifo", None)] {
+        net.at[B].define("q", &[("delivery", delivery)]);
+        assert_eq!(net.order(A, to(B)).err().map(|it| it.code), expected);
+    }
+}
