@@ -7,6 +7,7 @@ use askama::Template;
 use axum::Extension;
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
+use oncue_core::amqp::check_settable;
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{Fault, Raw};
@@ -239,6 +240,8 @@ pub(super) fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
             _ if line.trim().is_empty() => {}
             Some((name, text)) if !name.trim().is_empty() => {
                 let (name, text) = (name.trim().to_owned(), text.trim().to_owned());
+                let refusal = check_settable(&name).err();
+                faults.extend(refusal.map(|it| Fault::new("properties", it)));
                 options.properties.push((name, text));
             }
             _ => faults.push(Fault::new(
@@ -350,6 +353,12 @@ mod tests {
         let text = |code: Code| failure_notice(&PageError::from(Problem::new(code, "why")));
         assert!(text(Code::QueueFull).starts_with("Nothing was put: "));
         assert!(text(Code::CommitUnknown).starts_with("The message may have been put"));
+    }
+
+    #[test]
+    fn a_property_that_only_the_host_sets_is_refused() {
+        let faults = read(&Form::of("properties=amqp-exchange%3Dx")).expect_err("a fault");
+        assert_eq!(faults[0].path, ["properties"]);
     }
 
     #[test]

@@ -363,7 +363,7 @@ pub(super) fn publish(context: &Context, args: &PublishArgs) -> Result<(), Failu
         );
     let answer = context
         .client
-        .ask(put::with_fields(request, &args.fields))?;
+        .ask(put::with_fields(request, &args.fields)?)?;
     let PublishAnswer { queues, repeated } = decode(&answer)?;
     let sentence = match queues {
         _ if repeated => format!(

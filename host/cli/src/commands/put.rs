@@ -34,6 +34,7 @@ const MAX_UNIT_BYTES: usize = 1 << 20;
 pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
     warn_of_zero_expiry(context, args.fields.expiry.as_deref());
     let fields = Fields::new(&args.fields);
+    fields.check_properties()?;
     let mut putter = Putter {
         context,
         queue: args.queue.as_str(),

@@ -60,6 +60,20 @@ fn is_derived_property(name: &str) -> bool {
     ALL.contains(&name)
 }
 
+/// Checks that a user may set the message property `name`.
+///
+/// # Errors
+/// Returns the error text if only the host sets that property.
+pub fn check_settable(name: &str) -> Result<(), String> {
+    if ![EXCHANGE, ROUTING_KEY, USER_ID].contains(&name) {
+        return Ok(());
+    }
+    Err(format!(
+        "cannot set or change \"{name}\", because that property records how the message was \
+         published; leave it out, or publish a new message"
+    ))
+}
+
 /// Returns the properties that handlers and HTTP clients see. For a published message these include
 /// its scalar AMQP headers, its exchange and routing key, and the basic properties that have no
 /// field in [`Header`]. [`OWN_EXPIRY`] is left out.

@@ -2,6 +2,7 @@
 //! mark a dead letter as resent, so that a redrive does not deliver it a second time.
 
 use bytes::Bytes;
+use oncue_core::amqp::{USER_ID, check_settable};
 use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::lineage::{Event, EventKind};
@@ -109,19 +110,32 @@ fn check_not_in_doubt(original: &Message, to: &QueueName) -> Result<(), ApiError
     Err(ApiError::new(Code::MessageInUse, text))
 }
 
+/// Refuses an edit of a property that only the host sets. Removing the user id is allowed, because
+/// every copy loses it.
+fn check_properties(edit: &Edit) -> Result<(), ApiError> {
+    let set = edit.options.properties.iter().map(|(name, _)| name);
+    let unset = edit.unset.iter().filter(|name| name.as_str() != USER_ID);
+    for name in set.chain(unset) {
+        check_settable(name).map_err(|text| ApiError::new(Code::InvalidMessage, text))?;
+    }
+    Ok(())
+}
+
 impl Messages<'_> {
     /// Builds the put for an edited copy of the message `original`, which is on `queue`. Blocks
     /// while reading the body.
     ///
     /// # Errors
     /// Same as [`Messages::body`], or `message-in-use` if the copy could repeat a database
-    /// transaction, or `invalid-message` if the queue would shorten the requested expiry.
+    /// transaction, or `invalid-message` if the queue would shorten the requested expiry or the
+    /// edit changes a property that only the host sets.
     pub fn copy_of(
         self,
         queue: &QueueName,
         original: &Message,
         edit: Edit,
     ) -> Result<PutRequest, ApiError> {
+        check_properties(&edit)?;
         let to = edit
             .to
             .unwrap_or_else(|| resend_target(queue, original).clone());

@@ -528,3 +528,19 @@ fn an_imported_dead_letter_does_not_regain_replaced_cc_keys() {
         assert_eq!(options.amqp.unwrap().header("CC").is_none(), is_rerouted);
     }
 }
+
+#[test]
+fn a_resend_cannot_edit_the_routing_key() {
+    let mut rig = Rig::new();
+    rig.define("q", &[]);
+    rig.put_with("q", "m", published(None));
+    let original = rig.browse("q").remove(0).message;
+    let (mut set, mut unset) = (Edit::default(), Edit::default());
+    let key = "amqp-routing-key".to_owned();
+    set.options.properties.push((key.clone(), "zz".to_owned()));
+    unset.unset.push(key);
+    for edit in [set, unset] {
+        let copy = rig.handle.messages().copy_of(&name("q"), &original, edit);
+        assert_eq!(copy.err().map(|it| it.code), Some(Code::InvalidMessage));
+    }
+}

@@ -1,5 +1,6 @@
 //! Converts the options that set a message's fields to HTTP headers or to JSON.
 
+use oncue_core::amqp::check_settable;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::fields::FieldArgs;
 use oncue_terminal::properties::add_property;
@@ -32,8 +33,13 @@ pub(in crate::commands) fn fields_json(args: &FieldArgs) -> Result<Map<String, V
 }
 
 /// Adds the command-line options that set message fields to the request for a single message.
-pub(in crate::commands) fn with_fields(request: Request, args: &FieldArgs) -> Request {
-    Fields::new(args).add_to(request)
+pub(in crate::commands) fn with_fields(
+    request: Request,
+    args: &FieldArgs,
+) -> Result<Request, Failure> {
+    let fields = Fields::new(args);
+    fields.check_properties()?;
+    Ok(fields.add_to(request))
 }
 
 /// A message's fields as HTTP headers, collected from the dedicated options and from `-H`.
@@ -67,6 +73,15 @@ impl Fields {
         let properties = properties.map(|(name, value)| (property_header(name), value.clone()));
         let given = args.header.iter().cloned();
         Self(given.chain(own).chain(properties).collect())
+    }
+
+    /// Refuses the properties that only the host sets, because the host would drop them.
+    pub(super) fn check_properties(&self) -> Result<(), Failure> {
+        self.0
+            .iter()
+            .filter_map(|(name, _)| name.strip_prefix(PROPERTY_PREFIX))
+            .try_for_each(check_settable)
+            .map_err(|message| Failure::new(Exit::Usage, message))
     }
 
     /// Returns the JSON fields for message `number` of a batch. The number is appended to the
@@ -226,6 +241,16 @@ mod tests {
             500,
             &["these 500 messages were put", "keeps them"],
         );
+    }
+
+    #[test]
+    fn a_property_that_only_the_host_sets_is_refused() {
+        let args = FieldArgs {
+            property: vec![("amqp-routing-key".to_owned(), "zz".to_owned())],
+            ..FieldArgs::default()
+        };
+        let failure = Fields::new(&args).check_properties().expect_err("refused");
+        assert_eq!(failure.exit, Exit::Usage);
     }
 
     #[test]
