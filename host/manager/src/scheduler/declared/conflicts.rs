@@ -176,7 +176,7 @@ pub(crate) fn attribute_faults_of(
         (
             "default-persistence",
             is_quorum && !attributes.default_persistent,
-            "cannot be \"non-persistent\", because a quorum queue persists every message; remove it",
+            "cannot be \"non-persistent\", because a quorum queue persists all messages; remove it",
         ),
     ];
     let failed = checks.into_iter().filter(|(_, conflicts, _)| *conflicts);
