@@ -120,8 +120,8 @@ impl ManagerState {
         Ok(routed)
     }
 
-    /// Keeps a reused idempotency key from failing a publish, if `copy` is for a kind of queue that
-    /// any subscriber may bind. Returns whether the copy's key was replaced.
+    /// Keeps a reused idempotency key from failing a publish, if `copy` is for an exclusive queue,
+    /// which any subscriber may bind. Returns whether the copy's key was replaced.
     ///
     /// Only the declaration decides, because a queue's limits can change before a retry.
     pub(crate) fn avoid_key_conflict(&self, publish: &Publish, copy: &mut PutRequest) -> bool {
@@ -131,7 +131,8 @@ impl ManagerState {
         let Some(queue) = self.queue_state(&copy.queue) else {
             return false;
         };
-        let is_passive = (queue.declaration()).is_some_and(|it| !it.arguments.rejects_publishes());
+        let is_passive =
+            (queue.declaration()).is_some_and(|it| it.exclusive && !it.arguments.rejects_publishes());
         if is_passive {
             scope_to_content(copy);
         }

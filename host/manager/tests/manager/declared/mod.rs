@@ -62,6 +62,14 @@ pub(crate) fn declare(rig: &mut Rig, queue: &str, arguments: Arguments<'_>) {
     assert!(create(rig, queue).unwrap());
 }
 
+/// Declares an exclusive queue, and returns the connection that owns it.
+pub(crate) fn declare_exclusive(rig: &mut Rig, queue: &str) -> Connection {
+    let (mut declaration, owner) = (durable(&[]), Connection::default());
+    declaration.exclusive = true;
+    assert!(create(rig, new_queue(queue, declaration, &owner)).unwrap());
+    owner
+}
+
 fn delete(rig: &mut Rig, queue: &str, only_if: DeleteIf) -> Result<u64, Code> {
     let (handle, queue, by) = (rig.handle.clone(), name(queue), Connection::default());
     let deleted = rig.ask(async move { handle.declared().delete(&queue, only_if, &by).await });

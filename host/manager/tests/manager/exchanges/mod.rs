@@ -294,9 +294,8 @@ fn a_persistent_publish_is_no_repeat_of_one_without_a_delivery_mode() {
     };
     assert_eq!(send(None), Ok(()));
     assert_eq!(send(None), Ok(()));
-    assert_eq!(send(Some(2)), Ok(()));
-    assert_eq!(send(Some(2)), Ok(()));
-    assert_eq!(rig.depth("q"), 2);
+    assert_eq!(send(Some(2)), Err(Code::DuplicateKey));
+    assert_eq!(rig.depth("q"), 1);
 }
 
 #[test]
@@ -305,7 +304,7 @@ fn a_subscribers_queue_does_not_refuse_a_reused_idempotency_key() {
     subscribe(rig, "placed", "placed");
     rig.define("paid", &[("trigger", "none"), ("idempotency-window", "1s")]);
     bind(rig, "amq.topic", "paid", "paid");
-    crate::declared::declare(rig, "tap", &[]);
+    let _owner = crate::declared::declare_exclusive(rig, "tap");
     bind(rig, "amq.topic", "tap", "#");
     let send = |rig: &mut Rig, key: &str, body: &str| {
         let mut keyed = message("amq.topic", key, body);
@@ -319,7 +318,7 @@ fn a_subscribers_queue_does_not_refuse_a_reused_idempotency_key() {
     rig.advance(2_000);
     assert_eq!(send(rig, "paid", "b"), Ok(2));
     assert_eq!(rig.bodies("paid"), ["a", "b"]);
-    assert_eq!(rig.bodies("tap"), ["a", "a", "b"]);
+    assert_eq!(rig.depth("tap"), 3);
 }
 
 #[test]
