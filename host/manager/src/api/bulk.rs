@@ -118,16 +118,19 @@ impl Messages<'_> {
         queue: &QueueName,
         ready_only: bool,
     ) -> Result<u64, ApiError> {
-        let _mark = ClearMark::on(self.handle.queue_state(queue)?);
+        let state = self.handle.queue_state(queue)?;
+        let _mark = ClearMark::on(Arc::clone(&state));
         let mut clear = Clear {
             handle: self.handle,
             queue,
+            state: &state,
             end: self.shared.store.next_id().sequence,
             began: self.shared.now(),
             ready_only,
             removed: 0,
             damaged: 0,
         };
+        self.shared.claim_overflow(&state).await;
         match clear.run().await {
             Ok(()) => Ok(clear.removed),
             Err(error) => Err(interrupted(error, queue, clear.removed)),
@@ -220,6 +223,7 @@ pub(super) fn is_being_cleared(queue: &QueueState) -> bool {
 struct Clear<'a> {
     handle: &'a Handle,
     queue: &'a QueueName,
+    state: &'a QueueState,
     /// The sequence number of the first message put after the clear operation began. Messages from
     /// this number upward are kept.
     end: Sequence,
@@ -261,20 +265,23 @@ impl Clear<'_> {
             Err(StoreError::Corrupt(_)) => return Ok(0),
             taken => taken?,
         };
-        let mut newer = Vec::new();
+        let mut kept = Vec::new();
         let meanwhile = Period {
             after: self.began,
             until: shared.now(),
         };
         for message in taken {
             let sequence = message.header.id.sequence;
-            if sequence < self.end && !meanwhile.covers(message.dead_letter.as_deref()) {
+            if sequence < self.end
+                && !shared.is_overdue(self.state, &message)
+                && !meanwhile.covers(message.dead_letter.as_deref())
+            {
                 unit.settle(message, Disposition::Remove);
             } else {
-                newer.push((self.queue.clone(), sequence));
+                kept.push((self.queue.clone(), sequence));
             }
         }
-        shared.store.release(take.owner, &newer);
+        shared.store.release(take.owner, &kept);
         let removed = unit.commit().await?;
         self.removed += removed;
         Ok(removed)
@@ -293,6 +300,7 @@ impl Clear<'_> {
             page.messages.retain(|Browsed { message, state, .. }| {
                 message.header.id.sequence < end
                     && (!self.ready_only || *state == MessageState::Ready)
+                    && !self.handle.shared.is_overdue(self.state, message)
                     && !meanwhile.covers(message.dead_letter.as_deref())
             });
             let removals = page.messages.iter().map(|it| (it, Disposition::Remove));

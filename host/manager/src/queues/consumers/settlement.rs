@@ -127,7 +127,9 @@ impl Settlement {
         let is_here = |it: &mut (Held, Verdict)| Arc::ptr_eq(&it.0.subscribers, subscribers);
         while let Some((held, verdict)) = verdicts.pop_front_if(is_here) {
             let sequence = held.id.sequence;
-            let is_current = state.end_hold(&held);
+            // The deletion takes the message back. A return would count against the length limit.
+            let is_abandoned = !verdict.is_written(&held) && queue.is_deleting();
+            let is_current = !is_abandoned && state.end_hold(&held);
             // Under the queue's lock, so that the consumer has its turn at what it returns.
             if !is_current || verdict.is_final() || !verdict.is_written(&held) {
                 held.restore_own_credit();
@@ -218,7 +220,15 @@ impl Settlement {
             Some(Code::QueueMoving) => LONG_PAUSE,
             _ => return false,
         };
-        if self.must_give_up() {
+        // A rejected message that returned to its queue now would be deleted, not dead-lettered.
+        let must_finish = refusal == Some(Code::StoreBusy)
+            && !publishes
+            && self.shared.phase() < Phase::Draining
+            && self
+                .submitted
+                .iter()
+                .any(|it| it.0.subscribers.queue.is_deleting());
+        if !must_finish && self.must_give_up() {
             return false;
         }
         if refusal == Some(Code::StoreFull) && !has_puts {

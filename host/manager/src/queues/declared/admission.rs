@@ -19,11 +19,11 @@ use crate::queues::{ManagerState, QueueState};
 
 /// A time to live of at most this many milliseconds means that the message is to be delivered
 /// immediately or not at all.
-const IMMEDIATE_TTL: Millis = 10;
+pub(super) const IMMEDIATE_TTL: Millis = 10;
 
 /// The time to live that replaces one of at most [`IMMEDIATE_TTL`] if a consumer is waiting for the
 /// message. The message would otherwise expire while it is being written.
-const DELIVERY_TTL: Millis = 250;
+pub(super) const DELIVERY_TTL: Millis = 250;
 
 /// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
@@ -261,9 +261,16 @@ impl ManagerState {
         {
             record_own_expiry(queue, expires.since(header.put_time), delay, header);
         }
+        // `expire_overdue` dead-letters these in order. With a shorter time to live, a message
+        // would overtake the ones that arrived while a consumer had credit.
+        let expires_in_order = || {
+            queue.dead_letters_at_once()
+                && arrival == header.put_time
+                && self.consumers.count(&queue.name) > 0
+        };
         // The expiry cannot change later, so assume that a consumer waits when a delay ends.
         if ttl.checked_sub(delay).is_some_and(|it| it <= IMMEDIATE_TTL)
-            && (delay > 0 || self.consumers.usage(&queue.name).credit > 0)
+            && (delay > 0 || expires_in_order() || self.consumers.usage(&queue.name).credit > 0)
         {
             ttl = delay.saturating_add(DELIVERY_TTL);
         }

@@ -471,6 +471,16 @@ impl ManagerState {
     /// queue for the scheduler to discard. Returns true if the queue is still too long and must be
     /// checked again.
     pub(crate) fn drop_head(&self, queue: &Arc<QueueState>) -> bool {
+        self.drop_head_until(queue, QueueState::is_deleting)
+    }
+
+    /// Works like [`Self::drop_head`], but also on a queue that is being deleted. Claims no more
+    /// messages once `must_stop` returns true.
+    pub(crate) fn drop_head_until(
+        &self,
+        queue: &Arc<QueueState>,
+        must_stop: fn(&QueueState) -> bool,
+    ) -> bool {
         let Some(declared) = &queue.declared else {
             return false;
         };
@@ -483,7 +493,7 @@ impl ManagerState {
         // The store reports each take before it returns, so the next round sees the new length.
         let (mut claimed, mut settled) = (Length::default(), 0);
         let (owner, mut is_served) = (self.new_owner(), false);
-        while !queue.is_deleting() && !queue.is_gone() {
+        while !must_stop(queue) && !queue.is_gone() {
             let latest = limit.gauge.lock().settled;
             if std::mem::replace(&mut settled, latest) != latest {
                 claimed = Length::default();

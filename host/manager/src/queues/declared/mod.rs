@@ -11,6 +11,7 @@ mod dead_lettering;
 mod length;
 mod losses;
 mod outdated;
+mod overdue;
 mod redrive;
 mod restored;
 mod share;
@@ -182,6 +183,12 @@ impl QueueState {
     pub(crate) fn is_quorum(&self) -> bool {
         self.declaration()
             .is_some_and(|it| it.arguments.kind == QueueKind::Quorum)
+    }
+
+    /// Returns whether a client declared the queue with `x-dead-letter-exchange`.
+    pub(crate) fn has_dead_letter_exchange(&self) -> bool {
+        self.declaration()
+            .is_some_and(|it| it.arguments.dead_letter_exchange.is_some())
     }
 
     /// Caps a message's stored priority at the queue's `x-max-priority`, so that a direct put

@@ -14,7 +14,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, OwnerId, Settle};
 use oncue_store::{Browse, Commit, MessageState, Select, Take};
 
-use super::RECHECK;
+use super::{RECHECK, has_unsettled_claims};
 use crate::contract::command::{Answer, Command};
 use crate::contract::declared::DeclaredCommand;
 use crate::contract::error::ApiError;
@@ -37,6 +37,10 @@ const CLIENT_TIMEOUT: Millis = 30_000;
 /// The delay after a failed write, and between checks of a stalled deletion, in milliseconds.
 const RETRY_DELAY: Millis = 1_000;
 
+/// How long a deletion waits for dead-lettering that makes no progress, in milliseconds. The wait
+/// is bounded, because deleting the queue may be the only way to free space in a full store.
+const OVERFLOW_TIMEOUT: Millis = 20_000;
+
 enum Step {
     /// The queue is checked for messages at this time.
     Check(Timestamp),
@@ -53,6 +57,9 @@ struct Deletion {
     step: Step,
     /// When the deletion began or last removed a message.
     progressed: Timestamp,
+    /// The queue's depth at the last check for messages beyond its length limit, or `None` once no
+    /// such message remains to be dead-lettered.
+    overflow_depth: Option<u64>,
     /// The position of the search for messages that are not ready.
     cursor: Option<String>,
     /// The reason for the deletion, until it has been logged. It is logged with the queue's depth
@@ -86,6 +93,7 @@ impl Deletions {
         }
         let cause = (queue.declared.as_ref()).and_then(|it| it.deletion_cause.get().copied());
         let deletion = self.by_queue.entry(queue.name.clone()).or_insert(Deletion {
+            overflow_depth: queue.dead_letters_overflow().then(|| queue.depth()),
             queue,
             step: Step::Check(now),
             progressed: now,
@@ -187,10 +195,16 @@ impl Deletion {
     /// step. Returns `Step::Emptied` once the queue has no messages and no running tasks.
     fn check(&mut self, cx: &Context, now: Timestamp) -> Step {
         let (shared, name) = (&cx.shared, self.queue.name.clone());
-        shared.evict_for_deletion(&self.queue);
-        if cx.catalog.running(&name) != Some(0) {
+        let has_tasks = cx.catalog.running(&name) != Some(0);
+        if has_tasks {
             cx.tasks.stop_where(|task| task.queue == name);
-        } else if self.queue.depth() == 0 {
+        }
+        // This precedes the eviction, because unacknowledged messages do not count as overflow.
+        if self.dead_letter_overflow(cx, now) {
+            return self.wait(now);
+        }
+        shared.evict_for_deletion(&self.queue);
+        if !has_tasks && self.queue.depth() == 0 {
             return Step::Emptied;
         }
         let owner = shared.new_owner();
@@ -215,6 +229,30 @@ impl Deletion {
         let commit = shared.store.commit(settlement(owner, settles.collect()));
         let places = claimed.into_iter().map(|it| (name.clone(), it));
         Step::Clearing(commit, (owner, places.collect()))
+    }
+
+    /// Dead-letters the messages beyond the queue's length limit. Returns true until their removal
+    /// is committed, because a failed write returns them to the queue.
+    fn dead_letter_overflow(&mut self, cx: &Context, now: Timestamp) -> bool {
+        let Some(previous) = self.overflow_depth.take() else {
+            return false;
+        };
+        let (queue, depth) = (&self.queue, self.queue.depth());
+        if depth < previous {
+            self.progressed = now;
+        }
+        if now.since(self.progressed) >= OVERFLOW_TIMEOUT {
+            tracing::warn!(queue = %queue.name, messages = depth,
+                "dead-lettering has stalled on a queue that is being deleted; any messages beyond \
+                 its length limit are deleted with the queue");
+            return false;
+        }
+        let ready = queue.wakeups().ready();
+        let is_pending = cx.shared.drop_head_until(queue, |_| false)
+            || queue.wakeups().ready() != ready
+            || (depth > 0 && has_unsettled_claims(cx, queue));
+        self.overflow_depth = is_pending.then_some(depth);
+        is_pending
     }
 
     /// Returns whether to remove a message of the queue that is being deleted, or to keep it as a
@@ -262,6 +300,7 @@ impl Deletion {
     }
 
     /// Claims ready messages, or if there are none, messages that are delayed, leased or parked.
+    /// Overdue messages are left to expire (see [`ManagerState::is_overdue`]).
     fn claim(
         &mut self,
         shared: &ManagerState,
@@ -278,7 +317,18 @@ impl Deletion {
             skip_suspects: true,
             now,
         })?;
-        claimed.extend(ready.iter().map(|message| message.header.id.sequence));
+        let mut overdue = Vec::new();
+        for message in &ready {
+            let sequence = message.header.id.sequence;
+            if shared.is_overdue(&self.queue, message) {
+                overdue.push((queue.clone(), sequence));
+            } else {
+                claimed.push(sequence);
+            }
+        }
+        if !overdue.is_empty() {
+            shared.store.release(owner, &overdue);
+        }
         if !claimed.is_empty() {
             return Ok(());
         }
@@ -293,6 +343,7 @@ impl Deletion {
         for browsed in page.messages {
             let id = browsed.message.header.id;
             if browsed.state != MessageState::InUnit
+                && !shared.is_overdue(&self.queue, &browsed.message)
                 && shared.store.take_any(owner, queue, id)?.is_some()
             {
                 claimed.push(id.sequence);

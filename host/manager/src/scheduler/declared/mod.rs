@@ -143,7 +143,7 @@ pub(crate) struct DeclaredTable {
     timers: BTreeSet<(Timestamp, QueueName)>,
     /// When the timers were last checked.
     last_turn: Option<Timestamp>,
-    /// The queues that may be beyond their length limit.
+    /// The queues that may be beyond their length limit, or have overdue messages.
     too_long: BTreeMap<QueueName, Arc<QueueState>>,
     pub(super) deletions: Deletions,
     discarding: Discarding,
@@ -276,7 +276,9 @@ impl DeclaredTable {
         let Some(Declaration { arguments, .. }) = queue.declaration() else {
             return;
         };
-        if arguments.is_limited() && !arguments.rejects_publishes() {
+        if (arguments.is_limited() && !arguments.rejects_publishes())
+            || queue.dead_letters_at_once()
+        {
             self.too_long.insert(queue.name.clone(), Arc::clone(queue));
         }
         // The last consumer may have left.
@@ -361,15 +363,18 @@ impl DeclaredTable {
 /// Returns whether messages that expired before `end` may still be waiting to go to the queue's
 /// dead-letter exchange. Expiry is processed in batches, so it can lag behind the queue's timer.
 fn may_owe_dead_letters(cx: &Context, queue: &QueueState, end: Timestamp) -> bool {
-    let has_exchange =
-        (queue.declaration()).is_some_and(|it| it.arguments.dead_letter_exchange.is_some());
-    if !has_exchange || queue.depth() == 0 {
+    if !queue.has_dead_letter_exchange() || queue.depth() == 0 {
         return false;
     }
+    has_unsettled_claims(cx, queue) || cx.shared.store.next_due().is_some_and(|due| due <= end)
+}
+
+/// Returns whether a queue has in-flight messages that no consumer holds, such as messages that are
+/// being dead-lettered.
+fn has_unsettled_claims(cx: &Context, queue: &QueueState) -> bool {
     let entry = cx.catalog.queues.get(&queue.name);
     let in_flight = entry.map_or(0, |it| u64::try_from(it.counts.in_unit).unwrap_or(0));
     in_flight > cx.shared.consumers.usage(&queue.name).unacked
-        || cx.shared.store.next_due().is_some_and(|due| due <= end)
 }
 
 /// Returns when a declared queue was last used, for its `x-expires` timer. The queue counts as in
@@ -411,7 +416,10 @@ impl Manager {
     pub(super) fn advance_declared(&mut self, now: Timestamp) {
         let (table, cx) = (&mut self.declared, &self.cx);
         table.expire_unused(cx, now);
-        table.too_long.retain(|_, queue| cx.shared.drop_head(queue));
+        table.too_long.retain(|_, queue| {
+            let has_overdue = cx.shared.expire_overdue(queue);
+            cx.shared.drop_head(queue) || has_overdue
+        });
         table.discarding.advance(&cx.shared, now);
         table.deletions.advance(cx, &mut self.commands, now);
     }

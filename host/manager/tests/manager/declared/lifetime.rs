@@ -9,7 +9,9 @@ use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::PutOptions;
 use oncue_store::StoreError;
 
-use super::{create, declare, delete, durable, exclusive, is_stored, new_queue};
+use super::{
+    TO_DEFAULT, create, dead_letters_to, declare, delete, durable, exclusive, is_stored, new_queue,
+};
 use crate::rig::Rig;
 use crate::subscriptions::{deliveries, open};
 use crate::values::{name, request};
@@ -131,4 +133,60 @@ fn deleting_a_missing_queue_does_not_advise_defining_it() {
     let error = rig.ask(deletion).unwrap_err();
     assert_eq!(error.code, Code::UnknownQueue);
     assert_eq!(error.advice.unwrap().fix, "there is nothing to delete");
+}
+
+/// Puts a burst on an auto-delete queue that has the given limit, and closes the queue's consumer
+/// before the scheduler runs. Returns the dead letters.
+fn dead_letters_after_auto_delete(limit: &str, value: i64) -> Vec<String> {
+    let (mut rig, connection) = (Rig::new(), Connection::default());
+    declare(&mut rig, "dead", &[]);
+    let arguments = [(limit, Integer(value)), TO_DEFAULT, dead_letters_to("dead")];
+    let auto_delete = Declaration::new(true, false, true, arguments).unwrap();
+    create(&mut rig, new_queue("q", auto_delete, &connection)).unwrap();
+    let mut receiver = open(&mut rig);
+    receiver.subscribe(Subscribe::new(name("q"), 1)).unwrap();
+    let puts = ["a", "b", "c", "d"].map(|body| request("q", body, PutOptions::default()));
+    let handle = rig.handle.clone();
+    rig.drive(async move {
+        handle.put(Vec::from(puts), None).await.unwrap();
+        // This assigns the first message to the consumer.
+        receiver.raise_prefetch(1);
+        drop(receiver);
+    });
+    for _ in 0..10 {
+        rig.advance(100);
+    }
+    assert!(!is_stored(&rig, "q"));
+    rig.bodies("dead")
+}
+
+#[test]
+fn an_automatic_deletion_dead_letters_the_overflow_first() {
+    assert_eq!(
+        dead_letters_after_auto_delete("x-max-length", 1),
+        ["b", "c"]
+    );
+}
+
+#[test]
+fn an_automatic_deletion_dead_letters_messages_whose_time_to_live_was_extended() {
+    for ttl in [0, 5] {
+        let dead = dead_letters_after_auto_delete("x-message-ttl", ttl);
+        assert_eq!(dead, ["b", "c", "d"]);
+    }
+}
+
+#[test]
+fn a_time_to_live_of_zero_dead_letters_a_burst_in_order() {
+    let mut rig = Rig::new();
+    declare(&mut rig, "dead", &[]);
+    let ttl = ("x-message-ttl", Integer(0));
+    declare(&mut rig, "q", &[ttl, TO_DEFAULT, dead_letters_to("dead")]);
+    let mut receiver = open(&mut rig);
+    receiver.subscribe(Subscribe::new(name("q"), 1)).unwrap();
+    let puts = ["a", "b", "c"].map(|body| request("q", body, PutOptions::default()));
+    rig.put_all(Vec::from(puts)).unwrap();
+    assert_eq!(deliveries(&mut rig, &mut receiver).len(), 1);
+    rig.put("q", "d");
+    assert_eq!(rig.bodies("dead"), ["b", "c", "d"]);
 }

@@ -1,0 +1,112 @@
+//! Finds the messages that are still on a queue although their dead-lettering is already due.
+//!
+//! A message is *overdue* if its very short time to live was extended for a consumer that has not
+//! taken it. A purge or a deletion must destroy neither those nor the overflow of a length limit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_core::declared::DeathReason;
+use oncue_core::message::Message;
+use oncue_store::Browse;
+
+use super::admission::{DELIVERY_TTL, IMMEDIATE_TTL};
+use super::{CLAIM_STEP, Discard};
+use crate::contract::amqp::own_expiry;
+use crate::queues::{ManagerState, QueueState};
+
+/// How long a purge pauses while the backlog of messages to discard is full.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(10);
+
+/// The maximum number of pauses before a purge, because publishers can keep the backlog full.
+const MAX_PAUSES: usize = 2_000;
+
+impl QueueState {
+    /// Returns whether the queue has a `drop-head` length limit and a dead-letter exchange.
+    pub(crate) fn dead_letters_overflow(&self) -> bool {
+        let arguments = self.declaration().map(|it| &it.arguments);
+        self.has_dead_letter_exchange()
+            && arguments.is_some_and(|it| it.is_limited() && !it.rejects_publishes())
+    }
+
+    /// Returns whether the queue has an `x-message-ttl` of 0 and a dead-letter exchange.
+    pub(crate) fn dead_letters_at_once(&self) -> bool {
+        let ttl = self.declaration().and_then(|it| it.arguments.message_ttl);
+        ttl == Some(0) && self.has_dead_letter_exchange()
+    }
+}
+
+impl ManagerState {
+    /// Returns whether a message would have gone to the queue's dead-letter exchange, had its time
+    /// to live not been extended. Such a message expires within [`DELIVERY_TTL`].
+    pub(crate) fn is_overdue(&self, queue: &QueueState, message: &Message) -> bool {
+        let header = &message.header;
+        if !queue.has_dead_letter_exchange()
+            || message.dead_letter.is_some()
+            || header.expires != Some(header.put_time.after(DELIVERY_TTL))
+        {
+            return false;
+        }
+        let limits = [
+            queue.declaration().and_then(|it| it.arguments.message_ttl),
+            header.amqp.as_ref().and_then(own_expiry),
+        ];
+        let subscribers = self.consumers.get(&queue.name);
+        limits.into_iter().flatten().any(|ttl| ttl <= IMMEDIATE_TTL)
+            && subscribers.is_none_or(|it| !it.was_delivered(header.id.sequence))
+    }
+
+    /// Claims the overdue messages of a queue with an `x-message-ttl` of 0 for the scheduler to
+    /// discard, unless a consumer can take them. Returns true if the queue must be checked again.
+    pub(crate) fn expire_overdue(&self, queue: &Arc<QueueState>) -> bool {
+        if !queue.dead_letters_at_once() || queue.wakeups().ready() <= 0 {
+            return false;
+        }
+        self.serve_consumers(&queue.name);
+        let owner = self.new_owner();
+        while !self.declared.is_backlog_full(DeathReason::Expired) {
+            // After a failed read, the messages expire when their extended time to live ends.
+            let Ok(mut page) = self.store.browse(&Browse {
+                queue: queue.name.clone(),
+                cursor: None,
+                max: CLAIM_STEP,
+                now: self.now(),
+                ready_only: true,
+            }) else {
+                return false;
+            };
+            page.messages
+                .retain(|it| self.is_overdue(queue, &it.message));
+            let usage = self.consumers.usage(&queue.name);
+            if usage.credit > 0 || usage.is_limited_by_memory {
+                return !page.messages.is_empty();
+            }
+            let discards = Vec::from_iter(page.messages.iter().filter_map(|it| {
+                let taken = self
+                    .store
+                    .take_any(owner, &queue.name, it.message.header.id);
+                Some(Discard {
+                    queue: Arc::clone(queue),
+                    owner,
+                    message: taken.ok().flatten()?,
+                    reason: DeathReason::Expired,
+                })
+            }));
+            if discards.is_empty() {
+                return false;
+            }
+            self.declared.add_to_backlog(discards);
+        }
+        true
+    }
+
+    /// Claims the messages beyond a queue's length limit for dead-lettering, ahead of a purge.
+    pub(crate) async fn claim_overflow(&self, queue: &Arc<QueueState>) {
+        for _ in 0..MAX_PAUSES {
+            if !queue.dead_letters_overflow() || !self.drop_head(queue) {
+                return;
+            }
+            self.clock.sleep(BACKLOG_PAUSE).await;
+        }
+    }
+}
