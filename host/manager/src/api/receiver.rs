@@ -23,7 +23,7 @@ use crate::queues::Phase;
 use crate::queues::consumers::held::Held;
 use crate::queues::consumers::mailbox::{Mail, Mailbox};
 use crate::queues::consumers::settlement::Settlement;
-use crate::queues::consumers::subscribers::{Consumer, Subscribers};
+use crate::queues::consumers::subscribers::{Consumer, Handover, Subscribers};
 use crate::queues::consumers::verdict::Verdict;
 use crate::queues::declared::show_own_expiry;
 
@@ -394,6 +394,9 @@ impl Receiver {
             true => Ending::Interrupted,
             false => ending,
         };
+        // A successor must not receive later messages before this receiver's are back.
+        let sole = self.consumers.iter().filter(|it| it.excludes_others());
+        let handovers = Vec::from_iter(sole.map(|it| Handover::begin(&it.subscribers, shared)));
         for consumer in self.consumers.drain(..) {
             // A client that reconnects gets a new server-named queue, and abandons the old one.
             let name = consumer.subscribers.queue.name.as_str();
@@ -428,6 +431,7 @@ impl Receiver {
             verdicts.extend(unsent.map(|held| (held, Verdict::Unsent)));
         }
         self.apply(verdicts, true);
+        drop(handovers);
     }
 
     fn take_staged(&mut self) -> Vec<(Held, Verdict)> {

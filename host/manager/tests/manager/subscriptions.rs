@@ -582,3 +582,53 @@ fn the_alarm_and_explanation_of_a_stuck_subscriber_speak_of_no_task() {
     let mut values = explained.conditions.iter().map(|it| &it.value);
     assert!(values.any(|it| it.contains("1 awaiting acknowledgement")));
 }
+
+#[test]
+fn a_successor_gets_nothing_until_the_returned_messages_are_committed() {
+    for exclusive in [false, true] {
+        let (mut rig, faulty) = Rig::faulty();
+        let arguments = [
+            ("x-queue-type", ArgumentValue::Text("quorum")),
+            (
+                "x-single-active-consumer",
+                ArgumentValue::Boolean(!exclusive),
+            ),
+        ];
+        crate::declared::declare(&mut rig, "in", &arguments);
+        let mut first = subscribed(
+            &mut rig,
+            Subscribe {
+                exclusive,
+                ..request(2)
+            },
+        );
+        let standby = (!exclusive).then(|| subscribed(&mut rig, request(0)));
+        put(&mut rig, "a b c d");
+        assert_eq!(received(&mut rig, &mut first), "a b");
+        faulty.stall();
+        first.close(Ending::Lost);
+        let mut next = standby.unwrap_or_else(|| subscribed(&mut rig, request(0)));
+        assert_eq!(received(&mut rig, &mut next), "");
+        faulty.resume();
+        assert_eq!(received(&mut rig, &mut next), "a* b* c d");
+    }
+}
+
+#[test]
+fn a_quorum_queue_expires_a_whole_period_after_its_last_delivery_is_settled() {
+    let mut rig = declared(&[
+        ("x-queue-type", ArgumentValue::Text("quorum")),
+        ("x-expires", ArgumentValue::Integer(1_000)),
+    ]);
+    put(&mut rig, "a b");
+    let mut receiver = open(&mut rig);
+    assert!(receiver.get(&name("in"), false).unwrap().is_some());
+    rig.advance(1_000);
+    rig.advance(900);
+    settle_all(&mut receiver, Ack);
+    rig.advance(999);
+    assert_eq!(rig.bodies("in"), ["b"]);
+    rig.advance(1);
+    let flows = rig.handle.queues().flows();
+    assert!(flows.iter().all(|it| it.queue.as_str() != "in"));
+}

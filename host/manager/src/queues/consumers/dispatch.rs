@@ -70,6 +70,7 @@ impl Subscribers {
         if self.is_held_by_operator(&shared.consumers)
             || shared.phase() >= Phase::Draining
             || shared.is_lease_lapsed()
+            || state.handovers > 0
         {
             return false;
         }

@@ -19,7 +19,7 @@ use oncue_store::Commit;
 
 use super::held::Held;
 use super::mailbox::Mailbox;
-use super::subscribers::Subscribers;
+use super::subscribers::{Consumer, Handover, Subscribers};
 use super::verdict::{Verdict, decide};
 use crate::contract::consumer::ConsumerEvent;
 use crate::contract::error::ApiError;
@@ -71,6 +71,8 @@ pub(crate) struct Settlement {
     /// attempt to delete a queue revokes its deliveries. This is set only if the deletion did not
     /// go ahead, so the message is still on the queue.
     evicted_from: Option<QueueName>,
+    /// The pauses of the queues that must deliver the returned messages before any others.
+    handovers: Vec<Handover>,
     began: u64,
 }
 
@@ -95,6 +97,7 @@ impl Settlement {
             is_stalled: false,
             is_awaited: true,
             evicted_from: None,
+            handovers: Vec::new(),
             began: shared.trace_time(),
         };
         let (mut verdicts, mut touched) = (VecDeque::from(verdicts), Touched::default());
@@ -125,6 +128,7 @@ impl Settlement {
         let (shared, queue) = (&self.shared, &subscribers.queue);
         let (mut state, mut released) = (subscribers.state.lock(), Vec::new());
         let is_here = |it: &mut (Held, Verdict)| Arc::ptr_eq(&it.0.subscribers, subscribers);
+        let mut must_pause = false;
         while let Some((held, verdict)) = verdicts.pop_front_if(is_here) {
             let sequence = held.id.sequence;
             // The deletion takes the message back. A return would count against the length limit.
@@ -154,14 +158,25 @@ impl Settlement {
                 }
             }
             if verdict.is_written(&held) {
+                let consumer = held.consumer.as_deref();
+                must_pause |= !verdict.is_final()
+                    && (state.is_empty() || consumer.is_some_and(Consumer::excludes_others));
                 self.waiting.push_back((held, verdict));
             } else {
                 released.push(sequence);
                 ended.push(held);
             }
         }
+        if state.is_empty() && queue.is_quorum() {
+            // The deliveries kept the queue in use, so its `x-expires` period starts now.
+            shared.renew_for_get(queue, 0);
+        }
         state.trim();
         subscribers.release(shared, released);
+        drop(state);
+        if must_pause {
+            self.handovers.push(Handover::begin(subscribers, shared));
+        }
     }
 
     /// Commits the remaining message outcomes in the background. If `is_awaited` is true,
@@ -368,6 +383,9 @@ impl Settlement {
             self.mailbox.restore_shared_credit(returned.iter());
             returned.iter().for_each(|it| touched.add(&it.subscribers));
             touched.dispatch(&self.shared);
+        }
+        if self.waiting.is_empty() {
+            self.handovers.clear();
         }
         self.mailbox.wake_if_passed_over();
     }

@@ -56,6 +56,11 @@ impl Consumer {
         (credit > 0).then_some(credit.into())
     }
 
+    /// Returns whether no other consumer can receive the queue's messages at the same time.
+    pub(crate) fn excludes_others(&self) -> bool {
+        self.exclusive || self.subscribers.has_single_active_consumer()
+    }
+
     /// Raises the prefetch limit. A lower limit is ignored, and 0 means no limit.
     pub(crate) fn raise_prefetch(&self, prefetch: u32) {
         let current = self.prefetch.load(Ordering::SeqCst);
@@ -102,6 +107,8 @@ pub(super) struct State {
     /// delivered in order of arrival. It is used to keep normal-priority messages from starving.
     pub(super) high_priority_run: u8,
     pub(super) has_dispatcher: bool,
+    /// The number of [`Handover`] guards. Consumers are assigned no messages while there is one.
+    pub(super) handovers: u32,
     /// The time until which deliveries to consumers are suspended. They are suspended if the store
     /// fails to commit an outcome such as an acknowledgement, or if the queue is about to be
     /// deleted.
@@ -182,6 +189,30 @@ impl Drop for Suspension {
     }
 }
 
+/// A guard that pauses a queue's deliveries while messages return to it, so that the next consumer
+/// receives them in order. Dropping it locks the queue's consumers and dispatches.
+pub(crate) struct Handover {
+    subscribers: Arc<Subscribers>,
+    shared: Arc<ManagerState>,
+}
+
+impl Handover {
+    pub(crate) fn begin(subscribers: &Arc<Subscribers>, shared: &Arc<ManagerState>) -> Self {
+        subscribers.state.lock().handovers += 1;
+        Self {
+            subscribers: Arc::clone(subscribers),
+            shared: Arc::clone(shared),
+        }
+    }
+}
+
+impl Drop for Handover {
+    fn drop(&mut self) {
+        self.subscribers.state.lock().handovers -= 1;
+        self.subscribers.dispatch(&self.shared);
+    }
+}
+
 impl Subscribers {
     pub(super) fn new(queue: Arc<QueueState>, first_sequence: Sequence) -> Arc<Self> {
         Arc::new(Self {
@@ -201,6 +232,7 @@ impl Subscribers {
                 is_perishable: false,
                 high_priority_run: 0,
                 has_dispatcher: false,
+                handovers: 0,
                 resumes_at: Timestamp(0),
             }),
         })

@@ -378,7 +378,7 @@ fn has_unsettled_claims(cx: &Context, queue: &QueueState) -> bool {
 }
 
 /// Returns when a declared queue was last used, for its `x-expires` timer. The queue counts as in
-/// use while it has a consumer or a plugin.
+/// use while it has a consumer or a plugin, or is a quorum queue with unacknowledged deliveries.
 ///
 /// It also counts as in use during an outage, a shutdown or a pause, and while `get = "disabled"`,
 /// because no client can use it then.
@@ -391,6 +391,7 @@ fn last_use(cx: &Context, queue: &QueueState, now: Timestamp) -> Option<Timestam
     if cx.shared.consumers.count(&queue.name) > 0
         || entry.waiting_inputs > 0
         || entry.counts.leased > 0
+        || (queue.is_quorum() && cx.shared.consumers.usage(&queue.name).unacked > 0)
         || entry.paused
         || cx.catalog.host.paused
         || cx.catalog.host.store_stopped
