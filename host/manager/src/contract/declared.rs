@@ -144,4 +144,6 @@ pub(crate) enum Loss {
     /// The message expired, or was dropped by the queue's length limit, while waiting to be sent to
     /// a consumer that was below its prefetch limit.
     Unsent,
+    /// The message expired, or was dropped by the length limit, on a queue that has a handler.
+    Unhandled,
 }

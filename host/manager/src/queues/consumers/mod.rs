@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use oncue_core::definition::TriggerType;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -195,6 +196,19 @@ impl ConsumerTable {
 impl ManagerState {
     fn consumers_owner(&self) -> OwnerId {
         *self.consumers.owner.get_or_init(|| self.new_owner())
+    }
+
+    /// Returns whether a queue's new messages are expected to go to a handler. The handler may
+    /// still be busy or unable to start.
+    pub(crate) fn is_served_by_handler(&self, queue: &QueueState) -> bool {
+        let (attributes, table) = (queue.attributes.load(), &self.consumers);
+        attributes.process.is_some()
+            && attributes.trigger != TriggerType::None
+            && attributes.get
+            && !queue.is_deleting()
+            && !table.is_host_paused.load(Ordering::SeqCst)
+            && (table.get(&queue.name))
+                .is_none_or(|it| it.count() == 0 && !it.is_held_by_operator(table))
     }
 
     /// Dispatches a queue's ready messages to its consumers on the calling thread, without waiting

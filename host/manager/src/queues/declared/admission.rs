@@ -270,7 +270,10 @@ impl ManagerState {
         };
         // The expiry cannot change later, so assume that a consumer waits when a delay ends.
         if ttl.checked_sub(delay).is_some_and(|it| it <= IMMEDIATE_TTL)
-            && (delay > 0 || expires_in_order() || self.consumers.usage(&queue.name).credit > 0)
+            && (delay > 0
+                || expires_in_order()
+                || self.is_served_by_handler(queue)
+                || self.consumers.usage(&queue.name).credit > 0)
         {
             ttl = delay.saturating_add(DELIVERY_TTL);
         }

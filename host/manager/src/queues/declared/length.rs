@@ -499,6 +499,10 @@ impl ManagerState {
                 claimed = Length::default();
             }
             let (mut demand, now) = (self.demand(queue), self.now());
+            if self.is_served_by_handler(queue) {
+                // A handler has no prefetch limit, so only the grace period bounds the excess.
+                demand.credit = u64::MAX;
+            }
             demand.unacked.messages += claimed.messages;
             demand.unacked.bytes += claimed.bytes;
             let held = (demand.unacked, settled);
@@ -532,6 +536,8 @@ impl ManagerState {
                     self.declared.losses.note(&queue.name, Loss::Redriven, now);
                 } else if demand.is_limited_by_memory && arguments.dead_letter_exchange.is_none() {
                     self.declared.losses.note(&queue.name, Loss::Unsent, now);
+                } else {
+                    self.note_if_unhandled(queue);
                 }
             }
             let discards = taken.into_iter().map(|message| Discard {

@@ -43,6 +43,10 @@ impl Loss {
                 "the message expired or exceeded the length limit while it was waiting to be sent \
                  to a slow consumer"
             }
+            Self::Unhandled => {
+                "the message expired or exceeded the length limit before the queue's handler \
+                 could process it"
+            }
             Self::Redriven => {
                 "the queue was at its length limit, so a redriven dead letter was removed to make \
                  room for newer messages"
@@ -63,6 +67,10 @@ impl Loss {
             Self::Unsent => {
                 "find the consumer (oncue consumer list) and make it read from its connection \
                  faster, or declare the queue with higher limits or a dead-letter exchange"
+            }
+            Self::Unhandled => {
+                "check whether the handler is paused, slow or failing, or declare the queue with \
+                 higher limits or a dead-letter exchange"
             }
             Self::Redriven => "stop the publishers before a redrive",
         }

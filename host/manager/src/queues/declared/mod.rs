@@ -432,6 +432,8 @@ impl ManagerState {
             self.declared
                 .losses
                 .note(&queue.name, Loss::Unsent, self.now());
+        } else {
+            self.note_if_unhandled(&queue);
         }
         self.declared.add_to_backlog([Discard {
             queue,
@@ -440,6 +442,19 @@ impl ManagerState {
             reason: DeathReason::Expired,
         }]);
         None
+    }
+
+    /// Reports an expired or overflowing message as lost if its queue has a handler and no
+    /// dead-letter exchange.
+    fn note_if_unhandled(&self, queue: &QueueState) {
+        if queue.attributes.load().process.is_some()
+            && !queue.has_dead_letter_exchange()
+            && (queue.declared.as_ref()).is_some_and(|it| !it.may_be_outdated)
+        {
+            self.declared
+                .losses
+                .note(&queue.name, Loss::Unhandled, self.now());
+        }
     }
 
     /// Returns whether an expired message must be reported as lost. This applies to a message that

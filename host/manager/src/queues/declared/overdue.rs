@@ -59,7 +59,10 @@ impl ManagerState {
     /// Claims the overdue messages of a queue with an `x-message-ttl` of 0 for the scheduler to
     /// discard, unless a consumer can take them. Returns true if the queue must be checked again.
     pub(crate) fn expire_overdue(&self, queue: &Arc<QueueState>) -> bool {
-        if !queue.dead_letters_at_once() || queue.wakeups().ready() <= 0 {
+        if !queue.dead_letters_at_once()
+            || queue.wakeups().ready() <= 0
+            || self.is_served_by_handler(queue)
+        {
             return false;
         }
         self.serve_consumers(&queue.name);

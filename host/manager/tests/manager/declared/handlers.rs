@@ -10,7 +10,7 @@ use oncue_store::CommitError;
 
 use super::{
     TO_DEFAULT, bind_to_fanout, create, dead_letters_to, declare, delete, discarded, exclusive,
-    get_from, new_queue,
+    get_from, loss, new_queue,
 };
 use crate::rig::Rig;
 use crate::values::{name, request, retry};
@@ -187,4 +187,26 @@ fn explain_advises_no_consumer_for_a_retry_queue() {
     rig.put("q", "a");
     let sentence = rig.explain("q").sentence;
     assert!(sentence.contains("retry queue"), "{sentence}");
+}
+
+#[test]
+fn a_plugin_has_time_to_take_a_burst_and_a_drop_raises_the_alarm() {
+    for (argument, limit, dropped) in [("x-message-ttl", 0, 3), ("x-max-length", 1, 2)] {
+        for is_late in [false, true] {
+            let rig = &mut Rig::new();
+            declare(rig, "q", &[(argument, Integer(limit))]);
+            rig.plugin("p", &[], &[("q", &[])]);
+            for body in ["a", "b", "c"] {
+                rig.put("q", body);
+            }
+            rig.advance(100);
+            if is_late {
+                rig.advance(300);
+                assert_eq!(discarded(rig, "q"), (0, dropped), "{argument}");
+            } else {
+                assert_eq!(rig.run_all(), ["a", "b", "c"], "{argument}");
+            }
+            assert_eq!(loss(rig).is_some(), is_late, "{argument}");
+        }
+    }
 }
