@@ -223,6 +223,11 @@ impl Manager {
             note.changed.get_or_insert(marked);
         }
         entry.waiting_inputs = queue_state.waiting_inputs.load(Ordering::SeqCst);
+        if entry.waiting_inputs > 0 {
+            self.cx
+                .tasks
+                .yield_to_consumer(&self.shared, &queue_state.name);
+        }
         let closed = Timestamp(queue_state.last_input_closed.load(Ordering::SeqCst));
         if closed.0 > 0 {
             entry.last_input_closed = entry.last_input_closed.max(Some(closed));

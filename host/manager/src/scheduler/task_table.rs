@@ -12,6 +12,7 @@ use oncue_core::trigger::{TaskId, Trace};
 use super::catalog::Catalog;
 use crate::contract::command::Answer;
 use crate::contract::task_record::{RunningTasks, TaskRecord};
+use crate::queues::ManagerState;
 use crate::tasks::TaskSession;
 use crate::tasks::worker_session::WorkerSessionId;
 
@@ -109,6 +110,22 @@ impl TaskTable {
         let entry = catalog.queues.get_mut(&running.queue)?;
         let news = entry.gate.first_get_answered(task);
         news.then(|| running.queue.clone())
+    }
+
+    /// Stops a queue's tasks if an exclusive or single active consumer is waiting for them, and
+    /// starts the deliveries to that consumer once no task is left.
+    #[inline(never)]
+    pub(super) fn yield_to_consumer(&self, shared: &ManagerState, queue: &QueueName) {
+        let subscribers = shared.consumers.get(queue);
+        let Some(waiting) = subscribers.filter(|it| it.awaits_tasks.load(Ordering::SeqCst)) else {
+            return;
+        };
+        if self.running.values().any(|task| task.queue == *queue) {
+            self.stop_where(|task| task.queue == *queue);
+        } else {
+            waiting.awaits_tasks.store(false, Ordering::SeqCst);
+            waiting.queue.arrivals.notify_waiters();
+        }
     }
 
     /// Asks the matching tasks to end after their current unit of work.

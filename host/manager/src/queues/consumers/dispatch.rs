@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use oncue_core::canary::canary;
@@ -71,6 +72,7 @@ impl Subscribers {
             || shared.phase() >= Phase::Draining
             || shared.is_lease_lapsed()
             || state.handovers > 0
+            || self.awaits_tasks.load(Ordering::SeqCst)
         {
             return false;
         }

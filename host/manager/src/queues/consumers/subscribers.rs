@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use oncue_core::canary::canary;
 use oncue_core::code::Code;
+use oncue_core::definition::TriggerType;
 use oncue_core::message::{Message, Sequence};
 use oncue_core::quick_hash::QuickMap;
 use oncue_core::time::Timestamp;
@@ -73,6 +74,9 @@ impl Consumer {
 pub(crate) struct Subscribers {
     pub(crate) queue: Arc<QueueState>,
     pub(super) is_paused: AtomicBool,
+    /// Whether an exclusive or single active consumer is waiting for the queue's tasks to end. The
+    /// scheduler stops the tasks and then clears this flag.
+    pub(crate) awaits_tasks: AtomicBool,
     /// The number of consumers. It can be read without locking `state`, which stays locked while
     /// messages are dispatched.
     count: AtomicU32,
@@ -218,6 +222,7 @@ impl Subscribers {
         Arc::new(Self {
             queue,
             is_paused: AtomicBool::new(false),
+            awaits_tasks: AtomicBool::new(false),
             count: AtomicU32::new(0),
             state: Mutex::new(State {
                 all: Vec::new(),
@@ -317,6 +322,11 @@ impl Subscribers {
         self.count.fetch_add(1, Ordering::SeqCst);
         mailbox.account.charge(CONSUMER_BYTES);
         self.queue.waiting_inputs.fetch_add(1, Ordering::SeqCst);
+        if state.all.len() == 1 {
+            let must_wait =
+                consumer.excludes_others() && self.handler_trigger() == TriggerType::First;
+            self.awaits_tasks.store(must_wait, Ordering::SeqCst);
+        }
         let has_dispatcher = std::mem::replace(&mut state.has_dispatcher, true);
         drop(state);
         shared.mark(&self.queue);
@@ -327,7 +337,17 @@ impl Subscribers {
         Ok(consumer)
     }
 
+    /// Returns the queue's trigger type, or [`TriggerType::None`] if the queue has no handler.
+    fn handler_trigger(&self) -> TriggerType {
+        let attributes = self.queue.attributes.load();
+        (attributes.process.as_ref()).map_or(TriggerType::None, |_| attributes.trigger)
+    }
+
     fn check_exclusive(&self, state: &State, is_exclusive: bool) -> Result<(), ApiError> {
+        let handler_yields = matches!(
+            self.handler_trigger(),
+            TriggerType::First | TriggerType::None
+        );
         let problem = match state.all.first() {
             Some(first) if first.exclusive => {
                 "has an exclusive consumer; wait until that consumer is cancelled"
@@ -337,6 +357,10 @@ impl Subscribers {
             }
             None if is_exclusive && self.has_single_active_consumer() => {
                 "is in single-active-consumer mode; subscribe without the exclusive flag"
+            }
+            None if is_exclusive && !handler_yields => {
+                "has a handler that runs alongside consumers; set the queue's trigger to \
+                 \"first\", or subscribe without the exclusive flag"
             }
             _ => return Ok(()),
         };

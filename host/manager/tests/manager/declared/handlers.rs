@@ -1,8 +1,10 @@
 //! Handlers that use a declared queue, and declared queues that no handler serves.
 
-use oncue_core::declared::ArgumentValue::{Integer, Text};
+use oncue_core::code::Code;
+use oncue_core::declared::ArgumentValue::{Boolean, Integer, Text};
 use oncue_core::exchange::ExchangeName;
 use oncue_core::outcome::{CallEnd, Failure};
+use oncue_manager::contract::consumer::Subscribe;
 use oncue_manager::contract::declared::{Connection, DeleteIf};
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
 use oncue_manager::contract::routing::Publish;
@@ -13,6 +15,7 @@ use super::{
     get_from, loss, new_queue,
 };
 use crate::rig::Rig;
+use crate::subscriptions::{deliveries, open};
 use crate::values::{name, request, retry};
 
 #[test]
@@ -209,4 +212,44 @@ fn a_plugin_has_time_to_take_a_burst_and_a_drop_raises_the_alarm() {
             assert_eq!(loss(rig).is_some(), is_late, "{argument}");
         }
     }
+}
+
+#[test]
+fn a_sole_consumer_waits_until_the_handler_has_ended() {
+    for exclusive in [false, true] {
+        let rig = &mut Rig::new();
+        declare(
+            rig,
+            "q",
+            &[("x-single-active-consumer", Boolean(!exclusive))],
+        );
+        rig.trigger_plugin("p", &[], &[("q", &[])]);
+        rig.put("q", "a");
+        rig.put("q", "b");
+        let task = rig.task_of("q");
+        rig.got(&task);
+        let mut receiver = open(rig);
+        let request = Subscribe {
+            exclusive,
+            ..Subscribe::new(name("q"), 0)
+        };
+        receiver.subscribe(request).unwrap();
+        rig.settle();
+        assert!(deliveries(rig, &mut receiver).is_empty());
+        assert!(task.should_end());
+        rig.end(&task, CallEnd::Ok);
+        assert_eq!(deliveries(rig, &mut receiver).len(), 1);
+    }
+}
+
+#[test]
+fn an_exclusive_consumer_is_refused_if_the_trigger_ignores_consumers() {
+    let rig = &mut Rig::new();
+    rig.plugin("p", &[], &[("q", &[("trigger", "every")])]);
+    let request = Subscribe {
+        exclusive: true,
+        ..Subscribe::new(name("q"), 0)
+    };
+    let error = open(rig).subscribe(request).unwrap_err();
+    assert_eq!(error.code, Code::ConsumerConflict);
 }
